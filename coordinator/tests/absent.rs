@@ -1,13 +1,10 @@
 //! A participant or the log is unavailable: callers learn it soon, and what is known is still answered.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::time::Duration;
 
-use common::{Node, Participant, config, soon, until};
+use crate::common::{Node, Participant, config, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::error::{ErrorCode, ErrorFacts};
@@ -61,7 +58,7 @@ async fn c3_a_participant_that_goes_after_its_vote_is_waited_for() {
     b.leave(&node).await;
     // Longer than the grace, with the other vote still missing.
     tokio::time::sleep(SHORT * 3).await;
-    a.vote(&prepare, v1::vote::Vote::Commit(common::evidence("1"))).await;
+    a.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
     a.ack_commit(&id, &in_a).await;
     let mut b = Participant::attach(&node, instance, &[("bank-b", false)]).await.unwrap();
     b.ack_commit(&id, &in_b).await;

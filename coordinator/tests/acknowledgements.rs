@@ -1,11 +1,7 @@
 //! Participants' reports that branches have ended: accepted only for their registered resources, and stored even if the
 //! transaction is no longer open.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
-
-mod common;
-
-use common::{Node, Participant, until};
+use crate::common::{Node, Participant, until};
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_core::id::Gid;
 use pactum_core::outcome::HeuristicOutcome;
@@ -68,7 +64,7 @@ async fn another_instance_of_the_resource_may_acknowledge() {
     let other = node.participant("bank-b").await;
     assert_ne!(other.instance, b.instance);
     other.finished(&id, &in_b, v1::BranchOutcome::Committed).await;
-    let outcome = common::soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = crate::common::soon("the outcome", commit).await.unwrap().unwrap();
     assert_eq!((outcome.state(), outcome.unfinished.len()), (v1::OutcomeState::Committed, 0));
     node.end().await;
 }

@@ -1,11 +1,8 @@
 //! What operators see, and what they may do.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
 
-mod common;
-
-use common::{Node, evidence, soon};
+use crate::common::{Node, evidence, soon};
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, Release};
 use pactum_proto::error::ErrorCode;
@@ -35,7 +32,7 @@ async fn a_transaction_is_shown_by_a_part_of_its_gid_with_what_it_waits_for() {
     assert_eq!((shown.id.as_ref(), shown.state()), (Some(&id), TransactionState::Active));
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
     a.vote_commit().await;
-    common::until("one vote", async || {
+    crate::common::until("one vote", async || {
         let shown = inspect(&node, &gid).await.unwrap();
         shown.waits_for.starts_with("votes of bank-b") && shown.state() == TransactionState::Preparing
     })
@@ -44,7 +41,7 @@ async fn a_transaction_is_shown_by_a_part_of_its_gid_with_what_it_waits_for() {
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
     soon("the outcome", commit).await.unwrap().unwrap();
-    common::until("the record", async || {
+    crate::common::until("the record", async || {
         inspect(&node, &gid).await.unwrap().state() == TransactionState::Committed
     })
     .await;
@@ -112,7 +109,7 @@ async fn a_listing_pages_through_open_and_finished_transactions_newest_first() {
     };
     ids.reverse();
     assert_eq!(list(true).await, ids);
-    common::until("lazy end records", async || list(false).await == ids[..3]).await;
+    crate::common::until("lazy end records", async || list(false).await == ids[..3]).await;
     for id in &ids[..3] {
         let request = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
         let mut application = node.application();
@@ -128,7 +125,7 @@ async fn a_listing_pages_through_open_and_finished_transactions_newest_first() {
 async fn g1_resolve_aborts_an_undecided_transaction_and_never_a_committed_one() {
     let node = Node::start().await;
     let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let resolve = async |gid: &[u8]| node.act(common::acts::resolve(gid), "stuck").await;
+    let resolve = async |gid: &[u8]| node.act(crate::common::acts::resolve(gid), "stuck").await;
     let id = node.draw().await;
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
@@ -148,8 +145,8 @@ async fn g1_resolve_aborts_an_undecided_transaction_and_never_a_committed_one() 
     a.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     soon("the outcome", commit).await.unwrap().unwrap();
-    let plan = node.plan(common::acts::resolve(&id.gid)).await.unwrap();
-    assert_eq!(common::acts::refusal(&plan), Some(ErrorCode::AlreadyCommitted));
+    let plan = node.plan(crate::common::acts::resolve(&id.gid)).await.unwrap();
+    assert_eq!(crate::common::acts::refusal(&plan), Some(ErrorCode::AlreadyCommitted));
     // The end may be recorded in between, which changes the state.
     let refused = node.perform(&plan, "stuck").await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
@@ -183,7 +180,7 @@ async fn participants_are_listed_with_their_registration() {
     let node = Node::start().await;
     let instance = uuid::Uuid::now_v7();
     let resources = [("bank-a", false), ("bank-b", true)];
-    let _both = common::Participant::attach(&node, instance, &resources).await.unwrap();
+    let _both = crate::common::Participant::attach(&node, instance, &resources).await.unwrap();
     let list =
         node.admin.clone().list_participants(v1::ListParticipantsRequest {}).await.unwrap().into_inner();
     let shown: Vec<_> =
@@ -202,7 +199,7 @@ async fn b5_a_transaction_of_a_doubted_owner_says_that_it_waits_for_a_release() 
     let log = MemoryLog::new();
     let owner = log.start_incarnation("127.0.0.1:7600").await.unwrap();
     log.go_back(0);
-    let node = Node::with(common::config(), log.clone()).await;
+    let node = Node::with(crate::common::config(), log.clone()).await;
     let mut a = node.participant("bank-a").await;
     let id = v1::TransactionId { incarnation: owner.as_uuid().as_bytes().to_vec(), ..node.draw().await };
     let branch = a.branch(1);

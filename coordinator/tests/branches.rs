@@ -1,14 +1,11 @@
 //! The list of prepared branches in all databases: what is known of each, and which participants did not answer.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{Node, Participant, config, evidence, soon, until};
+use crate::common::{Node, Participant, config, evidence, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog, Proposal};

@@ -1,7 +1,5 @@
 //! Runs the contract suite of decision logs on the one in SQLite, and tests what needs a file.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's failure")]
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! Group commit: each accepted proposal is answered exactly once, whatever happens. Also tests the end records.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's failure")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

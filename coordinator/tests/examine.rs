@@ -1,14 +1,11 @@
 //! Operators' questions to participants. The databases' reports are shown beside what is known here. Missing answers,
 //! and answers that were not asked for, change nothing.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::time::Duration;
 
-use common::{Node, Participant, config, evidence, soon, until};
+use crate::common::{Node, Participant, config, evidence, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;

@@ -1,15 +1,12 @@
 //! Failures: the log, a participant, a caller or the coordinator itself is gone for a while.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use common::{Node, Participant, config, soon, until};
+use crate::common::{Node, Participant, config, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::observe::{Observer, Step};
@@ -143,7 +140,7 @@ async fn e14_a_caller_that_hangs_up_cancels_nothing() {
     let prepare = a.prepare().await;
     commit.abort();
     assert!(commit.await.unwrap_err().is_cancelled());
-    a.vote(&prepare, v1::vote::Vote::Commit(common::evidence("1"))).await;
+    a.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;

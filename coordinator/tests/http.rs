@@ -1,13 +1,9 @@
 //! The calls of applications as plain HTTP with JSON.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
-
-mod common;
-
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use common::{Node, config, until};
+use crate::common::{Node, config, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::v1;

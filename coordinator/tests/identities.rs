@@ -1,13 +1,10 @@
 //! Who may do what, once a file of identities is set: each call, each message of a participant, each transaction.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::fmt::Write as _;
 
-use common::{Node, Participant, config, soon};
+use crate::common::{Node, Participant, config, soon};
 use pactum_console::calls::needed;
 use pactum_console::identities::Identities;
 use pactum_coordinator::Config;
@@ -157,7 +154,7 @@ async fn a_participant_cannot_vote_for_end_or_learn_of_anothers_branch() {
         Up::Vote(v1::Vote {
             id: id_of.clone(),
             branch: branch_of.clone(),
-            vote: Some(v1::vote::Vote::Commit(common::evidence("forged"))),
+            vote: Some(v1::vote::Vote::Commit(crate::common::evidence("forged"))),
         }),
         Up::Finished(v1::Finished {
             id: id_of.clone(),
@@ -173,7 +170,7 @@ async fn a_participant_cannot_vote_for_end_or_learn_of_anothers_branch() {
         Up::Inquiry(v1::Inquiry {
             id: id_of.clone(),
             branch: branch_of.clone(),
-            evidence: Some(common::evidence("forged")),
+            evidence: Some(crate::common::evidence("forged")),
         }),
         Up::Enlist(v1::Enlist { call_id: 9, id: id_of, branch: branch_of, time_left: None }),
     ];
@@ -191,9 +188,9 @@ async fn a_participant_cannot_vote_for_end_or_learn_of_anothers_branch() {
     let examined = v1::Examined { call_id: 1, resource: "bank-a".into(), ..v1::Examined::default() };
     other.send(Up::Examined(examined)).await;
 
-    owner.vote(&prepare, v1::vote::Vote::Commit(common::evidence("1"))).await;
+    owner.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
     let told = owner.ack_commit(&id, &branch).await;
-    assert_eq!(told.evidence, Some(common::evidence("1")), "the owner's vote counts");
+    assert_eq!(told.evidence, Some(crate::common::evidence("1")), "the owner's vote counts");
     let outcome = soon("the outcome", commit).await.unwrap().unwrap();
     assert_eq!(outcome.state(), v1::OutcomeState::Committed);
     guarded.end().await;

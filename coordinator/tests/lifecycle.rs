@@ -1,14 +1,11 @@
 //! Start and stop, and what unknown clients can do.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::{Node, config, soon, until};
+use crate::common::{Node, config, soon, until};
 use pactum_coordinator::config::ConfigError;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
@@ -37,7 +34,7 @@ async fn a_drain_finishes_what_is_in_flight_and_starts_nothing_new() {
         v1::CommitRequest { id: Some(fresh), branches: vec![in_a.clone()], ..v1::CommitRequest::default() };
     let refused = application.clone().commit(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
-    a.vote(&prepare, v1::vote::Vote::Commit(common::evidence("1"))).await;
+    a.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
     a.ack_commit(&id, &in_a).await;
     let outcome = soon("the outcome", commit).await.unwrap().unwrap();
     assert_eq!(outcome.state(), v1::OutcomeState::Committed);

@@ -1,17 +1,14 @@
 //! A log that serves some calls, and fails or delays others. Only work that needs the missing answers waits.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::common::{Node, Participant, config, evidence, soon, until};
 use async_trait::async_trait;
-use common::{Node, Participant, config, evidence, soon, until};
 use pactum_coordinator::decision_log::contract::{branch, commit, gid};
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{

@@ -1,13 +1,10 @@
 //! Several coordinators on one log: each tells its peers which others are alive.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::collections::BTreeSet;
 
-use common::{Node, Participant, config, soon, until};
+use crate::common::{Node, Participant, config, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::v1;

@@ -1,15 +1,12 @@
 //! A scrape after one event of every kind, and the answers to probes. Also checks that the documentation, the alerts
 //! and the dashboard only name metrics that exist.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::database::Database;
-use common::{Node, Participant, config, soon, until};
+use crate::common::database::Database;
+use crate::common::{Node, Participant, config, soon, until};
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::{Config, Coordinator};
 use pactum_postgres_server::PostgresServer;
@@ -268,7 +265,8 @@ async fn probes_are_told_whether_and_why_not() {
 #[tokio::test]
 async fn a_transaction_tells_its_steps() {
     // Retries are so slow that nothing is sent twice.
-    let patient = Config { retry_first: common::DEADLINE, retry_cap: common::DEADLINE, ..config() };
+    let patient =
+        Config { retry_first: crate::common::DEADLINE, retry_cap: crate::common::DEADLINE, ..config() };
     let node = Node::with(patient, MemoryLog::new()).await;
     let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
     let id = transfer(&node, &mut a, &mut b).await;
@@ -309,7 +307,7 @@ async fn a_transaction_tells_its_steps() {
 async fn acts_are_counted_by_what_came_of_them() {
     // No participant can be asked, and none is given up.
     let config = Config {
-        participant_grace: common::DEADLINE,
+        participant_grace: crate::common::DEADLINE,
         finished_bound: std::time::Duration::from_millis(50),
         ..config()
     };

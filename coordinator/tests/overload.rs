@@ -1,14 +1,11 @@
 //! Overload: excess calls are refused with a time to wait, nothing accepted is lost, and open transactions are served.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::{Node, Participant, config, evidence, soon, until};
+use crate::common::{Node, Participant, config, evidence, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::error::{ErrorCode, ErrorFacts};

@@ -1,13 +1,10 @@
 //! Two coordinators handle the same transaction. The log makes them agree.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::sync::{Arc, Barrier};
 
-use common::{Node, soon, until};
+use crate::common::{Node, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
@@ -21,7 +18,7 @@ use v1::OutcomeState;
 
 /// Aborts do not wait for branches, because no participant is attached.
 fn config() -> Config {
-    Config { finished_bound: std::time::Duration::from_millis(200), ..common::config() }
+    Config { finished_bound: std::time::Duration::from_millis(200), ..crate::common::config() }
 }
 
 /// A10, H10: the owner stops between the last vote and the log. Another coordinator closes the transaction with abort.
@@ -109,13 +106,13 @@ async fn a9_a_branch_left_in_an_abort_is_let_go_by_another_coordinator() {
     assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Aborted);
     owner.coordinator.kill();
     // The participant never received the abort, and asks the other coordinator.
-    let mut a = common::Participant::attach(&other, a.instance, &[("bank-a", false)]).await.unwrap();
+    let mut a = crate::common::Participant::attach(&other, a.instance, &[("bank-a", false)]).await.unwrap();
     soon("the answer", async {
         loop {
             let inquiry = v1::Inquiry {
                 id: Some(id.clone()),
                 branch: Some(in_a.clone()),
-                evidence: Some(common::evidence("1")),
+                evidence: Some(crate::common::evidence("1")),
             };
             a.send(Up::Inquiry(inquiry)).await;
             match a.next().await {
@@ -163,13 +160,14 @@ async fn g5_two_concurrent_resolves_agree() {
     assert!(soon("the end of the call", commit).await.unwrap().is_err());
     log.end_incarnation(Incarnation::from_slice(&id.incarnation).unwrap()).await.unwrap();
     // The first one causes the decision, and everyone is told that operator's reason.
-    let resolve =
-        async |node: &Node, reason: &'static str| node.act(common::acts::resolve(&id.gid), reason).await;
+    let resolve = async |node: &Node, reason: &'static str| {
+        node.act(crate::common::acts::resolve(&id.gid), reason).await
+    };
     let (one, other) =
         soon("the answers", async { tokio::join!(resolve(&first, "one"), resolve(&second, "other")) }).await;
     assert!(one.is_ok() || other.is_ok(), "{one:?} {other:?}");
     for refused in [one, other].iter().filter_map(|answer| answer.as_ref().err()) {
-        let code = common::acts::code(refused);
+        let code = crate::common::acts::code(refused);
         assert!(matches!(code, ErrorCode::PlanChanged | ErrorCode::NothingToDo), "{refused:?}");
     }
     let stands = log.look_up(&[pactum_core::id::Gid::from_slice(&id.gid).unwrap()]).await.unwrap();
@@ -179,7 +177,7 @@ async fn g5_two_concurrent_resolves_agree() {
     assert!(["one", "other"].contains(&&*reason.message), "{reason:?}");
     for node in [&first, &second] {
         let again = resolve(node, "again").await.unwrap_err();
-        assert_eq!(common::acts::code(&again), ErrorCode::NothingToDo);
+        assert_eq!(crate::common::acts::code(&again), ErrorCode::NothingToDo);
         assert_eq!(node.outcome(&id, &[&in_a]).await, OutcomeState::Aborted);
     }
     drop(a);

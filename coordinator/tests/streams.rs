@@ -1,11 +1,8 @@
 //! Streams that misbehave: they are closed with a reason, and affect no others.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
 
-mod common;
-
-use common::{Node, Participant, config, soon};
+use crate::common::{Node, Participant, config, soon};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::v1;
@@ -64,7 +61,7 @@ async fn a_participant_that_does_not_read_is_cut_off_and_others_are_served() {
         let mut application = node.application().max_encoding_message_size(1 << 20);
         submits.push(tokio::spawn(async move { application.submit(request).await }));
     }
-    common::until("the cut", async || {
+    crate::common::until("the cut", async || {
         let list = node.admin.clone().list_participants(v1::ListParticipantsRequest {}).await.unwrap();
         list.into_inner().participants.len() == 1
     })
@@ -113,7 +110,7 @@ async fn g6_a_participant_speaks_only_as_itself() {
         let vote = v1::Vote {
             id: Some(node.draw().await),
             branch: Some(branch),
-            vote: Some(v1::vote::Vote::Commit(common::evidence("1"))),
+            vote: Some(v1::vote::Vote::Commit(crate::common::evidence("1"))),
         };
         a.send(Up::Vote(vote)).await;
         match a.next().await {

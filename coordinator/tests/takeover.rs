@@ -1,14 +1,11 @@
 //! The other coordinators take over what a dead one left. Each takes a share, at a limited rate.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use common::{Node, Participant, config, soon, until};
+use crate::common::{Node, Participant, config, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::contract::gid;
 use pactum_coordinator::decision_log::memory::MemoryLog;

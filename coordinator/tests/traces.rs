@@ -1,14 +1,11 @@
 //! Tracing: one trace from the application through this coordinator to its participants, and a link to it from the
 //! coordinator that recovers the transaction.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::sync::{Arc, Mutex};
 
-use common::{Node, config, soon, until};
+use crate::common::{Node, config, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::trace::{Span, Tracer};
@@ -28,7 +25,12 @@ impl Kept {
     fn config(&self) -> Config {
         let kept = Arc::clone(&self.0);
         let tracer = Tracer::new(move |span| kept.lock().unwrap().push(span));
-        Config { tracer, retry_first: common::DEADLINE, retry_cap: common::DEADLINE, ..config() }
+        Config {
+            tracer,
+            retry_first: crate::common::DEADLINE,
+            retry_cap: crate::common::DEADLINE,
+            ..config()
+        }
     }
 
     async fn named(&self, name: &str, count: usize) -> Vec<Span> {

@@ -1,13 +1,10 @@
 //! The course of one transaction over real gRPC: which messages each peer gets, and in which order.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod common;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use common::{Node, config, evidence, soon, until};
+use crate::common::{Node, config, evidence, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
@@ -156,7 +153,7 @@ async fn law_9_a_branch_that_is_not_named_aborts_the_transaction() {
 async fn one_branch_with_a_marker_commits_in_one_phase_and_writes_no_log() {
     let node = Node::start().await;
     let instance = Uuid::now_v7();
-    let mut a = common::Participant::attach(&node, instance, &[("bank-a", true)]).await.unwrap();
+    let mut a = crate::common::Participant::attach(&node, instance, &[("bank-a", true)]).await.unwrap();
     let id = node.draw().await;
     let in_a = a.enlist(&id, 1).await;
     let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
@@ -289,7 +286,7 @@ async fn a_pipeline_welcomes_first_and_answers_many_calls_in_flight() {
         .calls
         .push(v1::PipelineCall { call_id: 100, call: Some(v1::pipeline_call::Call::Commit(malformed)) });
     calls.send(batch).await.unwrap();
-    let serve = async |participant: &mut common::Participant, number| {
+    let serve = async |participant: &mut crate::common::Participant, number| {
         let branch = participant.branch(number);
         // A set, because a Commit may come twice.
         let mut finished = std::collections::BTreeSet::new();

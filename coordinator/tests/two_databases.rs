@@ -1,10 +1,6 @@
 //! Two databases with one resource name: during a migration of a service, or by mistake.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
-
-mod common;
-
-use common::{Node, Participant, soon, until};
+use crate::common::{Node, Participant, soon, until};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;

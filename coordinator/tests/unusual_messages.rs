@@ -1,18 +1,13 @@
 //! The rule of `pactum/v1/types.proto` for messages that a coordinator cannot accept: only that message is refused, its
 //! sender is told why, and no other peer is affected.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
 
-#[path = "unusual_messages/any_sequence.rs"]
 mod any_sequence;
-#[path = "unusual_messages/calls.rs"]
 mod calls;
-mod common;
-#[path = "unusual_messages/of_participants.rs"]
 mod of_participants;
 
-use common::{Node, Participant, soon};
+use crate::common::{Node, Participant, soon};
 use pactum_proto::frames::write;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
@@ -120,7 +115,7 @@ async fn who_votes_for_a_branch_that_is_not_part_of_its_transaction_hears_why_no
     let vote = v1::Vote {
         id: Some(id.clone()),
         branch: Some(bank.branch(2)),
-        vote: Some(v1::vote::Vote::Commit(common::evidence("1"))),
+        vote: Some(v1::vote::Vote::Commit(crate::common::evidence("1"))),
     };
     bank.send(Up::Vote(vote)).await;
     let told = refused(&mut bank).await;

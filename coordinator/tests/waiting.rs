@@ -1,15 +1,11 @@
 //! What waits, as `pactum status` and `check` get it. Participants disconnect, and other coordinators share the log.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
-
-mod common;
-
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use common::acts::{digits, resolve};
-use common::database::Database;
-use common::{Node, config, soon, until};
+use crate::common::acts::{digits, resolve};
+use crate::common::database::Database;
+use crate::common::{Node, config, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::sqlite::SqliteLog;
@@ -125,9 +121,9 @@ async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
 }
 
 /// Attaches the same instance again.
-async fn node_b(node: &Node, branch: &v1::Branch) -> common::Participant {
+async fn node_b(node: &Node, branch: &v1::Branch) -> crate::common::Participant {
     let instance = Uuid::from_slice(&branch.instance).unwrap();
-    common::Participant::attach(node, instance, &[(&branch.resource, false)]).await.unwrap()
+    crate::common::Participant::attach(node, instance, &[(&branch.resource, false)]).await.unwrap()
 }
 
 #[tokio::test]

@@ -1,7 +1,5 @@
 //! Runs the example with a directory of files, and checks its hooks against the contract.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests may panic, too")]
-
 use std::path::PathBuf;
 use std::process::Command;
 

@@ -1,7 +1,5 @@
 //! Runs the examples with a named lock and with a lease, and checks their output.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests may panic, too")]
-
 use std::process::Command;
 
 fn output_of(program: &str) -> String {

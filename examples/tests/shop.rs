@@ -1,7 +1,5 @@
 //! Runs the example with one service, and checks its output.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests may panic, too")]
-
 use std::process::{Command, Output};
 
 fn shop(arguments: &[&str]) -> Output {

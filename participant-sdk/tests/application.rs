@@ -3,17 +3,10 @@
 //! The tests compare exactly what the server received. A repeated commit has the same gid and the same
 //! branches, and no work is sent under two gids.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests, too, stop at what they did not expect")]
-
-#[allow(dead_code, reason = "the tests of several coordinators use all of it")]
-mod network;
-#[path = "application/script.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
-mod script;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::script::{Coordinator, Greeting, LONG, Reply, aborted, branch, branches, committed, gid, welcome};
 use pactum::{
     AbortKind, Certainty, CommitError, ConnectError, Gid, Incarnation, Outcome, Pactum, Standing, Transaction,
 };
@@ -21,7 +14,6 @@ use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::error::{ErrorCode, call_error};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
-use script::{Coordinator, Greeting, LONG, Reply, aborted, branch, branches, committed, gid, welcome};
 use uuid::Uuid;
 
 const SHORT: Duration = Duration::from_millis(300);

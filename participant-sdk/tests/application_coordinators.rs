@@ -3,26 +3,19 @@
 //!
 //! The tests compare what each coordinator received: always one gid with one set of branches.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests, too, stop at what they did not expect")]
-
-mod network;
-#[path = "application/script.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
-mod script;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use network::Network;
+use crate::network::Network;
+use crate::script::{
+    Coordinator, Greeting, Reply, aborted, branch, branches, committed, gid, welcome, welcome_naming,
+};
 use pactum::{
     AbortKind, Certainty, CommitError, Gid, Incarnation, Outcome, Pactum, Transaction, TransactionId,
 };
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
-use script::{
-    Coordinator, Greeting, Reply, aborted, branch, branches, committed, gid, welcome, welcome_naming,
-};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 

@@ -1,21 +1,13 @@
 //! Transactions as a closure, against a scripted coordinator: when the closure runs again, and when not.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests, too, stop at what they did not expect")]
-
-#[allow(dead_code, reason = "the tests of several coordinators use all of it")]
-mod network;
-#[path = "application/script.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
-mod script;
-
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::script::{Coordinator, LONG, Reply, aborted, branch, committed, gid};
 use pactum::{AbortKind, Certainty, CommitError, Pactum, TransactionError};
 use pactum_proto::v1::pipeline_call::Call;
-use script::{Coordinator, LONG, Reply, aborted, branch, committed, gid};
 
 const SHORT: Duration = Duration::from_millis(300);
 

@@ -1,14 +1,6 @@
 //! The context layer with real servers and clients: axum over HTTP/1 and HTTP/2, and tonic with a generated
 //! client and server.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests, too, stop at what they did not expect")]
-
-#[allow(dead_code, reason = "the tests of several coordinators use all of it")]
-mod network;
-#[path = "application/script.rs"]
-#[allow(dead_code, reason = "shared with the tests of the application side")]
-mod script;
-
 use std::time::Duration;
 
 use axum::body::Body;
@@ -284,7 +276,7 @@ async fn the_traceparent_travels_with_the_transaction_unless_the_call_has_its_ow
     let server = serve_tonic().await;
     let channel = tonic::transport::Endpoint::new(server.address.clone()).unwrap().connect_lazy();
     let mut client = TransactionsServiceClient::new(ContextLayer::client().layer(channel));
-    let coordinator = script::Coordinator::start(|_, _| script::committed()).await;
+    let coordinator = crate::script::Coordinator::start(|_, _| crate::script::committed()).await;
     let pactum = pactum::Pactum::connect(&coordinator.address).await.unwrap();
     let begun = pactum.begin().traceparent(TRACEPARENT).await.unwrap();
     let response = client.begin(v1::BeginRequest::default()).with(&begun).await.unwrap();

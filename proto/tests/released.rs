@@ -2,9 +2,7 @@
 //!
 //! `released.txt` has one line for each. Programs of different versions talk to each other during
 //! every upgrade, so a line is never changed or removed. At a release, add what is new to it:
-//! `PACTUM_RELEASE=1 cargo test -p pactum-proto --test released`.
-
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+//! `PACTUM_RELEASE=1 cargo test -p pactum-proto --test wire released`.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,5 @@
 //! Transactions over real PostgreSQL databases without a crash: commits, and every reason for a branch to refuse.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use futures::future::join_all;

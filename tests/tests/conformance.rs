@@ -1,7 +1,5 @@
 //! `pactum conformance`: both SDKs keep all rules, and each rule notices a participant that breaks it.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -3,8 +3,6 @@
 //! The process sends itself SIGKILL when it reaches the step. Where the protocol allows only one outcome, the test
 //! says which.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum::Pactum;

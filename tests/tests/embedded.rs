@@ -1,8 +1,6 @@
 //! Services with an embedded coordinator: killed at a named step, restarted or replaced by a copy, and beside a
 //! coordinator that is a process of its own.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;

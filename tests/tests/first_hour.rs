@@ -1,7 +1,5 @@
 //! The SDK as a dependency of a service.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 use std::process::Command;
 

@@ -1,7 +1,5 @@
 //! What a transaction costs the log: one forced write for a commit, none for an abort (law 3).
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use pactum_postgres_server::PostgresServer;
 use pactum_tests::bank::{Bank, Entry, Teller};
 use pactum_tests::cluster::{Cluster, config};

@@ -1,8 +1,6 @@
 //! Work that a service has begun in a transaction and does not finish. The transaction aborts, unless the service has
 //! left it on purpose.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! Branches that are ended by hand in the database.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use pactum::application::Standing;
 use pactum::{HeuristicOutcome, Outcome, Pactum};
 use pactum_coordinator::decision_log::ListPage;

@@ -1,8 +1,6 @@
 //! Identities from certificates and tokens, with real processes' connections: who is refused and why, and how
 //! credentials are replaced while transactions run.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,6 @@
 //! Branches in doubt: killed participants, killed databases, and connections lost around PREPARE TRANSACTION, COMMIT
 //! PREPARED and ROLLBACK PREPARED.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum::Pactum;

@@ -1,7 +1,5 @@
 //! The decision log's PostgreSQL fails over while applications, coordinators and banks work (B4, B6, H8).
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

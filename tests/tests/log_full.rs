@@ -1,7 +1,5 @@
 //! A decision log that is full, read-only or slow, or holds a record that cannot be read (B3, B7, B10).
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum::Pactum;

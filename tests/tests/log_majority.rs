@@ -1,6 +1,5 @@
 //! A decision log on three servers, under load, while one of them is away, hangs, or is replaced by an empty one.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 #![allow(clippy::print_stdout, reason = "the pauses are part of the output of a run")]
 
 use std::sync::{Arc, Mutex};

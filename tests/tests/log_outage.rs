@@ -1,7 +1,5 @@
 //! The decision log fails during a commit (law 5).
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum::Pactum;

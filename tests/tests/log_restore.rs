@@ -1,8 +1,6 @@
 //! The decision log is restored from a backup (B5). It lacks every transaction since then, and the branches of some are
 //! still prepared.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use pactum::Pactum;
 use pactum::application::Standing;
 use pactum::resource::PreparedName;

@@ -1,7 +1,5 @@
 //! Messages that arrive late or twice, slow participants, and wrong clocks (E5, E12, E13, F1, F2, F3).
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pactum::Pactum;

@@ -2,8 +2,6 @@
 //!
 //! Each transaction has a minute. A test that ends before that has not waited for a timeout.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

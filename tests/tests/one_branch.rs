@@ -1,7 +1,5 @@
 //! Transactions with one branch: its own database records the outcome, and not the log (H5).
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use pactum::{Branch, Pactum, TransactionId};
 use pactum_core::outcome::LookUpResult;
 use pactum_tests::bank::{Bank, Books, Entry, OPENING, Teller};

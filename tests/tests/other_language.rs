@@ -1,8 +1,6 @@
 //! The protocol without the SDK: `tests/python/two_branches.py` is application and participant, with nothing but the
 //! `.proto` files.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

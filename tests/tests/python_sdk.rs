@@ -1,7 +1,5 @@
 //! The Python SDK: its tests and type checks, with real coordinators, databases and services in both languages.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::process::Command;
 
 use pactum_tests::postgres;

@@ -1,7 +1,5 @@
 //! What happens to applications and branches when a coordinator or a participant restarts.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum::Pactum;

@@ -1,7 +1,5 @@
 //! Requests that are repeated, late or malformed.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum_proto::v1;

@@ -1,8 +1,6 @@
 //! A participant's database goes back in time, by a restore or a failover. It has then lost branches, or shows branches
 //! as prepared that have ended.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use pactum::application::Standing;
 use pactum::participant::Participant;
 use pactum::{HeuristicOutcome, Pactum};

@@ -1,7 +1,5 @@
 //! Several coordinators on one log, of which one dies or is suspended.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum::Pactum;

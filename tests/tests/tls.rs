@@ -1,7 +1,5 @@
 //! TLS between applications, participants and coordinators: who is accepted, and the errors for wrong settings.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum::participant::Participant;

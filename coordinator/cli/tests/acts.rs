@@ -1,16 +1,12 @@
 //! Operators' acts: the plan, the confirmation, and that exactly the planned act is done.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::io::Write;
 use std::process::{Output, Stdio};
 
+use crate::support::scripted::Server;
+use crate::support::terminal::terminal;
+use crate::support::{assert_exit, pactum, stderr, stdout};
 use pactum_proto::v1::act::Act;
-use support::scripted::Server;
-use support::terminal::terminal;
-use support::{assert_exit, pactum, stderr, stdout};
 
 /// Runs the command with a terminal as stdin, and types this text.
 fn typed(server: &Server, args: &[&str], text: &str) -> Output {
@@ -183,7 +179,7 @@ fn a_participant_is_drained_by_name_or_by_a_part_of_one_instance() {
     let Some(Act::Drain(all)) = seen.planned[0].act.clone() else { panic!("{seen:?}") };
     assert_eq!((all.resource.as_str(), all.instance.len()), ("bank-a", 0));
     let Some(Act::Resume(one)) = seen.planned[1].act.clone() else { panic!("{seen:?}") };
-    assert_eq!(one.instance, uuid::Uuid::parse_str(support::samples::INSTANCE).unwrap().into_bytes());
+    assert_eq!(one.instance, uuid::Uuid::parse_str(crate::support::samples::INSTANCE).unwrap().into_bytes());
     drop(seen);
     for (instance, resource, code) in [("0000", "bank-a", 3), ("beef", "bank-z", 3)] {
         let args = ["participant", "drain", resource, "--instance", instance];
@@ -197,7 +193,7 @@ fn a_participant_is_drained_by_name_or_by_a_part_of_one_instance() {
 fn a_release_is_of_one_incarnation_or_plainly_of_all() {
     let server = Server::start();
     let reason = ["--reason", "compared", "--yes"];
-    let one = ["quarantine", "release", "--incarnation", support::samples::INCARNATION];
+    let one = ["quarantine", "release", "--incarnation", crate::support::samples::INCARNATION];
     assert_exit(&server.ask(&[&one[..], &reason].concat()), 0);
     assert_exit(&server.ask(&[&["quarantine", "release", "--all"][..], &reason].concat()), 0);
     let seen = server.seen();
@@ -219,8 +215,8 @@ fn an_interrupt_in_mid_act_says_that_it_may_have_happened() {
     let args = ["tx", "resolve", "7777", "--reason", "test", "--yes", "--timeout", "5m"];
     let mut command = pactum(&[&args[..], &["--server", &server.url]].concat());
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    support::until("the act is under way", || (!server.seen().performed.is_empty()).then_some(()));
-    support::send(&child, rustix::process::Signal::INT);
+    crate::support::until("the act is under way", || (!server.seen().performed.is_empty()).then_some(()));
+    crate::support::send(&child, rustix::process::Signal::INT);
     let output = child.wait_with_output().unwrap();
     assert_exit(&output, 9);
     assert!(stderr(&output).contains("the change may or may not have happened"), "{}", stderr(&output));

@@ -1,16 +1,11 @@
 //! `status`, `check`, `doctor`, `/health/ready`, the metrics and the console's first page agree in each situation. So
 //! it is enough to look at one of them.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "../../tests/common/mod.rs"]
-mod common;
-mod support;
-
 use std::time::Duration;
 
-use common::database::Database;
-use common::{Node, config, until};
+use crate::common::database::Database;
+use crate::common::{Node, config, until};
+use crate::support::{run, stdout};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, HeuristicRecord};
@@ -18,7 +13,6 @@ use pactum_core::id::TransactionId;
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use serde_json::Value;
-use support::{run, stdout};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// The names of one situation.
@@ -104,7 +98,11 @@ async fn all_tell(node: &Node, told: Told) {
 }
 
 fn impatient() -> Config {
-    Config { examine_timeout: Duration::from_millis(300), participant_grace: common::DEADLINE, ..config() }
+    Config {
+        examine_timeout: Duration::from_millis(300),
+        participant_grace: crate::common::DEADLINE,
+        ..config()
+    }
 }
 
 /// Two banks, and the id of a new transaction.

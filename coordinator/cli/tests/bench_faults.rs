@@ -1,17 +1,13 @@
 //! The benches with failures, and `bench open` and `bench overload`. They run with real processes, but are too small
 //! to measure speed. The tests check that the figures are consistent.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::path::Path;
 use std::process::Stdio;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use support::{assert_exit, pactum, run, send, stderr, stdout, until, wait};
+use crate::support::{assert_exit, pactum, run, send, stderr, stdout, until, wait};
 
 /// Runs a bench, which must succeed, and returns its JSON.
 #[track_caller]

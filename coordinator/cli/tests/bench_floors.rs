@@ -1,11 +1,7 @@
 //! `pactum bench floors`: which figures it judges, and that its report and its exit code agree. Speed is not checked.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
+use crate::support::{assert_exit, run, stderr, stdout};
 use serde_json::Value;
-use support::{assert_exit, run, stderr, stdout};
 
 #[test]
 fn transactions_that_force_nothing_are_measured_and_judged() {

@@ -1,11 +1,7 @@
 //! `pactum bench transfer` in its smallest size: it measures, counts and reports everything. Speed is not checked.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
+use crate::support::{assert_exit, run, stdout};
 use serde_json::Value;
-use support::{assert_exit, run, stdout};
 
 fn number(row: &Value, name: &str) -> f64 {
     row[name].as_f64().unwrap_or_else(|| panic!("{name} in {row}"))

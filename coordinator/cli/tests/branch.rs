@@ -1,29 +1,18 @@
 //! `pactum branch list` and `finish` on real databases and a real log, without a coordinator.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "../../tests/common/mod.rs"]
-mod common;
-#[path = "branch/listing.rs"]
 mod listing;
-#[path = "branch/log_away.rs"]
 mod log_away;
-#[path = "branch/mysql.rs"]
 mod mysql;
-#[path = "branch/overruling.rs"]
 mod overruling;
-#[path = "branch/same_answer.rs"]
 mod same_answer;
-#[path = "branch/scene.rs"]
 mod scene;
-mod support;
 
 use std::process::Stdio;
 
+use crate::support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until, wait};
 use pactum_coordinator::decision_log::AuditKind;
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 use scene::Scene;
-use support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until, wait};
 
 fn gid(name: &pactum_core::id::PreparedName) -> String {
     name.id.gid.to_string()

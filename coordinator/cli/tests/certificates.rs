@@ -1,17 +1,13 @@
 //! The messages for TLS problems: a wrong scheme, an expired certificate, and certificates made with the commands in
 //! PostgreSQL's manual.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::support::{Coordinator, assert_exit, run, serve, stderr, stdout};
 use pactum_postgres_server::PostgresServer;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
-use support::{Coordinator, assert_exit, run, serve, stderr, stdout};
 
 /// Writes a CA certificate, and a server certificate that expires in this year, with its key. Returns their paths.
 fn certificates(directory: &Path, year: i32) -> [String; 3] {
@@ -137,7 +133,7 @@ fn a_log_with_a_certificate_of_postgresqls_own_recipe_is_told_what_is_wrong_with
             "{}?sslmode=verify-full&sslrootcert={ca}",
             server.superuser_url().replace("127.0.0.1", "localhost")
         );
-        let refused = support::until("the server speaks TLS", || {
+        let refused = crate::support::until("the server speaks TLS", || {
             let refused = run(&["log", "status", "--log", &url]);
             let is_new = stderr(&refused).contains("certificate");
             is_new.then_some(refused)

@@ -1,16 +1,12 @@
 //! `pactum conformance`: wrong input is refused with the reason, and an interrupt stops the participant.
 //! `tests/tests/conformance.rs` checks participants.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
+use crate::support::{LONG, assert_exit, pactum, run, stderr, stdout};
 use pactum_postgres_server::PostgresServer;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use support::{LONG, assert_exit, pactum, run, stderr, stdout};
 
 #[test]
 fn the_rules_are_listed_with_their_sections() {

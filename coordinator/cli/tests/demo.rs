@@ -1,15 +1,11 @@
 //! `pactum demo transfer` with its options, and that it leaves no processes or files behind.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::collections::BTreeSet;
 use std::process::Stdio;
 
+use crate::support::{assert_exit, pactum, run, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
-use support::{assert_exit, pactum, run, stderr, stdout};
 
 /// Runs the demo, which must succeed, and returns its JSON object.
 fn transfer(args: &[&str]) -> Value {
@@ -186,16 +182,16 @@ fn no_child_outlives_the_command_however_that_ends() {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let children = support::until("three children run", || {
+        let children = crate::support::until("three children run", || {
             Some(children_of(parent.id())).filter(|children| children.len() == 3)
         });
-        support::send(&parent, signal);
-        let status = support::wait(&mut parent);
+        crate::support::send(&parent, signal);
+        let status = crate::support::wait(&mut parent);
         if signal != Signal::KILL {
             assert_eq!(status.code(), Some(130), "{signal:?}");
         }
         for child in children {
-            support::until("the child has ended", || (!runs(child)).then_some(()));
+            crate::support::until("the child has ended", || (!runs(child)).then_some(()));
         }
         let left: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
         assert!(left.is_empty(), "{signal:?} left {left:?}");

@@ -2,21 +2,13 @@
 //! the commands of docs/install.md up to the first commit on PostgreSQL.
 //!
 //! Nothing is installed into this system, and no container is started.
-#![allow(clippy::unwrap_used, reason = "tests")]
 
-#[path = "deployment/container.rs"]
 mod container;
-#[path = "deployment/installed.rs"]
 mod installed;
-#[path = "deployment/kubernetes.rs"]
 mod kubernetes;
-#[path = "deployment/manual.rs"]
 mod manual;
-#[path = "deployment/package.rs"]
 mod package;
-#[path = "deployment/service.rs"]
 mod service;
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -59,7 +51,7 @@ fn open_directory() -> tempfile::TempDir {
 #[track_caller]
 fn succeed(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let (said, told) = (support::stdout(&output), support::stderr(&output));
+    let (said, told) = (crate::support::stdout(&output), crate::support::stderr(&output));
     assert!(output.status.success(), "{command:?}\nstdout:\n{said}\nstderr:\n{told}");
     said
 }

@@ -1,15 +1,11 @@
 //! `pactum check`, `doctor`, `debug bundle` and `config`, with real coordinators and real logs.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout};
 use pactum_postgres_server::PostgresServer;
-use support::{Coordinator, assert_exit, pactum, run, stderr, stdout};
 
 fn serve(log: &str) -> Coordinator {
     let addresses = ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "-o", "json"];
@@ -69,7 +65,7 @@ fn a_check_sees_a_log_that_is_gone() {
     assert_exit(&coordinator.ask(&["check"]), 0);
     assert_exit(&coordinator.ask(&["check", "--min-standbys", "1"]), 1);
     server.stop().unwrap();
-    let critical = support::until("the coordinator has noticed", || {
+    let critical = crate::support::until("the coordinator has noticed", || {
         let seen = coordinator.ask(&["check"]);
         (seen.status.code() == Some(2)).then_some(seen)
     });

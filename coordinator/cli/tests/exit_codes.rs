@@ -1,15 +1,11 @@
 //! Each exit code of the command, with a scripted server.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::Stdio;
 
-use support::scripted::Server;
-use support::{assert_exit, pactum, run, stderr, stdout};
+use crate::support::scripted::Server;
+use crate::support::{assert_exit, pactum, run, stderr, stdout};
 
 #[test]
 fn each_kind_of_answer_has_its_exit_code_and_names_its_error() {
@@ -115,8 +111,8 @@ fn an_interrupt_has_its_own_code() {
     let mut line = String::new();
     BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
     assert!(line.contains("ACTIVE"), "{line}");
-    support::send(&child, rustix::process::Signal::INT);
-    assert_eq!(support::wait(&mut child).code(), Some(130));
+    crate::support::send(&child, rustix::process::Signal::INT);
+    assert_eq!(crate::support::wait(&mut child).code(), Some(130));
 }
 
 #[test]

@@ -1,11 +1,7 @@
 //! `pactum log status`, `doubt` and `release`, with a log in a file and with one in PostgreSQL.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
+use crate::support::{assert_exit, run, stderr, stdout};
 use pactum_postgres_server::PostgresServer;
-use support::{assert_exit, run, stderr, stdout};
 
 fn document(args: &[&str]) -> serde_json::Value {
     let answer = run(&[args, &["-o", "json"]].concat());

@@ -1,17 +1,13 @@
 //! A log on three servers, as operators see it with the command, in the metrics and in the console, while one or two of
 //! the servers are stopped. And how a log gets there.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Output;
 
+use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout, until};
 use pactum_postgres_server::PostgresServer;
 use serde_json::Value;
-use support::{Coordinator, assert_exit, pactum, run, stderr, stdout, until};
 
 struct Scene {
     servers: [PostgresServer; 3],

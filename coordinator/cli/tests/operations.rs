@@ -1,8 +1,5 @@
 //! Runs every command of docs/operations.md and docs/security.md in order, with real processes and databases. The test
 //! fails if a command's exit code differs from the one in the manual.
-#![allow(clippy::unwrap_used, reason = "tests")]
-
-mod support;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -10,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use support::{pactum, until};
+use crate::support::{pactum, until};
 
 /// The manual's pages.
 const OPERATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations.md");
@@ -237,7 +234,7 @@ fn certificates_made_as_the_manual_says_are_taken_by_both_sides() {
 
 #[test]
 fn mutual_tls_between_three_processes_is_as_the_manual_says() {
-    support::build_example("publisher");
+    crate::support::build_example("publisher");
     let part = part(SECURITY, "secure");
     let mut shell = Shell::new(&part, []);
     for line in &part.lines {
@@ -286,7 +283,7 @@ impl Scene {
 
 impl Drop for Scene {
     fn drop(&mut self) {
-        support::send(&self.demo, rustix::process::Signal::INT);
+        crate::support::send(&self.demo, rustix::process::Signal::INT);
         drop(self.demo.wait());
     }
 }

@@ -1,14 +1,12 @@
 //! A coordinator sends its spans to an OpenTelemetry collector. They belong to the application's trace, or after
 //! recovery link to it.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-mod support;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use crate::support::{Coordinator, LONG, pactum};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -22,7 +20,6 @@ use pactum_proto::v1::participant_message::Message as Up;
 use pactum_proto::v1::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use rustix::process::Signal;
-use support::{Coordinator, LONG, pactum};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::{Channel, Server};

@@ -1,8 +1,5 @@
 //! Runs all commands of docs/http.md in one shell, as they are written. Only the addresses are replaced, and `cargo`
 //! does nothing, because the programs are built already.
-#![allow(clippy::unwrap_used, reason = "tests")]
-
-mod support;
 
 use std::fs::{File, read_to_string};
 use std::net::TcpListener;
@@ -76,7 +73,7 @@ fn play(page: &str) -> Played {
     let (printed, errors) = (directory.path().join("printed"), directory.path().join("errors"));
     // A group of its own, so that the services end with it.
     let mut shell = Command::new("sh");
-    support::without_settings(&mut shell);
+    crate::support::without_settings(&mut shell);
     let mut shell = shell
         .args(["-ec", &format!("cargo() {{ :; }}\n{commands}")])
         .current_dir(directory.path())
@@ -99,7 +96,7 @@ fn play(page: &str) -> Played {
 
 #[test]
 fn curl_moves_money_between_two_services_as_the_manual_says() {
-    support::build_example("bank");
+    crate::support::build_example("bank");
     let page = read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http.md")).unwrap();
     let Played { printed, errors, ended, server } = play(&page);
     assert_eq!(printed, blocks(&page, "text"), "{errors}");

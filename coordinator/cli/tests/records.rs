@@ -1,16 +1,12 @@
 //! The audit, tokens, lists with `--watch`, and the explanations of error codes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 
+use crate::support::scripted::{AUDIT_ENTRIES, Server};
+use crate::support::{assert_exit, pactum, run, stderr, stdout};
 use pactum_proto::error::ErrorCode;
-use support::scripted::{AUDIT_ENTRIES, Server};
-use support::{assert_exit, pactum, run, stderr, stdout};
 
 #[test]
 fn an_audit_is_exported_page_by_page_verified_and_never_written_over() {
@@ -49,7 +45,7 @@ fn an_audit_is_exported_page_by_page_verified_and_never_written_over() {
 fn an_export_that_was_tampered_with_or_cut_off_is_found() {
     let server = Server::start();
     let text = stdout(&server.ask(&["audit", "export"]));
-    let entries = support::scripted::audit();
+    let entries = crate::support::scripted::audit();
     let last = entries.last().unwrap();
     let kept = format!("{}:{:?}", last.number, last.hash);
     let directory = tempfile::tempdir().unwrap();
@@ -187,8 +183,8 @@ fn a_watched_list_is_left_by_an_interrupt() {
         pactum(&["tx", "list", "--watch", "--server", &server.url]).stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-    support::send(&child, rustix::process::Signal::INT);
-    assert_eq!(support::wait(&mut child).code(), Some(130));
+    crate::support::send(&child, rustix::process::Signal::INT);
+    assert_eq!(crate::support::wait(&mut child).code(), Some(130));
 }
 
 #[test]

@@ -1,14 +1,10 @@
 //! This version reads logs that released versions wrote. `tests/compat/README.md` describes their contents.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::path::{Path, PathBuf};
 
+use crate::support::{Coordinator, assert_exit, run, stdout};
 use pactum_postgres_server::PostgresServer;
 use serde_json::Value;
-use support::{Coordinator, assert_exit, run, stdout};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat").join(name)
@@ -16,7 +12,7 @@ fn fixture(name: &str) -> PathBuf {
 
 /// Starts a coordinator with an old log. It deletes no records.
 fn serve(log: &str) -> Coordinator {
-    Coordinator::start(support::serve(log, &["--set", "retention=36500days"]))
+    Coordinator::start(crate::support::serve(log, &["--set", "retention=36500days"]))
 }
 
 #[track_caller]

@@ -1,11 +1,8 @@
 //! `dev`, `serve` and `log migrate` as separate processes, and the operators' commands with them.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::net::TcpListener;
 
+use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout};
 use pactum::participant::{Enlister, Participant};
 use pactum::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 use pactum::{AbortReason, BranchId, Cluster, Pactum, ResourceName};
@@ -15,7 +12,6 @@ use pactum_core::vote::Evidence;
 use pactum_proto::v1;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use rustix::process::Signal;
-use support::{Coordinator, assert_exit, pactum, run, stderr, stdout};
 
 /// A resource that votes yes and does nothing.
 #[derive(Debug)]
@@ -129,7 +125,7 @@ async fn operators_see_list_and_resolve_what_a_dev_coordinator_does() {
     assert_exit(&refused, 6);
     assert!(stderr(&refused).contains("ALREADY_COMMITTED (PACTUM-0007)"), "{}", stderr(&refused));
     // The end of its branches is recorded with a delay.
-    let state = support::until("its end is recorded", || {
+    let state = crate::support::until("its end is recorded", || {
         let finished = coordinator.ask(&["tx", "list", "--finished", "-o", "json"]);
         let json: serde_json::Value = serde_json::from_str(&stdout(&finished)).unwrap();
         let order =
@@ -171,7 +167,7 @@ fn dev_tells_where_it_serves_and_what_to_type_and_keeps_its_log() {
             .stderr(std::process::Stdio::piped())
             .spawn()
             .unwrap();
-    let text = support::until("it is ready", || std::fs::read_to_string(&ready).ok());
+    let text = crate::support::until("it is ready", || std::fs::read_to_string(&ready).ok());
     let addresses: serde_json::Value = serde_json::from_str(&text).unwrap();
     let admin = addresses["admin"].as_str().unwrap().to_owned();
     assert_exit(&run(&["tx", "list", "--server", &admin]), 0);
@@ -181,8 +177,8 @@ fn dev_tells_where_it_serves_and_what_to_type_and_keeps_its_log() {
     assert_exit(&second, 6);
     assert!(stderr(&second).contains("LOG_IN_USE (PACTUM-0035)"), "{}", stderr(&second));
 
-    support::send(&child, Signal::INT);
-    assert_eq!(support::wait(&mut child).code(), Some(0));
+    crate::support::send(&child, Signal::INT);
+    assert_eq!(crate::support::wait(&mut child).code(), Some(0));
     let output = child.wait_with_output().unwrap();
     let page = stdout(&output);
     assert!(page.contains(&admin) && page.contains("pactum demo transfer"), "{page}");

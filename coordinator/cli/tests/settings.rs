@@ -1,14 +1,10 @@
 //! Settings from the command line, files and the environment: what `serve` accepts and refuses, its messages, and that
 //! `config check` agrees.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
 use std::path::Path;
 use std::process::{Command, Output};
 
-use support::{Coordinator, assert_exit, pactum, run, stderr, stdout};
+use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout};
 
 /// Options for any free ports.
 const FREE: [&str; 4] = ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"];

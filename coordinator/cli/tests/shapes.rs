@@ -1,14 +1,10 @@
 //! The JSON output for scripts: the name and a value of every field. New fields can be added here. Removing or renaming
 //! one breaks users' scripts.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
-
+use crate::support::samples::{GID, INCARNATION, INSTANCE};
+use crate::support::scripted::Server;
+use crate::support::{assert_exit, stderr, stdout};
 use serde_json::{Value, json};
-use support::samples::{GID, INCARNATION, INSTANCE};
-use support::scripted::Server;
-use support::{assert_exit, stderr, stdout};
 
 /// Runs the command with `-o json` and returns its output.
 #[track_caller]
@@ -349,7 +345,7 @@ fn heuristics_and_participants_have_these_fields() {
 fn entries_of_the_audit_have_these_fields() {
     let server = Server::start();
     let list = document(&server, &["audit", "list", "--after", "1", "--limit", "1"], 0);
-    let entry = &support::scripted::audit()[1];
+    let entry = &crate::support::scripted::audit()[1];
     let wanted = json!({
         "number": 2,
         "at": "2026-01-31T02:41:18.152Z",

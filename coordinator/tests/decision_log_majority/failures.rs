@@ -5,7 +5,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, LogView};
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::{Decision, LookUpResult, ProposalResult};
 
-use crate::fixture::{Fixture, look_up, new_databases, open, settled, write};
+use crate::decision_log_majority::fixture::{Fixture, look_up, new_databases, open, settled, write};
 
 #[tokio::test]
 async fn any_one_server_may_be_away() {

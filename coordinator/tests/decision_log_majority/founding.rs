@@ -3,7 +3,7 @@
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 
-use crate::fixture::{Fixture, new_databases, open};
+use crate::decision_log_majority::fixture::{Fixture, new_databases, open};
 
 async fn refused(urls: &[String]) -> String {
     open(urls).await.unwrap_err().to_string()

@@ -6,7 +6,7 @@ use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 
-use crate::fixture::{Fixture, look_up, new_databases, open, settled, write};
+use crate::decision_log_majority::fixture::{Fixture, look_up, new_databases, open, settled, write};
 
 fn options(urls: &[String]) -> Vec<PostgresLogOptions> {
     urls.iter().map(|url| PostgresLogOptions::from_url(url).unwrap()).collect()

@@ -7,7 +7,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, Proposal}
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 
-use crate::fixture::{Fixture, look_up, new_databases, open, settled, write};
+use crate::decision_log_majority::fixture::{Fixture, look_up, new_databases, open, settled, write};
 
 /// Ends `old` as if its process had died, with one commit left to finish, and returns the next incarnation.
 async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<&Proposal>) -> Incarnation {

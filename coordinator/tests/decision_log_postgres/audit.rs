@@ -10,7 +10,7 @@ use pactum_core::outcome::ProposalResult;
 use pactum_postgres_server::PostgresServer;
 use tokio::task::JoinSet;
 
-use crate::fixture::{Fixture, LIMIT, execute, open, server};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, execute, open, server};
 
 /// Writers at once.
 const ADDERS: u64 = 8;

@@ -8,7 +8,9 @@ use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::{PostgresServer, Restored};
 
-use crate::fixture::{Fixture, HOLD_GID_1, beat, execute, look_up, open, results, write};
+use crate::decision_log_postgres::fixture::{
+    Fixture, HOLD_GID_1, beat, execute, look_up, open, results, write,
+};
 
 async fn of_its_own() -> (PostgresServer, Fixture) {
     let server = PostgresServer::start().unwrap();

@@ -9,7 +9,7 @@ use pactum_core::id::Gid;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
 
-use crate::fixture::{Fixture, LIMIT, beat, look_up};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, beat, look_up};
 
 /// One URL for several servers with the same password.
 fn url_of(servers: &[&PostgresServer]) -> String {

@@ -8,7 +8,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, DecisionWriter, Proposa
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::ProposalResult;
 
-use crate::fixture::{Fixture, HOLD_GID_1, LIMIT, execute, lost, results, write};
+use crate::decision_log_postgres::fixture::{Fixture, HOLD_GID_1, LIMIT, execute, lost, results, write};
 
 #[tokio::test]
 async fn h8_ending_an_incarnation_waits_for_a_batch_that_saw_it_live() {

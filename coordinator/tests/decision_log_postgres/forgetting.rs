@@ -9,7 +9,7 @@ use pactum_core::id::TransactionId;
 use pactum_core::outcome::{Details, LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
 
-use crate::fixture::{Fixture, beat, execute, look_up, open};
+use crate::decision_log_postgres::fixture::{Fixture, beat, execute, look_up, open};
 
 /// Commits in a batch, and the number of batches.
 const BATCH: u64 = 500;

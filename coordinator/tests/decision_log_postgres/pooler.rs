@@ -8,7 +8,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, schema_version};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::{PgBouncer, PoolMode};
 
-use crate::fixture::{Fixture, execute, new_database, open, server};
+use crate::decision_log_postgres::fixture::{Fixture, execute, new_database, open, server};
 
 /// The address of a database through the pooler.
 fn through(pooler: &PgBouncer, url: &str) -> String {

@@ -13,7 +13,7 @@ use pactum_core::outcome::{Details, HeuristicOutcome, LookUpResult, ProposalResu
 use pactum_postgres_server::PostgresServer;
 use sqlx::{Connection as _, PgConnection};
 
-use crate::fixture::{Fixture, LIMIT, execute, new_database, open};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, execute, new_database, open};
 
 #[tokio::test]
 async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {

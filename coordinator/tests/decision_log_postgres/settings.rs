@@ -8,7 +8,7 @@ use pactum_coordinator::decision_log::{Access, DecisionLog as _, DecisionLogErro
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
 
-use crate::fixture::{Fixture, new_database, open, server};
+use crate::decision_log_postgres::fixture::{Fixture, new_database, open, server};
 
 #[tokio::test]
 async fn settings_that_could_lose_a_commit_are_refused_by_name() {

@@ -9,7 +9,9 @@ use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
 
-use crate::fixture::{Fixture, HOLD_GID_1, LIMIT, execute, lost, new_database, open, results, write};
+use crate::decision_log_postgres::fixture::{
+    Fixture, HOLD_GID_1, LIMIT, execute, lost, new_database, open, results, write,
+};
 
 #[tokio::test]
 async fn h8_a_cancelled_wait_for_a_synchronous_standby_is_unknown() {

@@ -12,7 +12,9 @@ use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use tokio::sync::mpsc;
 
-use crate::fixture::{Fixture, LIMIT, beat, execute, look_up, new_database, open, server};
+use crate::decision_log_postgres::fixture::{
+    Fixture, LIMIT, beat, execute, look_up, new_database, open, server,
+};
 
 /// A coordinator's writer on a log.
 struct Lanes {

@@ -1,6 +1,6 @@
 """Real coordinators, databases and services for the tests.
 
-`cargo test -p pactum-tests --test python_sdk` starts PostgreSQL, and sets the variables that are read here.
+`cargo test -p pactum-tests --test system python_sdk` starts PostgreSQL, and sets the variables that are read here.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 use pactum::resource::{MysqlResource, Resource as _};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 
-use crate::bank::{Bank, KINDS, pool, resource, run};
+use crate::mysql_resource::bank::{Bank, KINDS, pool, resource, run};
 
 /// [M3, M5, M7] Those that can be changed on a running server. `checks.rs` in the source has tests for all.
 #[tokio::test]
@@ -89,7 +89,7 @@ async fn a_new_database_needs_no_preparation_and_has_an_identity_of_its_own() {
 #[tokio::test]
 async fn a_pool_without_a_database_is_told_what_to_name() {
     for kind in KINDS {
-        let url = crate::bank::server(kind).url("");
+        let url = crate::mysql_resource::bank::server(kind).url("");
         let refused = resource(&url).check().await.unwrap_err().to_string();
         assert!(refused.contains("name it in their URL"), "{kind}: {refused}");
     }

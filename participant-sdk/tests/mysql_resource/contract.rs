@@ -4,7 +4,7 @@ use pactum::resource::{BeginOptions, BranchContext, MysqlResource, NoVote};
 use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
 
-use crate::bank::{Bank, KINDS, resource, write};
+use crate::mysql_resource::bank::{Bank, KINDS, resource, write};
 
 struct Ledger(Bank);
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pactum::resource::{BranchPresence, BranchQuestion, Resource as _};
 
-use crate::bank::{Bank, KINDS, until};
+use crate::mysql_resource::bank::{Bank, KINDS, until};
 
 #[tokio::test]
 async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {

@@ -6,7 +6,7 @@ use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
 use pactum_postgres_server::MysqlServer;
 
-use crate::bank::{Bank, KINDS, MARIADB, pool, resource, until, write, yes};
+use crate::mysql_resource::bank::{Bank, KINDS, MARIADB, pool, resource, until, write, yes};
 use crate::proxy::Proxy;
 
 const COMMITTED: Result<BranchOutcome, pactum::resource::HookError> = Ok(BranchOutcome::Committed);
@@ -53,7 +53,7 @@ async fn a_branch_whose_process_has_just_ended_is_committed_in_truth() {
 /// [M2] MariaDB answers OK every time, and commits nothing, if the owner's session was reset.
 #[tokio::test]
 async fn a_branch_whose_session_was_reset_is_not_taken_for_committed() {
-    let server = crate::bank::server(MARIADB);
+    let server = crate::mysql_resource::bank::server(MARIADB);
     let bank = Bank::open(MARIADB).await;
     let (proxy, process) = behind_proxy(server, &bank).await;
     let branch = bank.branch();
@@ -92,7 +92,7 @@ async fn a_branch_that_was_ended_by_hand_is_told_by_its_marker() {
 /// [D2]
 #[tokio::test]
 async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_the_marker() {
-    let server = crate::bank::server(MARIADB);
+    let server = crate::mysql_resource::bank::server(MARIADB);
     let bank = Bank::open(MARIADB).await;
     let (proxy, process) = behind_proxy(server, &bank).await;
     for (entry, lost) in [(1, "XA COMMIT"), (2, "XA ROLLBACK")] {
@@ -120,7 +120,7 @@ async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_the_marker() {
 /// [D1]
 #[tokio::test]
 async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
-    let server = crate::bank::server(MARIADB);
+    let server = crate::mysql_resource::bank::server(MARIADB);
     let bank = Bank::open(MARIADB).await;
     let (proxy, process) = behind_proxy(server, &bank).await;
     let branch = bank.branch();

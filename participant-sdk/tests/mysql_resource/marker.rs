@@ -7,7 +7,7 @@ use pactum::resource::{BeginOptions, BranchPresence, BranchQuestion, RegisterAns
 use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
 
-use crate::bank::{Bank, KINDS, write};
+use crate::mysql_resource::bank::{Bank, KINDS, write};
 
 /// [H5] Whoever asks while the branch is about to commit waits for it, or is told that it is not known yet.
 #[tokio::test]

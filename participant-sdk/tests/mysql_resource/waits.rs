@@ -9,7 +9,7 @@ use pactum_postgres_server::MysqlKind;
 use sqlx::MySqlConnection;
 use tokio::task::JoinHandle;
 
-use crate::bank::{Bank, KINDS, resource, until};
+use crate::mysql_resource::bank::{Bank, KINDS, resource, until};
 
 async fn change(session: &mut MySqlConnection, entry: i64) -> Result<(), sqlx::Error> {
     let change = sqlx::query("UPDATE ledger SET amount = amount + 1 WHERE entry = ?");

@@ -10,7 +10,7 @@ use pactum_core::vote::AbortReason;
 use pactum_postgres_server::MysqlKind;
 use sqlx::{Connection as _, MySqlConnection};
 
-use crate::bank::{Bank, KINDS, MARIADB, pool, write, yes};
+use crate::mysql_resource::bank::{Bank, KINDS, MARIADB, pool, write, yes};
 
 fn no(vote: Result<Prepared, AbortReason>) -> AbortReason {
     match vote {
@@ -269,7 +269,7 @@ async fn a_branch_has_the_isolation_asked_for() {
             let mut work = testing::begin_mysql(&bank.resource, &branch, options).await.unwrap();
             write(&mut work, 1).await;
             // The list is renewed only now and then.
-            let found = crate::bank::until("the transaction is listed", async || {
+            let found = crate::mysql_resource::bank::until("the transaction is listed", async || {
                 let rows: Vec<String> = sqlx::query_scalar(
                     "SELECT trx_isolation_level FROM information_schema.innodb_trx WHERE trx_rows_modified = 1",
                 )

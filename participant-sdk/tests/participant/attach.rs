@@ -6,9 +6,9 @@ use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
 
-use crate::coordinator::{Coordinator, prepare};
-use crate::memory::Memory;
-use crate::{OWNER, World, participant};
+use crate::participant::coordinator::{Coordinator, prepare};
+use crate::participant::memory::Memory;
+use crate::participant::{OWNER, World, participant};
 
 #[tokio::test]
 async fn a_participant_says_first_who_it_is() {

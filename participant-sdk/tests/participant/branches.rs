@@ -8,9 +8,11 @@ use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 use pactum_proto::v1::register_answer::Register;
 use pactum_proto::v1::vote::Vote;
 
-use crate::coordinator::{Coordinator, abort, commit, one_phase, prepare, prepare_operation, settle};
-use crate::memory::{AtPrepare, Held, Memory};
-use crate::{OWNER, World, id, participant};
+use crate::participant::coordinator::{
+    Coordinator, abort, commit, one_phase, prepare, prepare_operation, settle,
+};
+use crate::participant::memory::{AtPrepare, Held, Memory};
+use crate::participant::{OWNER, World, id, participant};
 
 fn yes(execution: &str) -> Vote {
     Vote::Commit(v1::Evidence { execution: execution.into(), anchor: String::new() })

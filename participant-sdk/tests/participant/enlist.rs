@@ -8,9 +8,9 @@ use pactum_proto::error::{ErrorCode, call_error};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 
-use crate::coordinator::{Coordinator, Stream};
-use crate::memory::{Held, Memory};
-use crate::{OWNER, World, context, id, participant};
+use crate::participant::coordinator::{Coordinator, Stream};
+use crate::participant::memory::{Held, Memory};
+use crate::participant::{OWNER, World, context, id, participant};
 
 const BRANCH: BranchId = BranchId::new(4);
 
@@ -162,7 +162,7 @@ async fn an_enlistment_ends_with_the_time_of_its_transaction() {
     world.bank.until(|calls| calls.len() == 2).await;
 
     let stranger = ResourceName::new("bank-z").unwrap();
-    let unknown = enlister.enlist(&crate::context(OWNER), &stranger, BRANCH).await;
+    let unknown = enlister.enlist(&crate::participant::context(OWNER), &stranger, BRANCH).await;
     assert_eq!(unknown, Err(EnlistError::UnknownResource { resource: stranger }));
 }
 

@@ -12,10 +12,10 @@ use pactum_proto::v1::BranchOutcome as Outcome;
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
 
-use crate::coordinator::{Coordinator, Stream, commit, prepare, prepare_operation};
-use crate::memory::{Held, Memory};
 use crate::network::Network;
-use crate::{OWNER, id, until};
+use crate::participant::coordinator::{Coordinator, Stream, commit, prepare, prepare_operation};
+use crate::participant::memory::{Held, Memory};
+use crate::participant::{OWNER, id, until};
 
 /// Two resources of one participant.
 struct World {

@@ -10,10 +10,10 @@ use pactum_proto::v1;
 use pactum_proto::v1::inquiry_answer::Answer;
 use tokio::time::{Instant, sleep};
 
-use crate::coordinator::{Coordinator, Stream, prepare};
-use crate::memory::{Held, Memory};
 use crate::network::Network;
-use crate::{context, id, until};
+use crate::participant::coordinator::{Coordinator, Stream, prepare};
+use crate::participant::memory::{Held, Memory};
+use crate::participant::{context, id, until};
 
 /// Longer than any test.
 const NEVER: Duration = Duration::from_hours(1);

@@ -6,10 +6,10 @@ use std::time::Duration;
 use pactum::participant::{Participant, SessionState, SessionStatus};
 use tokio::time::{Instant, sleep};
 
-use crate::coordinator::Coordinator;
-use crate::memory::Memory;
 use crate::network::Network;
-use crate::until;
+use crate::participant::coordinator::Coordinator;
+use crate::participant::memory::Memory;
+use crate::participant::until;
 
 /// Longer than any delay of the SDK.
 const LONG: Duration = Duration::from_mins(2);

@@ -17,12 +17,12 @@ use pactum_proto::v1::BranchPresence as Presence;
 use pactum_proto::v1::vote::Vote;
 use tokio::time::Instant;
 
-use crate::coordinator::{
+use crate::network::Network;
+use crate::participant::coordinator::{
     Coordinator, Stream, abort, commit, examine, overrule, prepare, prepare_operation, set_draining,
 };
-use crate::memory::{Held, Memory};
-use crate::network::Network;
-use crate::{OWNER, World, context, id, until};
+use crate::participant::memory::{Held, Memory};
+use crate::participant::{OWNER, World, context, id, until};
 
 impl World {
     /// Enlists a branch and prepares it as the execution `x1`.
@@ -44,7 +44,7 @@ async fn each_branch_asked_for_is_answered_with_what_is_held_of_it() {
     let mut world = World::start().await;
     let (id, prepared) = world.prepared().await;
     let (open_id, open) = world.enlisted().await;
-    let (other, unheard) = (crate::id(OWNER).into(), world.branch(99));
+    let (other, unheard) = (crate::participant::id(OWNER).into(), world.branch(99));
     let asked = [(&open_id, &open), (&id, &prepared), (&other, &unheard)];
     world.stream.send([examine(41, "bank-a", &asked)]).await;
     let answer = world.stream.examined().await;

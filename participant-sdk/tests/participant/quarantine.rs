@@ -7,10 +7,10 @@ use pactum::participant::Participant;
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_proto::v1::inquiry_answer::Answer;
 
-use crate::coordinator::{Coordinator, Stream};
-use crate::memory::{Held, Memory};
 use crate::network::Network;
-use crate::{OWNER, id, until};
+use crate::participant::coordinator::{Coordinator, Stream};
+use crate::participant::memory::{Held, Memory};
+use crate::participant::{OWNER, id, until};
 
 async fn world(network: &Network, bank: &Memory) -> (Coordinator, Stream, Participant) {
     let mut coordinator = Coordinator::listen(network, &["one:1"]);

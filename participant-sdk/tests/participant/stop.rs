@@ -6,9 +6,9 @@ use pactum::BranchId;
 use pactum::observe::Observer;
 use pactum::participant::{EnlistError, Participant};
 
-use crate::coordinator::{Coordinator, commit, prepare};
-use crate::memory::{Held, Memory};
-use crate::{OWNER, World, context};
+use crate::participant::coordinator::{Coordinator, commit, prepare};
+use crate::participant::memory::{Held, Memory};
+use crate::participant::{OWNER, World, context};
 
 #[tokio::test]
 async fn shutting_down_ends_what_is_open_and_leaves_what_is_prepared() {

@@ -8,7 +8,7 @@ use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
 use sqlx::Connection as _;
 
-use crate::bank::{Bank, pool, until, write, yes};
+use crate::postgres_resource::bank::{Bank, pool, until, write, yes};
 
 /// sqlx 0.9: if a begin is dropped, its session stays inside a transaction, and the next plain INSERT on it
 /// is lost. The test cancels begins at many points and checks from another connection.

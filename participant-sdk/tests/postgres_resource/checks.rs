@@ -3,7 +3,7 @@
 use pactum::resource::{PostgresResource, Resource};
 use pactum_postgres_server::PostgresServer;
 
-use crate::bank::{Bank, resource, server};
+use crate::postgres_resource::bank::{Bank, resource, server};
 
 #[tokio::test]
 async fn it_says_which_database_it_is_and_whether_it_keeps_markers() {

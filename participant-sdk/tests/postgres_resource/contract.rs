@@ -4,7 +4,7 @@ use pactum::resource::{BeginOptions, BranchContext, NoVote, PostgresResource, St
 use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
 
-use crate::bank::{Bank, resource};
+use crate::postgres_resource::bank::{Bank, resource};
 
 #[derive(Default)]
 struct Options {
@@ -55,7 +55,7 @@ impl Fixture for Ledger {
     ) -> Result<(), String> {
         let mut work =
             testing::begin(resource, branch, BeginOptions::new()).await.map_err(|error| error.to_string())?;
-        crate::bank::write(&mut work, key.cast_signed()).await;
+        crate::postgres_resource::bank::write(&mut work, key.cast_signed()).await;
         work.enlist().await.map_err(|error| error.to_string())
     }
 

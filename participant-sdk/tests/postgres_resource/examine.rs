@@ -4,7 +4,7 @@ use pactum::resource::{BranchContext, BranchFinding, BranchPresence, BranchQuest
 use pactum_core::vote::Evidence;
 use sqlx::{Connection as _, PgConnection};
 
-use crate::bank::{Bank, resource, server, until, write, yes};
+use crate::postgres_resource::bank::{Bank, resource, server, until, write, yes};
 
 async fn shown(
     resource: &impl Resource,

@@ -6,7 +6,7 @@ use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 use pactum_postgres_server::PostgresServer;
 
-use crate::bank::{Bank, resource, server, until};
+use crate::postgres_resource::bank::{Bank, resource, server, until};
 
 const HAZARD: BranchOutcome = BranchOutcome::Heuristic(HeuristicOutcome::Hazard);
 const ABORTED: BranchOutcome = BranchOutcome::Heuristic(HeuristicOutcome::Aborted);
@@ -122,9 +122,9 @@ async fn another_execution_goes_only_once_the_decided_one_is_known_committed() {
         let (branch, decided) = bank.prepared(key).await;
         bank.by_hand(verb, &branch).await;
         let mut work = bank.begin(&branch).await;
-        crate::bank::write(&mut work, key ^ 1).await;
+        crate::postgres_resource::bank::write(&mut work, key ^ 1).await;
         work.enlist().await.unwrap();
-        let other = crate::bank::yes(bank.resource.prepare(&branch, None).await);
+        let other = crate::postgres_resource::bank::yes(bank.resource.prepare(&branch, None).await);
         for prepared in [Some(&other), None] {
             let outcome = bank.resource.commit(&branch, &decided, prepared).await;
             assert_eq!(outcome.as_ref(), Ok(&expected));

@@ -6,7 +6,7 @@ use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 
-use crate::bank::{Bank, write, yes};
+use crate::postgres_resource::bank::{Bank, write, yes};
 
 const HAZARD: BranchOutcome = BranchOutcome::Heuristic(HeuristicOutcome::Hazard);
 

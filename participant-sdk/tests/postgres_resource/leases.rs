@@ -8,7 +8,7 @@ use pactum::resource::{
 };
 use pactum::{AbortReason, Lease, LeaseError, Statement, testing};
 
-use crate::bank::{Bank, PATIENCE, pool, server, until, write, yes};
+use crate::postgres_resource::bank::{Bank, PATIENCE, pool, server, until, write, yes};
 use crate::proxy::Proxy;
 
 const NAME: &str = "pay interest";

@@ -9,7 +9,7 @@ use pactum::{AbortKind, AbortReason, testing};
 use pactum_postgres_server::PostgresServer;
 use sqlx::Connection as _;
 
-use crate::bank::{Bank, write, yes};
+use crate::postgres_resource::bank::{Bank, write, yes};
 
 const NAME: &str = "accounts";
 

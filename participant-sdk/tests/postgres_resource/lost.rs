@@ -9,7 +9,7 @@ use pactum_core::outcome::BranchOutcome;
 use sqlx::Connection as _;
 use tokio::time::timeout;
 
-use crate::bank::{Bank, PATIENCE, resource, server, until, write, yes};
+use crate::postgres_resource::bank::{Bank, PATIENCE, resource, server, until, write, yes};
 use crate::proxy::Proxy;
 
 async fn behind_proxy(bank: &Bank) -> (Proxy, PostgresResource) {

@@ -5,7 +5,7 @@ use pactum::{AbortKind, testing};
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use sqlx::Connection as _;
 
-use crate::bank::{Bank, until, write};
+use crate::postgres_resource::bank::{Bank, until, write};
 
 fn aborted(answer: &RegisterAnswer) -> bool {
     matches!(answer, RegisterAnswer::Aborted(_))

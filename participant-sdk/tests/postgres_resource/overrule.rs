@@ -5,7 +5,7 @@ use pactum::resource::{BranchPresence, Resource};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 
-use crate::bank::{Bank, resource, server, write, yes};
+use crate::postgres_resource::bank::{Bank, resource, server, write, yes};
 use crate::proxy::Proxy;
 
 /// D8: a later decision finds out how the branch ended.

@@ -7,7 +7,7 @@ use pactum_postgres_server::{PgBouncer, PoolMode};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{ConnectOptions as _, Row as _};
 
-use crate::bank::{Bank, PATIENCE, server, write, yes};
+use crate::postgres_resource::bank::{Bank, PATIENCE, server, write, yes};
 
 /// Options as the manual recommends: sqlx sends one parameter that `PgBouncer` refuses by default.
 fn options(pooler: &PgBouncer, bank: &Bank) -> PgConnectOptions {

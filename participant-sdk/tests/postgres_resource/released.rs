@@ -9,7 +9,7 @@ use pactum_core::id::PreparedName;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
 
-use crate::bank::{PATIENCE, resource, server};
+use crate::postgres_resource::bank::{PATIENCE, resource, server};
 
 const DUMP_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat/participant.sql");
 

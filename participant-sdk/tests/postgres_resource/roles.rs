@@ -8,7 +8,7 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::outcome::BranchOutcome;
 use sqlx::AssertSqlSafe;
 
-use crate::bank::{Bank, resource, server, write, yes};
+use crate::postgres_resource::bank::{Bank, resource, server, write, yes};
 
 /// Creates a role that may use the ledger. Its name needs quotes.
 async fn role(bank: &Bank, kind: &str) -> String {

@@ -5,7 +5,7 @@ use pactum::resource::{BeginOptions, PostgresBranch, PostgresResource, Resource}
 use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
 
-use crate::bank::{Bank, pool, resource, server, until, write, yes};
+use crate::postgres_resource::bank::{Bank, pool, resource, server, until, write, yes};
 use crate::proxy::Proxy;
 
 /// Otherwise each attempt could wait half a minute for one dead connection after the other.

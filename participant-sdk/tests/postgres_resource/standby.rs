@@ -8,7 +8,7 @@ use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::outcome::BranchOutcome;
 use pactum_postgres_server::PostgresServer;
 
-use crate::bank::{Bank, pool, resource, until, yes};
+use crate::postgres_resource::bank::{Bank, pool, resource, until, yes};
 use crate::proxy::Proxy;
 
 /// The address first led to the old primary, which is now a standby, and now leads to the new one. Existing

@@ -9,7 +9,7 @@ use pactum::resource::{
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::AbortReason;
 
-use crate::bank::{Bank, yes};
+use crate::postgres_resource::bank::{Bank, yes};
 
 /// Runs the statements in a branch of their own, up to the vote.
 async fn vote(

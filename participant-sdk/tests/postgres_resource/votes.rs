@@ -10,7 +10,7 @@ use pactum_core::vote::AbortReason;
 use pactum_postgres_server::PostgresServer;
 use sqlx::PgConnection;
 
-use crate::bank::{Bank, write, yes};
+use crate::postgres_resource::bank::{Bank, write, yes};
 
 async fn xid(session: &mut PgConnection) -> u64 {
     let xid: String =
@@ -162,7 +162,7 @@ async fn a_branch_begun_read_only_that_wrote_all_the_same_is_prepared() {
 #[tokio::test]
 async fn a_write_through_a_foreign_table_is_not_read_only() {
     let bank = Bank::open().await;
-    let server = crate::bank::server();
+    let server = crate::postgres_resource::bank::server();
     let database = bank.url.rsplit('/').next().unwrap();
     let password = bank.url.split([':', '@']).nth(2).unwrap();
     let sql = format!(

@@ -9,8 +9,8 @@ use pactum_proto::frames::{read, write};
 use pactum_proto::v1;
 use prost::Message as _;
 
-use crate::samples::{TRACEPARENT, branch, branches, evidences, id, operation, submitted};
-use crate::types;
+use crate::frames::samples::{TRACEPARENT, branch, branches, evidences, id, operation, submitted};
+use crate::frames::types;
 
 /// The message with each single bit flipped; with each byte replaced, left out or doubled; and cut off at each
 /// byte.

@@ -12,8 +12,8 @@ use pactum_proto::v1::pipeline_answer::Answer;
 use pactum_proto::v1::pipeline_call::Call;
 use prost::Message as _;
 
-use crate::samples::{branch, evidences, id, submitted};
-use crate::types::{answer, down, finished, up, vote};
+use crate::frames::samples::{branch, evidences, id, submitted};
+use crate::frames::types::{answer, down, finished, up, vote};
 
 fn wire_vote(change: impl FnOnce(&mut v1::Vote)) -> Vec<u8> {
     let mut vote = v1::Vote {
@@ -274,6 +274,6 @@ fn the_entries_of_a_batch_are_those_of_one_field() {
 fn a_nil_incarnation_is_what_both_ways_take() {
     let id = TransactionId { incarnation: pactum_core::id::Incarnation::NIL, ..id() };
     let bytes = write::abort(id, &branch());
-    assert_eq!(read::coordinator_message(&bytes), crate::types::coordinator_message(&bytes));
+    assert_eq!(read::coordinator_message(&bytes), crate::frames::types::coordinator_message(&bytes));
     assert!(read::coordinator_message(&bytes).is_some());
 }

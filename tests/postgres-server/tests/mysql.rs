@@ -1,7 +1,5 @@
 //! Throw-away MariaDB and MySQL servers, on the real binaries of this machine.
 
-#![allow(clippy::unwrap_used, reason = "helpers of a test may panic like the test itself")]
-
 use std::time::Duration;
 
 use pactum_postgres_server::{MysqlKind, MysqlServer, ServerError};

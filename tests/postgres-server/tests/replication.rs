@@ -1,7 +1,5 @@
 //! Standbys, promotion and restores, on the real binaries of this machine.
 
-#![allow(clippy::unwrap_used, reason = "helpers of a test may panic like the test itself")]
-
 use pactum_postgres_server::{PostgresServer, Restored, ServerError};
 
 fn count(server: &PostgresServer) -> String {

@@ -1,6 +1,5 @@
 //! The throw-away servers on the real binaries of this machine.
 
-#![allow(clippy::unwrap_used, reason = "helpers of a test may panic like the test itself")]
 #![allow(clippy::print_stdout, reason = "one test is the parent of another and reads what it prints")]
 
 use std::any::Any;
@@ -179,7 +178,7 @@ fn the_binaries_are_found() {
 fn a_server_does_not_outlive_a_killed_parent() {
     for kind in KINDS {
         let mut holder = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "the_binaries_are_found", "--nocapture"])
+            .args(["--exact", "server::the_binaries_are_found", "--nocapture"])
             .env("PACTUM_SERVER_TEST_HOLD", kind)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -8,8 +8,8 @@ use pactum_tests::wait::eventually;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use crate::browser::{Browser, Kind};
-use crate::scene::Scene;
+use crate::console::browser::{Browser, Kind};
+use crate::console::scene::Scene;
 
 /// The last six digits of a gid, which operators type to confirm.
 fn tail(gid: &str) -> &str {

@@ -1,7 +1,7 @@
 //! Layout and accessibility of the console's pages.
 
-use crate::browser::{Browser, Kind};
-use crate::scene::Scene;
+use crate::console::browser::{Browser, Kind};
+use crate::console::scene::Scene;
 
 /// All pages, with a name for the screenshot.
 fn pages(gid: &str) -> Vec<(&'static str, String)> {

@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::acts::confirm;
-use crate::browser::{Browser, Kind};
+use crate::console::acts::confirm;
+use crate::console::browser::{Browser, Kind};
 
 /// The path of the command `pactum`, beside the test programs.
 fn pactum() -> PathBuf {

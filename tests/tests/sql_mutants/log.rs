@@ -14,7 +14,7 @@ use pactum_tests::wait::eventually;
 use sqlx::{AssertSqlSafe, PgPool, Row as _};
 use tokio::task::JoinHandle;
 
-use crate::{Front, Verdict, caught};
+use crate::sql_mutants::{Front, Verdict, caught};
 
 /// A log whose statements pass the mutant.
 struct Log {

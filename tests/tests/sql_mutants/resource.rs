@@ -16,7 +16,7 @@ use pactum_tests::wait::{SOON, eventually};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool};
 
-use crate::{Front, Verdict, caught};
+use crate::sql_mutants::{Front, Verdict, caught};
 
 /// A database with a ledger, and a resource whose statements pass the mutant.
 struct Bank {

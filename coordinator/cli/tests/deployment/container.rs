@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use pactum_postgres_server::PostgresServer;
 use serde_json::Value;
 
+use crate::deployment::{in_repository, open_directory, read, succeed, unprivileged};
 use crate::support::Coordinator;
-use crate::{in_repository, open_directory, read, succeed, unprivileged};
 
 const RECIPE: &str = "coordinator/deploy/container/Dockerfile";
 const COMPOSE: &str = "coordinator/deploy/container/compose.yaml";

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use crate::{in_repository, open_directory, succeed};
+use crate::deployment::{in_repository, open_directory, succeed};
 
 /// Builds the package once, with the documented script.
 pub(crate) fn package() -> &'static Path {

@@ -12,9 +12,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::container::{quiet, read_only};
+use crate::deployment::container::{quiet, read_only};
+use crate::deployment::{hand_over, open_directory, read, succeed};
 use crate::support::{Coordinator, run};
-use crate::{hand_over, open_directory, read, succeed};
 
 const FOLDER: &str = "coordinator/deploy/kubernetes";
 

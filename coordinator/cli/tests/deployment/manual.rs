@@ -5,9 +5,9 @@ use std::process::Command;
 
 use pactum_postgres_server::PostgresServer;
 
-use crate::installed::{Root, write_program};
-use crate::read;
-use crate::service::Service;
+use crate::deployment::installed::{Root, write_program};
+use crate::deployment::read;
+use crate::deployment::service::Service;
 use crate::support::{Coordinator, pactum, stderr, stdout};
 
 /// The commands of a section, from `<!-- scene: NAME -->` to the next such mark.

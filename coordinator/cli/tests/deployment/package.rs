@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use crate::installed::{Root, package};
+use crate::deployment::installed::{Root, package};
+use crate::deployment::{read, succeed};
 use crate::support::{run, stdout};
-use crate::{read, succeed};
 
 #[test]
 fn the_package_installs_everything_and_starts_nothing() {

@@ -7,9 +7,9 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::installed::Root;
+use crate::deployment::installed::Root;
+use crate::deployment::{hand_over, open_directory, succeed, unprivileged};
 use crate::support::{Coordinator, LONG};
-use crate::{hand_over, open_directory, succeed, unprivileged};
 
 const UNIT: &str = "/usr/lib/systemd/system/pactum.service";
 

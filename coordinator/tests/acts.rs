@@ -1,10 +1,6 @@
 //! Operators' acts: what a plan says, what is done or refused, and what the audit records.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests do not count as tests for clippy.toml")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-#[path = "../common/mod.rs"]
-mod common;
 
 mod doubt;
 mod ending;
@@ -16,8 +12,8 @@ mod recovering;
 
 use std::time::Duration;
 
-use common::database::Database;
-use common::{Node, soon, until};
+use crate::common::database::Database;
+use crate::common::{Node, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, ListPage};
@@ -31,7 +27,7 @@ fn config() -> Config {
         examine_timeout: Duration::from_millis(300),
         finished_bound: Duration::from_millis(200),
         prepare_record_after: Duration::ZERO,
-        ..common::config()
+        ..crate::common::config()
     }
 }
 
@@ -108,7 +104,7 @@ impl Scene {
         let (id, commit) = self.undecided().await;
         self.b.put(&id, 2, Presence::Prepared);
         self.b.habits(|habits| habits.finishes = false);
-        self.node.act(common::acts::resolve(&id.gid), "stuck").await.unwrap();
+        self.node.act(crate::common::acts::resolve(&id.gid), "stuck").await.unwrap();
         let outcome = soon("the outcome", commit).await.unwrap().unwrap();
         assert_eq!(outcome.state(), v1::OutcomeState::Aborted);
         self.ended(&id, v1::TransactionState::Aborted).await;
@@ -117,7 +113,7 @@ impl Scene {
     }
 
     async fn ended(&self, id: &v1::TransactionId, state: v1::TransactionState) {
-        let gid = common::acts::digits(&id.gid);
+        let gid = crate::common::acts::digits(&id.gid);
         until("its end", async || {
             let request = v1::InspectTransactionRequest { gid: gid.clone(), examine: false };
             let shown = self.node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();

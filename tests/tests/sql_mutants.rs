@@ -4,8 +4,6 @@
 //! A *scenario* creates the situation for which the statement is worded as it is, and checks a property. It must pass
 //! without a change and fail with the mutant. A mutant whose text is no longer in the statement fails the test too.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 mod log;
 mod resource;
 

@@ -1,7 +1,5 @@
 //! Runs the contract suite of decision logs on three PostgreSQL servers, and tests what happens when some of them fail.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's failure")]
-
 mod failures;
 mod fixture;
 mod founding;

@@ -3,7 +3,6 @@
 //!
 //! Tests that depend on delays use a network in memory and simulated time.
 
-#![allow(clippy::unwrap_used, reason = "a broken fixture shall stop its test, with the place")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "whatever else came is shown")]
 
 mod attach;
@@ -14,8 +13,6 @@ mod independence;
 mod inquiry;
 mod members;
 mod memory;
-#[path = "../network/mod.rs"]
-mod network;
 mod operators;
 mod quarantine;
 mod stop;
@@ -27,8 +24,8 @@ use pactum::{BranchId, Context, Gid, Incarnation, TransactionId};
 use pactum_proto::v1;
 use uuid::Uuid;
 
-use crate::coordinator::{Coordinator, Stream};
-use crate::memory::Memory;
+use crate::participant::coordinator::{Coordinator, Stream};
+use crate::participant::memory::Memory;
 
 /// The incarnation of the coordinator, if there is only one.
 pub(crate) const OWNER: u128 = 7;

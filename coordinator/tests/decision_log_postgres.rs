@@ -1,8 +1,6 @@
 //! Runs the contract suite of decision logs on the one in PostgreSQL, and tests what needs a real server: waits,
 //! deadlocks, cancelled commits, forces, failovers, restores. Each test names its rows of the failure matrix.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's failure")]
-
 mod audit;
 mod doubt;
 mod failover;

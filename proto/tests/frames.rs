@@ -1,8 +1,6 @@
 //! The usual messages are read and written in two ways: by hand, in `frames`, and by the generated types with
 //! `convert`. Both must mean the same. `samples` makes the values, `types` is the second way.
 
-#![allow(clippy::unwrap_used, reason = "a sample that cannot be made is a failed test")]
-
 mod damage;
 mod samples;
 mod types;

@@ -1,8 +1,6 @@
 //! The admin address as seen by browsers, scripts and pages of other sites. The tests use plain sockets to control
 //! every header.
 
-#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
-
 mod exchange;
 
 use std::fmt::Write as _;

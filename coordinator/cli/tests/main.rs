@@ -1,0 +1,30 @@
+//! The tests of the command, as one program: each more would take seconds to compile and link.
+
+#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
+
+mod acts;
+mod agreement;
+mod bench_faults;
+mod bench_floors;
+mod bench_transfer;
+mod branch;
+mod certificates;
+#[path = "../../tests/common/mod.rs"]
+mod common;
+mod conformance;
+mod demo;
+mod deployment;
+mod doctor;
+mod exit_codes;
+mod log;
+mod log_servers;
+mod operations;
+#[cfg(feature = "otlp-test")]
+mod otlp;
+mod plain_http;
+mod records;
+mod released_logs;
+mod serving;
+mod settings;
+mod shapes;
+mod support;

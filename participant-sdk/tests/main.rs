@@ -1,0 +1,17 @@
+//! The tests of the SDK, as one program: each more would take seconds to compile and link.
+
+#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
+
+mod application;
+mod application_coordinators;
+mod application_run;
+mod application_submit;
+mod context_layer;
+#[cfg(feature = "mysql")]
+mod mysql_resource;
+mod network;
+mod participant;
+mod postgres_resource;
+mod proxy;
+mod released_interface;
+mod script;

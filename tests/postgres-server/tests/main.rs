@@ -1,0 +1,8 @@
+//! The tests of the temporary servers, as one program: each more would take seconds to compile and link.
+
+#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
+
+mod mysql;
+mod pooler;
+mod replication;
+mod server;

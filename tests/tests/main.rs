@@ -1,0 +1,36 @@
+//! The tests of the whole system, as one program: each more would take seconds to compile and link.
+
+#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
+
+mod atomicity;
+mod conformance;
+mod console;
+mod crash_points;
+mod deadlocks;
+mod embedded;
+mod first_hour;
+mod forced_writes;
+mod forgotten_work;
+mod gauntlet;
+mod heuristics;
+mod identities;
+mod in_doubt;
+mod log_failover;
+mod log_full;
+mod log_majority;
+mod log_outage;
+mod log_restore;
+mod majority_gauntlet;
+mod messages;
+mod mysql_deadlocks;
+mod one_branch;
+mod operators;
+mod other_language;
+mod python_sdk;
+mod recovery;
+mod requests;
+mod resource_restore;
+mod rolling_kill;
+mod sql_mutants;
+mod takeover;
+mod tls;
