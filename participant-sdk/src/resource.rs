@@ -84,7 +84,8 @@ pub trait Resource: Send + Sync + 'static {
     /// crash of this process or of the resource.
     ///
     /// # Errors
-    /// The branch votes no. It has ended without effect.
+    /// The branch votes no, and should have ended without effect. If it could not be rolled back, `recover` must list
+    /// it, and it is aborted later. So never answer yes only because the branch is prepared.
     fn prepare(
         &self,
         branch: &BranchContext,

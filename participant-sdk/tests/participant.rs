@@ -7,7 +7,7 @@
 
 mod attach;
 mod branches;
-mod coordinator;
+pub(crate) mod coordinator;
 mod enlist;
 mod independence;
 mod inquiry;

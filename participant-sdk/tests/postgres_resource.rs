@@ -13,6 +13,7 @@ mod lost;
 mod marker;
 mod overrule;
 mod pooler;
+mod refused;
 mod released;
 mod roles;
 mod sessions;

@@ -1,6 +1,6 @@
 //! A proxy that can cut connections, drop their data, or lead to another server.
 
-#![allow(dead_code, reason = "each test program uses a part of it")]
+#![cfg_attr(not(feature = "mysql"), allow(dead_code, reason = "a part is for MariaDB"))]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::broadcast;
 
-/// Forwards connections to a server. New connections always work.
+/// Forwards connections to a server.
 pub(crate) struct Proxy {
     server_port: Arc<AtomicU16>,
     made: Arc<AtomicU64>,
@@ -19,6 +19,7 @@ pub(crate) struct Proxy {
     cut: broadcast::Sender<()>,
     mute_on: Arc<std::sync::Mutex<Option<&'static str>>>,
     muted: Arc<AtomicBool>,
+    away_after_loss: Arc<AtomicBool>,
     inject: broadcast::Sender<&'static [u8]>,
 }
 
@@ -47,7 +48,9 @@ impl Proxy {
         let muted = Arc::new(AtomicBool::new(false));
         let (server_port, made) = (Arc::new(AtomicU16::new(server_port)), Arc::new(AtomicU64::new(0)));
         let silent_below = Arc::new(AtomicU64::new(0));
+        let away_after_loss = Arc::new(AtomicBool::new(false));
         let proxy = Self {
+            away_after_loss: Arc::clone(&away_after_loss),
             server_port: Arc::clone(&server_port),
             made: Arc::clone(&made),
             silent_below: Arc::clone(&silent_below),
@@ -60,16 +63,24 @@ impl Proxy {
         tokio::spawn(async move {
             loop {
                 let (client, _) = listener.accept().await.unwrap();
+                let (away, lost) = (Arc::clone(&away_after_loss), Arc::clone(&muted));
+                let is_away = move || away.load(Ordering::SeqCst) && lost.load(Ordering::SeqCst);
+                if is_away() {
+                    continue;
+                }
                 let server_port = server_port.load(Ordering::SeqCst);
                 let server = TcpStream::connect(("127.0.0.1", server_port)).await.unwrap();
                 let (mute_on, muted) = (Arc::clone(&mute_on), Arc::clone(&muted));
                 let (number, silent_below) = (made.fetch_add(1, Ordering::SeqCst), Arc::clone(&silent_below));
                 let silent = move || number < silent_below.load(Ordering::SeqCst);
-                let (mut cut, inject) = (cut.subscribe(), inject.subscribe());
+                let (cut_all, mut cut, inject) = (cut.clone(), cut.subscribe(), inject.subscribe());
                 tokio::spawn(async move {
                     tokio::select! {
                         _ = cut.recv() => {}
                         () = forward(client, server, &mute_on, &muted, silent, ends_answer, inject) => {}
+                    }
+                    if is_away() {
+                        cut_all.send(()).ok();
                     }
                 });
             }
@@ -111,6 +122,11 @@ impl Proxy {
     /// server has answered.
     pub(crate) fn lose_answer_to(&self, text: &'static str) {
         *self.mute_on.lock().unwrap() = Some(text);
+    }
+
+    /// While this is set, the server cannot be reached once an answer was dropped.
+    pub(crate) fn stay_away_after_loss(&self, away: bool) {
+        self.away_after_loss.store(away, Ordering::SeqCst);
     }
 
     /// Whether an answer was dropped this way.

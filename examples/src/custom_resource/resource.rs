@@ -183,15 +183,8 @@ impl Resource for FileResource {
         };
         let name = branch.name.clone();
         let Some(publication) = publication else {
-            // An earlier call may have prepared it and then been interrupted. The staged file is still valid.
-            let found = self.blocking(move |store| store.staged_for(&name)).await;
-            return match found {
-                Ok(Some(staged)) => Ok(Prepared::Yes(self.evidence(&staged.execution))),
-                Ok(None) => {
-                    Err(no(AbortKind::LocalFailure, "the branch has ended, or its process restarted"))
-                }
-                Err(error) => Err(no(AbortKind::LocalFailure, &error.to_string())),
-            };
+            // Also if a file is staged: an earlier call may have voted no, and failed to remove it.
+            return Err(no(AbortKind::LocalFailure, "the branch has ended, or its process restarted"));
         };
         let staged = self.blocking(move |store| {
             let staged = store.stage(&name, &publication);

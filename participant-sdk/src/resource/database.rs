@@ -138,10 +138,9 @@ pub(super) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> b
     unfinished.is_some()
 }
 
-/// The vote of a branch of which nothing is open or prepared.
-pub(super) fn nothing_open(detail: &str) -> AbortReason {
-    let message = format!(
-        "no local transaction is open for the branch: it has ended, or its process restarted{detail}"
-    );
-    AbortReason::new(AbortKind::LocalFailure, &message)
+/// The vote of a branch of which nothing is open. It is no even if the branch is prepared: an earlier call may have
+/// refused it (C11).
+pub(super) fn nothing_open() -> AbortReason {
+    let message = "no local transaction is open for the branch: it has ended, or its process restarted";
+    AbortReason::new(AbortKind::LocalFailure, message)
 }

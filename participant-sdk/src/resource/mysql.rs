@@ -67,7 +67,7 @@ pub(super) use self::sql::{abort_reason, message, number};
 use self::waits::OwnSessions;
 use super::begun::BegunBranches;
 use super::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
-use super::database::{self, Database, Ready, give_up, ready};
+use super::database::{self, Database, Ready, give_up, nothing_open, ready};
 use super::register::Register as _;
 use super::waits::Cancelling;
 use super::{
@@ -342,8 +342,7 @@ impl Resource for MysqlResource {
         match ready(&*self.inner, branch, operation).await? {
             Ready::Left => Ok(Prepared::ReadOnly),
             Ready::Open(open) => prepare::prepare(&self.inner, branch, open).await,
-            // In a box, since this rare case needs a large future.
-            Ready::Nothing => Box::pin(prepare::not_open(&self.inner, &branch.name)).await,
+            Ready::Nothing => Err(nothing_open()),
         }
     }
 

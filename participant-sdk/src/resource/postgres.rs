@@ -88,7 +88,7 @@ pub use self::statement::Statement;
 use super::ages::Ages;
 use super::begun::BegunBranches;
 use super::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
-use super::database::{self, Database, Ready, give_up, ready};
+use super::database::{self, Database, Ready, give_up, nothing_open, ready};
 use super::waits::Cancelling;
 use super::{
     BranchContext, BranchFinding, BranchPresence, BranchQuestion, HookError, LockWait, Prepared,
@@ -466,8 +466,7 @@ impl Resource for PostgresResource {
         match ready(&*self.inner, branch, operation).await? {
             Ready::Left => Ok(Prepared::ReadOnly),
             Ready::Open(open) => prepare::prepare(&self.inner, branch, open).await,
-            // In a box, since this rare case needs a large future.
-            Ready::Nothing => Box::pin(prepare::not_open(&self.inner, &branch.name)).await,
+            Ready::Nothing => Err(nothing_open()),
         }
     }
 

@@ -23,6 +23,7 @@
 //! 7. A commit or abort hook that fails is run again. The decision stays: a commit that failed is
 //!    never followed by an abort (C8).
 //! 8. A scan may have read a branch just before its end. That is no reappeared branch (D5).
+//! 9. Only the prepare hook says yes. A branch that was merely found prepared votes no (C11).
 
 mod branch;
 mod config;

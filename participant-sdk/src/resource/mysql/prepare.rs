@@ -25,7 +25,7 @@ use super::server::Kind;
 use super::sql::{Sql, abort_reason, is_lost, is_on, send};
 use super::waits::HasSession;
 use super::{Inner, Open};
-use crate::resource::database::{Local as _, nothing_open};
+use crate::resource::database::Local as _;
 use crate::resource::ending::{self, Verb};
 use crate::resource::limits::bounded;
 use crate::resource::pool::{Doubtful, let_go};
@@ -196,18 +196,6 @@ pub(super) async fn prepare(
             }
             Err(reason)
         }
-    }
-}
-
-/// No local transaction is open here. If the branch is prepared, an earlier call succeeded but was
-/// interrupted, and its promise still holds.
-pub(super) async fn not_open(inner: &Inner, name: &PreparedName) -> Result<Prepared, AbortReason> {
-    if let Some(evidence) = inner.held.evidence(name) {
-        return Ok(Prepared::Yes(evidence));
-    }
-    match inner.prepared_evidence(name).await {
-        Ok(found) => found.map(Prepared::Yes).ok_or_else(|| nothing_open("")),
-        Err(error) => Err(nothing_open(&format!(" ({error})"))),
     }
 }
 

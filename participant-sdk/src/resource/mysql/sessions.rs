@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pactum_core::id::{Cluster, PreparedName};
-use pactum_core::vote::Evidence;
 use sqlx::MySqlConnection;
 
 use super::Inner;
@@ -61,16 +60,6 @@ impl Inner {
         let found: BTreeMap<_, _> =
             control.conclude(found, "looking for the prepared branch")?.into_iter().collect();
         Ok(names.iter().map(|name| found.get(name).cloned()).collect())
-    }
-
-    /// The evidence of the branch that is prepared under this name.
-    pub(super) async fn prepared_evidence(&self, name: &PreparedName) -> Result<Option<Evidence>, HookError> {
-        let Some(listed) = self.listed(name).await? else { return Ok(None) };
-        let server = self.server().await?;
-        let mut control = self.control().await?;
-        let anchor = prompt(anchor(control.session(), &server)).await;
-        let anchor = control.conclude(anchor, "reading the database's identity")?;
-        Ok(Some(evidence(listed.execution, &anchor)))
     }
 
     /// The hook `recover`.

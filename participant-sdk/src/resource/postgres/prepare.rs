@@ -24,10 +24,10 @@ use super::notices::listen;
 use super::probe::{Probe, as_owner, read_settings, settings_left};
 use super::sql::{self, Refused, Sql, abort_reason, guard, is_lost, simple};
 use super::{Inner, Open, finish, marker};
-use crate::resource::database::{Local as _, nothing_open};
+use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
 use crate::resource::limits::bounded;
-use crate::resource::{BranchContext, HookError, Prepared, describe};
+use crate::resource::{BranchContext, HookError, Prepared};
 
 /// Prepares a branch whose work is finished.
 pub(super) async fn prepare(
@@ -38,28 +38,6 @@ pub(super) async fn prepare(
     match open.checked.xid {
         None => end_read_only(inner, open.local, &open.checked).await,
         Some(xid) => prepare_open(inner, branch, open.local, xid, open.checked).await,
-    }
-}
-
-/// No local transaction is open here. If the branch is prepared, an earlier call succeeded but was
-/// interrupted, and its promise still holds.
-pub(super) async fn not_open(inner: &Inner, name: &PreparedName) -> Result<Prepared, AbortReason> {
-    let Ok(mut control) = inner.control().await else {
-        return Err(nothing_open(""));
-    };
-    let found = async {
-        let Some(xid) = evidence::prepared_xid(control.session(), name).await? else {
-            return Ok(None);
-        };
-        let (_, anchor) = evidence::look_up(control.session(), xid).await?;
-        Ok::<_, sqlx::Error>(anchor.map(|anchor| evidence::evidence(xid, &anchor)))
-    };
-    match bounded(found).await {
-        Ok(found) => {
-            control.answered();
-            found.map(Prepared::Yes).ok_or_else(|| nothing_open(""))
-        }
-        Err(error) => Err(nothing_open(&format!(" ({})", describe(&error)))),
     }
 }
 

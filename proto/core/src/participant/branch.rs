@@ -58,6 +58,8 @@ enum State {
     /// In doubt.
     Prepared {
         evidence: Evidence,
+        /// Why Prepare gets a no. `None` only if the prepare hook of this process said yes to this execution.
+        refusal: Option<AbortReason>,
         /// Whether this execution is certainly still prepared: false after a failed hook or a scan.
         sure: bool,
         last_inquiry: Option<Timestamp>,
@@ -78,7 +80,7 @@ enum State {
 /// How a branch ended here.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum End {
-    /// It voted no, and nothing is left to abort.
+    /// It voted no. If it is prepared nevertheless, a scan finds it.
     Refused(AbortReason),
     /// It voted read-only, and nothing is left to end.
     ReadOnly,
@@ -253,12 +255,14 @@ impl HeldBranch {
             State::Preparing { .. } => {
                 self.awaiting_vote.insert(from);
             }
-            State::Prepared { evidence, .. } => {
+            State::Prepared { evidence, refusal: None, .. } => {
                 let vote = Vote::Commit(evidence.clone());
                 self.send_vote(from, vote, step);
             }
+            // Its yes was counted, and a no would contradict it.
+            State::Prepared { .. } if self.decided.is_some() => {}
             State::Ended(End::ReadOnly) => self.send_vote(from, Vote::ReadOnly, step),
-            State::Ended(End::Refused(reason)) => {
+            State::Prepared { refusal: Some(reason), .. } | State::Ended(End::Refused(reason)) => {
                 let vote = Vote::Abort(reason.clone());
                 self.send_vote(from, vote, step);
             }
@@ -310,6 +314,7 @@ impl HeldBranch {
                 let evidence = evidence.clone();
                 self.state = State::Prepared {
                     evidence,
+                    refusal: None,
                     sure: true,
                     last_inquiry: Some(step.now),
                     next_inquiry: Some(step.now + step.config.patience),

@@ -63,4 +63,7 @@ pub enum Mutant {
     AcknowledgesEarly,
     /// Prepares a branch again after its abort (E3).
     PreparesAfterAbort,
+    /// Votes yes for a branch that a scan has found prepared (C11).
+    #[cfg(pactum_mutants)]
+    FoundIsYes,
 }

@@ -32,6 +32,8 @@ pub struct Trouble {
     pub timeouts: u8,
     pub repeats: u8,
     pub refusals: u8,
+    /// A prepare hook votes no, and leaves its branch prepared.
+    pub prepared_refusals: u8,
     pub read_only: u8,
     pub scans: u8,
     /// The application asks again, at any coordinator.
@@ -144,6 +146,9 @@ impl State {
             actions.push(Action::FinishHook(place, index, HookEnd::Done));
             if left.refusals > 0 {
                 actions.push(Action::FinishHook(place, index, HookEnd::Fails));
+            }
+            if left.prepared_refusals > 0 && preparing {
+                actions.push(Action::FinishHook(place, index, HookEnd::RefusesPrepared));
             }
             if left.read_only > 0 && preparing {
                 actions.push(Action::FinishHook(place, index, HookEnd::ReadOnly));
@@ -263,6 +268,7 @@ impl State {
                 match end {
                     HookEnd::Done => {}
                     HookEnd::Fails => left.refusals -= 1,
+                    HookEnd::RefusesPrepared => left.prepared_refusals -= 1,
                     HookEnd::ReadOnly => left.read_only -= 1,
                 }
                 world.finish_hook(place, index, end, NOW);

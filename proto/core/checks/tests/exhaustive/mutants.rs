@@ -39,7 +39,9 @@ fn faults_of_the_participant_are_caught() {
     let _turn = turn();
     let crash = Trouble { coordinator_crashes: 1, timeouts: 1, scans: 1, ..NONE };
     let late = Trouble { timeouts: 1, repeats: 1, ..NONE };
+    let refused = Trouble { prepared_refusals: 1, scans: 1, repeats: 1, ..NONE };
     let cases = [
+        (ParticipantFault::FoundIsYes, Explorer::new(1, PAIR, refused)),
         (ParticipantFault::AbortsAloneInDoubt, Explorer::new(1, PAIR, crash)),
         (ParticipantFault::VotesBeforeDurable, Explorer::new(1, PAIR, Trouble { refusals: 1, ..NONE })),
         (ParticipantFault::AcknowledgesEarly, Explorer::new(1, PAIR, NONE)),

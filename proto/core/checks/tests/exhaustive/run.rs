@@ -9,6 +9,10 @@ use stateright::{Checker, HasDiscoveries, Model};
 use crate::explorer::{Explorer, INVARIANTS};
 use crate::world::invariants;
 
+/// The checks spend much of their time allocating.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const THREADS: usize = 2;
 
 /// One scope runs at a time, since each may need much memory.

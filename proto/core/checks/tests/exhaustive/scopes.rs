@@ -18,6 +18,7 @@ pub const NONE: Trouble = Trouble {
     timeouts: 0,
     repeats: 0,
     refusals: 0,
+    prepared_refusals: 0,
     read_only: 0,
     scans: 0,
     retries: 0,
@@ -64,6 +65,16 @@ fn votes_of_every_kind() {
     Explorer::new(1, PAIR, sized(trouble, whole))
         .sees(&[Sight::CommittedReported, Sight::ReadOnlyReported, Sight::AbortedReported])
         .explore("two branches, refusals, read-only");
+}
+
+/// C11: a resource votes no and stays prepared. A scan finds the branch, and Prepare is repeated.
+#[test]
+fn a_refused_branch_that_stays_prepared() {
+    let trouble = Trouble { prepared_refusals: 1, scans: 1, repeats: 1, ..NONE };
+    let whole = Trouble { participant_crashes: 1, ..trouble };
+    let explorer = Explorer::new(1, PAIR, sized(trouble, whole)).sees(&[Sight::RefusedUndone]);
+    explorer.clone().explore("two branches, refused and prepared");
+    explorer.with(forgetful).explore("two branches, refused, prepared and forgotten");
 }
 
 /// A1 to A9, C1 to C4, D1, D9: each role crashes at every point. Its last statements may still be executed.

@@ -30,6 +30,7 @@ pub enum Sight {
     SecondExecutionUndone,
     OtherInstanceCommits,
     AbortedWithInstanceUp,
+    RefusedUndone,
 }
 
 fn reported(state: &State, what: Reported) -> bool {
@@ -107,6 +108,10 @@ impl Sight {
                 let committed = held.values().any(|held| matches!(held, Held::Committed(_)));
                 home != place && node.up() && committed && !world.participants[home].up()
             }),
+            Self::RefusedUndone => world.participants.iter().any(|node| {
+                let undone = node.database.branches.values().all(|held| *held == Held::Aborted);
+                undone && !node.database.refused.is_empty()
+            }),
             Self::AbortedWithInstanceUp => {
                 // The branch's instance still runs; only its stream was lost.
                 let alive = world
@@ -148,6 +153,7 @@ impl Sight {
             SecondExecutionUndone: "a second execution of a committed branch is undone",
             OtherInstanceCommits: "another instance commits a branch",
             AbortedWithInstanceUp: "a transaction is aborted without a record",
+            RefusedUndone: "a branch that voted no and stayed prepared is rolled back",
         }
     }
 }

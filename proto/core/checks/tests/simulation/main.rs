@@ -11,8 +11,8 @@
 //!
 //! It is also counted which message arrived in which state of its receiver (`pairs.rs`).
 //!
-//! Rows of docs/failures.md: A1 to A13, B1, B2, B4, B5, B7 to B9, C1 to C3, C5, C7, C8, C10, D1 to D3, D8,
-//! E1 to E11, E13 to E15, F2 to F4, F6, G1 to G3, H1 to H5, H9 to H11.
+//! Rows of docs/failures.md: A1 to A13, B1, B2, B4, B5, B7 to B9, C1 to C3, C5, C7, C8, C10, C11, D1 to D3,
+//! D8, E1 to E11, E13 to E15, F2 to F4, F6, G1 to G3, H1 to H5, H9 to H11.
 
 #![allow(
     clippy::print_stdout,
@@ -54,6 +54,10 @@ const SEEDS_FULL: u64 = 500_000;
 /// How often a full run must meet each required pair of a message and a state. For a smaller run it is less,
 /// in proportion to the seeds.
 const MET_IN_FULL: u64 = 100;
+
+/// The checks spend much of their time allocating.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const THREADS: u64 = 2;
 
@@ -203,6 +207,7 @@ fn mutants_are_caught() {
         participant::Mutant::VotesBeforeDurable,
         participant::Mutant::AcknowledgesEarly,
         participant::Mutant::PreparesAfterAbort,
+        participant::Mutant::FoundIsYes,
     ]
     .map(|mutant| Faults { participant: Some(mutant), ..Faults::default() });
     let logs = [

@@ -203,6 +203,7 @@ pub(crate) const AT_PARTICIPANTS: [Row; 13] = [
             "committing",
             "aborting",
             "abort failed",
+            "refused",
         ],
         rare: &["aborted"],
         never_because: "a process knows what its hooks have prepared, and here no branch reappears after its end",

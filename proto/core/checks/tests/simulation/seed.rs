@@ -145,7 +145,7 @@ impl Simulation {
         let command = &self.world.participants[place].hooks[index].command;
         let prepares = matches!(command, participant::Command::RunPrepare { .. });
         let end = if prepares && self.random.chance(self.trouble.refusal) {
-            HookEnd::Fails
+            [HookEnd::Fails, HookEnd::RefusesPrepared][self.random.below(2)]
         } else if prepares && self.random.chance(self.trouble.read_only) {
             HookEnd::ReadOnly
         } else if !prepares && self.random.chance(self.trouble.hook_fails) {

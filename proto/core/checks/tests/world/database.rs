@@ -27,6 +27,8 @@ pub struct Database {
     /// Branches that a person ended, and those that reappeared after their end.
     pub by_hand: BTreeSet<BranchKey>,
     pub reappeared: BTreeSet<BranchKey>,
+    /// Executions that were prepared although their hook voted no (C11).
+    pub refused: BTreeSet<Evidence>,
     pub(super) executions: u32,
     pub(super) mutant: Option<DatabaseMutant>,
 }

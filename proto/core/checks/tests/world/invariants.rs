@@ -21,6 +21,7 @@ pub fn broken(world: &World) -> Option<String> {
         let held = Ends::of(world, number);
         ended_alike(held)
             .or_else(|| committed_once(world, number))
+            .or_else(|| refusals_hold(world, number))
             .or_else(|| one_outcome_reported(world, number))
             .or_else(|| reported_truly(world, number, held))
             .or_else(|| decided_once(world, number))
@@ -77,6 +78,15 @@ fn committed_once(world: &World, number: usize) -> Option<String> {
         again && database.earlier.contains_key(&key) && !database.by_hand.contains(&key)
     });
     twice.then(|| "H3: two executions of one branch are committed".into())
+}
+
+/// AC3, C11: an execution that its resource refused is never committed.
+fn refusals_hold(world: &World, number: usize) -> Option<String> {
+    let committed = databases(world, number).any(|(_, key, database)| {
+        matches!(database.branches.get(&key), Some(Held::Committed(work)) if database.refused.contains(work))
+            && !database.by_hand.contains(&key)
+    });
+    committed.then(|| "AC3: a branch that voted no is committed".into())
 }
 
 /// AC2, I6: committed and aborted are never both reported.

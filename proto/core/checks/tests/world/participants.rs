@@ -80,6 +80,8 @@ pub enum HookEnd {
     Done,
     /// A prepare hook votes no. Any other hook fails and will be repeated.
     Fails,
+    /// A prepare hook votes no after it has prepared, and cannot roll back.
+    RefusesPrepared,
     /// A prepare hook votes read-only.
     ReadOnly,
 }
@@ -282,20 +284,7 @@ impl World {
                 if operation.is_some() {
                     database.execute(key);
                 }
-                let vote = match end {
-                    HookEnd::Done => match database.prepare(key) {
-                        Some(evidence) => Vote::Commit(evidence),
-                        None => Vote::Abort(reason(AbortKind::LocalFailure)),
-                    },
-                    HookEnd::ReadOnly => {
-                        database.branches.remove(&key);
-                        Vote::ReadOnly
-                    }
-                    HookEnd::Fails => {
-                        database.abort(key, None);
-                        Vote::Abort(reason(AbortKind::VotedNo))
-                    }
-                };
+                let vote = vote(database, key, end);
                 Event::PrepareFinished { key, vote }
             }
             Command::RunOnePhase { id, branch, operation, .. } => {
@@ -304,7 +293,7 @@ impl World {
                     database.execute(key);
                 }
                 let answer = match end {
-                    HookEnd::Fails => {
+                    HookEnd::Fails | HookEnd::RefusesPrepared => {
                         database.give_up_if_closed(key);
                         RegisterAnswer::Unknown
                     }
@@ -315,7 +304,7 @@ impl World {
             Command::RunSettle { id, branch } => {
                 let key = BranchKey { id, branch: branch.id };
                 let answer = match end {
-                    HookEnd::Fails => RegisterAnswer::Unknown,
+                    HookEnd::Fails | HookEnd::RefusesPrepared => RegisterAnswer::Unknown,
                     HookEnd::Done | HookEnd::ReadOnly => register(database.settle(key, landing || elsewhere)),
                 };
                 Event::RegisterRead { key, answer }
@@ -323,7 +312,9 @@ impl World {
             Command::RunCommit { id, branch, decided, .. } => {
                 let key = BranchKey { id, branch: branch.id };
                 match end {
-                    HookEnd::Fails => Event::HookFailed { key, error: "failed".into() },
+                    HookEnd::Fails | HookEnd::RefusesPrepared => {
+                        Event::HookFailed { key, error: "failed".into() }
+                    }
                     HookEnd::Done | HookEnd::ReadOnly => {
                         Event::BranchEnded { key, outcome: database.commit(key, &decided) }
                     }
@@ -332,7 +323,9 @@ impl World {
             Command::RunAbort { id, branch, prepared } => {
                 let key = BranchKey { id, branch: branch.id };
                 match end {
-                    HookEnd::Fails => Event::HookFailed { key, error: "failed".into() },
+                    HookEnd::Fails | HookEnd::RefusesPrepared => {
+                        Event::HookFailed { key, error: "failed".into() }
+                    }
                     HookEnd::Done | HookEnd::ReadOnly => {
                         Event::BranchEnded { key, outcome: database.abort(key, prepared.as_ref()) }
                     }
@@ -371,6 +364,29 @@ impl World {
             && let Some(held @ Held::Open) = self.participants[home].database.branches.get_mut(&key)
         {
             *held = Held::Aborted;
+        }
+    }
+}
+
+/// What a prepare hook does, and answers.
+fn vote(database: &mut Database, key: BranchKey, end: HookEnd) -> Vote {
+    match end {
+        HookEnd::Done => match database.prepare(key) {
+            Some(evidence) => Vote::Commit(evidence),
+            None => Vote::Abort(reason(AbortKind::LocalFailure)),
+        },
+        HookEnd::RefusesPrepared => {
+            let prepared = database.prepare(key);
+            database.refused.extend(prepared);
+            Vote::Abort(reason(AbortKind::VotedNo))
+        }
+        HookEnd::ReadOnly => {
+            database.branches.remove(&key);
+            Vote::ReadOnly
+        }
+        HookEnd::Fails => {
+            database.abort(key, None);
+            Vote::Abort(reason(AbortKind::VotedNo))
         }
     }
 }

@@ -203,6 +203,7 @@ impl HeldBranch {
         self.state = match &self.state {
             State::Committing { prepared: Some(evidence), .. } => State::Prepared {
                 evidence: evidence.clone(),
+                refusal: None,
                 sure: false,
                 last_inquiry: None,
                 next_inquiry: Some(step.now + step.config.patience),

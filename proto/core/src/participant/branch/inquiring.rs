@@ -3,7 +3,7 @@
 use super::{End, HeldBranch, State, Step};
 use crate::coordinator::InquiryAnswer;
 use crate::participant::Command;
-use crate::vote::Evidence;
+use crate::vote::{AbortKind, AbortReason, Evidence};
 
 impl HeldBranch {
     /// A scan found the branch prepared.
@@ -32,16 +32,19 @@ impl HeldBranch {
         if inquires {
             let quarantined = matches!(self.state, State::Prepared { quarantined: true, .. });
             // The evidence of the vote is kept: that of a scan has another position in the write-ahead log.
-            let evidence = if let State::Prepared { evidence, .. } = &self.state
+            let (evidence, refusal) = if let State::Prepared { evidence, refusal, .. } = &self.state
                 && evidence.same_execution(&found)
             {
-                evidence.clone()
+                (evidence.clone(), refusal.clone())
             } else {
-                found
+                (found, Some(self.refusal_of_found()))
             };
+            #[cfg(pactum_mutants)]
+            let refusal = refusal.filter(|_| !step.config.plays(crate::participant::Mutant::FoundIsYes));
             let about = evidence.clone();
             self.state = State::Prepared {
                 evidence,
+                refusal,
                 sure: false,
                 last_inquiry: None,
                 next_inquiry: None,
@@ -49,6 +52,15 @@ impl HeldBranch {
             };
             self.inquire(about, step);
         }
+    }
+
+    /// The vote of an execution that only a scan knows. Its hook may have refused it and failed to roll it back
+    /// (C11). It may also have said yes in another process, so only the decision ends it.
+    fn refusal_of_found(&self) -> AbortReason {
+        if let State::Ended(End::Refused(reason)) = &self.state {
+            return reason.clone();
+        }
+        AbortReason::new(AbortKind::LocalFailure, "the branch was found prepared, and its vote is not known")
     }
 
     /// Asks for the decision, and sets the time to ask again.

@@ -118,3 +118,27 @@ fn a_scan_does_not_change_the_evidence_of_the_vote() {
     let again = Command::SendVote { to: B, id: id(), branch: branch(), vote: yes() };
     assert_eq!(core.feed_at(prepare(B), late), [again], "votes that differ would be a violation");
 }
+
+/// C11.
+#[test]
+fn a_refused_branch_that_is_found_prepared_repeats_its_no() {
+    let mut core = Core::open();
+    let vote = Vote::Abort(AbortReason::new(AbortKind::VotedNo, "0 rows and not 1"));
+    core.feed(prepare(A));
+    core.feed(Event::PrepareFinished { key: key(), vote: vote.clone() });
+    for minutes in 1..3 {
+        let later = NOW + Duration::from_mins(minutes);
+        assert_eq!(core.feed_at(found(1), later), [inquiry(1)]);
+        let again = Command::SendVote { to: B, id: id(), branch: branch(), vote: vote.clone() };
+        assert_eq!(core.feed_at(prepare(B), later), [again]);
+    }
+}
+
+/// C11: an earlier yes may have been counted, so the no ends nothing.
+#[test]
+fn a_branch_that_is_only_known_from_a_scan_votes_no_and_follows_the_decision() {
+    let mut core = Core::new();
+    core.feed(found(1));
+    assert!(matches!(core.feed(prepare(A))[..], [Command::SendVote { vote: Vote::Abort(_), .. }]));
+    assert_eq!(core.feed(commit(A)), [run_commit(None)]);
+}

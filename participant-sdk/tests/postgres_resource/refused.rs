@@ -1,0 +1,88 @@
+//! A branch votes no after its PREPARE, and the database is away when it should be rolled back (C11).
+
+use std::time::Duration;
+
+use pactum::Lease;
+use pactum::participant::Participant;
+use pactum::resource::{Operation, PostgresResource, Resource as _, Statement};
+use pactum_proto::v1::inquiry_answer::Answer;
+use pactum_proto::v1::participant_message::Message;
+use pactum_proto::v1::vote::Vote;
+
+use crate::participant::coordinator::{Coordinator, prepare};
+use crate::participant::{OWNER, context};
+use crate::postgres_resource::bank::{Bank, PATIENCE, resource, server, until};
+use crate::proxy::Proxy;
+
+/// A resource that loses its database at the answer to a PREPARE.
+async fn unlucky(bank: &Bank) -> (Proxy, PostgresResource) {
+    let proxy = Proxy::start(server().port()).await;
+    proxy.lose_answer_to("PREPARE TRANSACTION");
+    proxy.stay_away_after_loss(true);
+    let resource = resource(&proxy.url(&bank.url, server().port()));
+    (proxy, resource)
+}
+
+fn missing_row() -> Statement {
+    Statement::new("UPDATE ledger SET amount = 0 WHERE key = 99").rows(1)
+}
+
+/// The first vote is lost, so the coordinator asks again after a scan has found the branch.
+async fn votes_no_twice(bank: &Bank, unmet: Statement) {
+    let (proxy, resource) = unlucky(bank).await;
+    let mut coordinator = Coordinator::start().await;
+    let builder = Participant::builder([coordinator.address.clone()]).resource(resource.clone());
+    let _participant = builder.scan_interval(Duration::from_millis(50)).start().await.unwrap();
+    let mut stream = coordinator.welcome(OWNER).await;
+    let (context, insert) = (context(OWNER), Statement::new("INSERT INTO ledger (key) VALUES (1)"));
+    let (added, seen) = tokio::join!(resource.at_commit(&context, [insert, unmet]), stream.accept_enlist());
+    added.unwrap();
+    let asking = prepare(&seen.id.unwrap(), &seen.branch.unwrap());
+
+    stream.send([asking.clone()]).await;
+    let first = stream.vote().await;
+    assert!(matches!(first, Vote::Abort(_)), "{first:?}");
+    assert_eq!(bank.prepared_count().await, 1);
+
+    proxy.stay_away_after_loss(false);
+    let inquiry = stream.inquiry().await;
+    stream.send([asking]).await;
+    let second = loop {
+        if let Message::Vote(vote) = stream.recv().await {
+            break vote.vote.unwrap();
+        }
+    };
+    assert_eq!(second, first);
+
+    stream.answer(inquiry, Answer::Abort(true)).await;
+    until("the rollback", async || (bank.prepared_count().await == 0).then_some(())).await;
+    assert!(!bank.sees(1).await);
+}
+
+#[tokio::test]
+async fn a_wrong_count_of_rows_never_becomes_a_yes() {
+    votes_no_twice(&Bank::open().await, missing_row()).await;
+}
+
+#[tokio::test]
+async fn a_lost_lease_never_becomes_a_yes() {
+    let bank = Bank::open().await;
+    Lease::install(&bank.outside).await.unwrap();
+    let lost = Lease::acquire(&bank.outside, "job", PATIENCE).await.unwrap().unwrap();
+    bank.run("UPDATE pactum_participant.lease SET until = '-infinity'").await;
+    let _taken = Lease::acquire(&bank.outside, "job", PATIENCE).await.unwrap().unwrap();
+    votes_no_twice(&bank, Statement::check(&lost)).await;
+}
+
+#[tokio::test]
+async fn the_hook_takes_no_prepared_branch_for_a_yes() {
+    let bank = Bank::open().await;
+    let (_proxy, resource) = unlucky(&bank).await;
+    let resource = resource.statements("run", |_| Ok(vec![missing_row()]));
+    let (branch, run) = (bank.branch(), Operation { name: "run".into(), payload: [].into() });
+    resource.prepare(&branch, Some(&run)).await.unwrap_err();
+    assert_eq!(bank.prepared_count().await, 1);
+    bank.resource.prepare(&branch, None).await.unwrap_err();
+    bank.resource.abort(&branch, None).await.unwrap();
+    assert_eq!(bank.prepared_count().await, 0);
+}
