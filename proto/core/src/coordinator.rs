@@ -196,7 +196,7 @@ impl Coordinator {
 
     /// Acts on every deadline that is due. Safety does not depend on `now` never going back.
     pub fn handle_timeout(&mut self, now: Timestamp) {
-        let due: Vec<Gid> = self.wakes.iter().take_while(|(at, _)| *at <= now).map(|(_, gid)| *gid).collect();
+        let due: Vec<Gid> = self.due(now).collect();
         for gid in due {
             self.with(gid, now, Transaction::handle_timeout);
         }
@@ -246,6 +246,21 @@ impl Coordinator {
     /// Whether a transaction of this gid is not finished.
     pub fn is_open(&self, gid: Gid) -> bool {
         self.open.contains_key(&gid)
+    }
+
+    /// How often the present phase of an open transaction was attempted; 0 if the transaction is not open.
+    pub fn attempts(&self, gid: Gid) -> u32 {
+        self.open.get(&gid).map_or(0, |transaction| transaction.attempts())
+    }
+
+    /// The transactions that [`handle_timeout`](Self::handle_timeout) would act on at `now`.
+    pub fn due(&self, now: Timestamp) -> impl Iterator<Item = Gid> + '_ {
+        self.wakes.iter().take_while(move |(at, _)| *at <= now).map(|(_, gid)| *gid)
+    }
+
+    /// How a transaction ended, as long as that is remembered.
+    pub fn ending(&self, gid: Gid) -> Option<TransactionOutcome> {
+        self.memory.get(gid).map(|ended| ended.ending.outcome())
     }
 
     /// How many transactions are not finished.

@@ -206,6 +206,10 @@ impl Transaction {
         self.id
     }
 
+    pub(super) fn attempts(&self) -> u32 {
+        self.attempts
+    }
+
     /// What the application said, if the commit was decided before the transaction was opened here.
     pub(super) fn recovered_details(&self) -> Option<Arc<Details>> {
         matches!(self.state, State::Committing).then(|| Arc::clone(&self.details))

@@ -24,6 +24,23 @@ fn a_slow_branch_is_asked_again_and_delays_nobody_else_f3() {
 }
 
 #[test]
+fn a_shell_can_ask_for_attempts_deadlines_and_the_ending() {
+    let (id, mut core) = (own(10), Core::decided(own(10)));
+    let retry_at = core.0.poll_timeout().unwrap();
+    assert_eq!((core.0.attempts(id.gid), core.0.due(NOW).count()), (1, 0));
+    assert_eq!(core.0.due(retry_at).collect::<Vec<_>>(), [id.gid]);
+
+    core.timeout(retry_at);
+    assert_eq!((core.0.attempts(id.gid), core.0.due(retry_at).count()), (2, 0));
+    core.finished(id, &branch(1));
+    assert_eq!(core.0.ending(id.gid), None);
+
+    core.finished(id, &branch(2));
+    assert_eq!(core.0.ending(id.gid).map(Answer::Outcome), Some(committed(vec![])));
+    assert_eq!((core.0.attempts(id.gid), core.0.due(after(60)).count()), (0, 0));
+}
+
+#[test]
 fn a_request_that_waits_for_the_decision_only_is_answered_at_the_commit_point() {
     let (id, mut core) = (own(10), Core::new());
     core.feed(Event::CommitRequested {
