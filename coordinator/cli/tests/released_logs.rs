@@ -1,5 +1,8 @@
 //! This version reads logs that released versions wrote. `tests/compat/README.md` describes their contents.
 
+mod second;
+mod servers;
+
 use std::path::{Path, PathBuf};
 
 use crate::support::{Coordinator, assert_exit, run, stdout};
@@ -8,6 +11,16 @@ use serde_json::Value;
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat").join(name)
+}
+
+/// Copies the folder of an embedded log, since opening a log writes to it.
+fn copy_of(folder: &Path) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for file in std::fs::read_dir(folder).unwrap() {
+        let file = file.unwrap();
+        std::fs::copy(file.path(), directory.path().join(file.file_name())).unwrap();
+    }
+    directory
 }
 
 /// Starts a coordinator with an old log. It deletes no records.
@@ -103,12 +116,7 @@ fn the_manual_says_how_to_give_a_log_back_the_schema_of_the_first_version() {
 
 #[test]
 fn an_embedded_log_of_the_first_version_is_read_whole() {
-    // Use a copy, since opening a log writes to it.
-    let directory = tempfile::tempdir().unwrap();
-    for file in std::fs::read_dir(fixture("log-sqlite")).unwrap() {
-        let file = file.unwrap();
-        std::fs::copy(file.path(), directory.path().join(file.file_name())).unwrap();
-    }
+    let directory = copy_of(&fixture("log-sqlite"));
     let log = format!("sqlite:{}", directory.path().join("log.db").display());
     let status = log_status(&log);
     assert_eq!((&status["cluster"], &status["switches"]), (&"aee043aa0232".into(), &0.into()), "{status}");
