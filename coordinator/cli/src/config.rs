@@ -254,6 +254,8 @@ mod tests {
         let mut found = BTreeSet::new();
         variables(&crate::args::Cli::command(), &mut found);
         assert!(found.len() > 15, "{found:?}");
+        // OpenTelemetry's own name. Only variables that begin with PACTUM_ are refused.
+        found.remove("OTEL_EXPORTER_OTLP_ENDPOINT");
         for variable in found {
             let known = OTHERS.contains(&variable.as_str()) || is_setting(&key_of(&variable));
             assert!(known, "{variable}");

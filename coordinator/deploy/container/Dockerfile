@@ -7,7 +7,7 @@ FROM rust:1.94-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo build --release --locked -p pactum-cli && cp target/release/pactum /pactum
+    cargo build --release --locked -p pactum-cli --features otlp && cp target/release/pactum /pactum
 
 FROM gcr.io/distroless/cc-debian12
 COPY --from=build /pactum /usr/bin/pactum

@@ -63,6 +63,8 @@ fn add(table: &mut String, path: &str, command: &Command) {
     let places = places.concat();
     let options: Vec<String> = own()
         .filter(|arg| !["help", "version"].contains(&arg.get_id().as_str()))
+        // Only some builds have it, so it is described below the table.
+        .filter(|arg| arg.get_id() != "otlp_endpoint")
         .filter_map(|arg| arg.get_long().map(|long| format!("`--{long}`")))
         .collect();
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();

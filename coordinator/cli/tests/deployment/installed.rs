@@ -13,7 +13,7 @@ pub(crate) fn package() -> &'static Path {
         let installed = Command::new("cargo").args(["deb", "--version"]).output();
         assert!(
             installed.is_ok_and(|output| output.status.success()),
-            "cargo-deb is missing: tests/run installs it, or run `cargo install --locked cargo-deb`"
+            "cargo-deb is missing: `tests/full package` installs it, or run `cargo install --locked cargo-deb`"
         );
         let script = in_repository("coordinator/deploy/debian/build");
         let printed =
@@ -28,11 +28,11 @@ pub(crate) struct Root {
 }
 
 impl Root {
-    /// An empty one. `None` on systems without systemd, such as macOS and Alpine: the package is not for them, and its
-    /// tests do nothing there.
-    pub(crate) fn new() -> Option<Self> {
-        if !cfg!(all(target_os = "linux", target_env = "gnu")) {
-            return None;
+    /// An empty one. Panics on a system that the package is not for, such as macOS or Alpine.
+    pub(crate) fn new() -> Self {
+        for program in ["dpkg", "systemd-analyze"] {
+            let found = Command::new(program).arg("--version").output().is_ok();
+            assert!(found, "{program} is missing: on a Linux with systemd, run `tests/install packaging`");
         }
         let directory = open_directory();
         let database = directory.path().join("var/lib/dpkg");
@@ -45,7 +45,7 @@ impl Root {
         let calls = directory.path().join("systemctl.calls");
         let script = format!("#!/bin/sh\necho \"$*\" >> '{}'\n", calls.display());
         write_program(&programs.join("systemctl"), &script);
-        Some(Self { directory })
+        Self { directory }
     }
 
     /// Runs dpkg on this directory, and returns its output.
@@ -65,10 +65,10 @@ impl Root {
     }
 
     /// A root directory with the package.
-    pub(crate) fn installed() -> Option<Self> {
-        let root = Self::new()?;
+    pub(crate) fn installed() -> Self {
+        let root = Self::new();
         root.dpkg(&["--install", package().to_str().unwrap()]);
-        Some(root)
+        root
     }
 
     pub(crate) fn path(&self, path: &str) -> PathBuf {

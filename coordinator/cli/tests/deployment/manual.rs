@@ -69,8 +69,9 @@ impl System {
 }
 
 #[test]
+#[ignore = "tests/full package"]
 fn the_debian_package_leads_to_the_first_commit() {
-    let Some(root) = Root::installed() else { return };
+    let root = Root::installed();
     let system = System::start();
     let mut service: Option<Service> = None;
     for line in commands("debian") {

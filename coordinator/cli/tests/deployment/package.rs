@@ -7,8 +7,9 @@ use crate::deployment::{read, succeed};
 use crate::support::{run, stdout};
 
 #[test]
+#[ignore = "tests/full package"]
 fn the_package_installs_everything_and_starts_nothing() {
-    let Some(root) = Root::new() else { return };
+    let root = Root::new();
     let told = root.dpkg(&["--install", package().to_str().unwrap()]);
     assert!(told.contains("No coordinator was started"), "{told}");
     assert!(told.contains("/etc/pactum/log-url") && told.contains("systemctl enable --now pactum"), "{told}");
@@ -29,6 +30,8 @@ fn the_package_installs_everything_and_starts_nothing() {
     }
     let version = succeed(Command::new(root.path("/usr/bin/pactum")).arg("--version"));
     assert_eq!(version.trim(), format!("pactum {}", env!("CARGO_PKG_VERSION")));
+    let help = succeed(Command::new(root.path("/usr/bin/pactum")).args(["serve", "--help"]));
+    assert!(help.contains("--otlp-endpoint"), "the package needs a program with the feature otlp:\n{help}");
     assert!(root.read("/etc/passwd").contains("pactum:"), "the user of the unit exists");
 }
 
@@ -57,8 +60,9 @@ fn every_subcommand_has_a_manual_page() {
 }
 
 #[test]
+#[ignore = "tests/full package"]
 fn removing_keeps_the_configuration_and_purging_deletes_it() {
-    let Some(root) = Root::installed() else { return };
+    let root = Root::installed();
     std::fs::write(root.path("/etc/pactum/log-url"), "sqlite:/var/lib/pactum/log.db").unwrap();
     std::fs::create_dir_all(root.path("/var/lib/pactum")).unwrap();
     std::fs::write(root.path("/var/lib/pactum/log.db"), "decisions").unwrap();

@@ -82,8 +82,9 @@ fn unprivileged_once(mut command: Command) -> Command {
 }
 
 #[test]
+#[ignore = "tests/full package"]
 fn the_unit_is_valid() {
-    let Some(root) = Root::installed() else { return };
+    let root = Root::installed();
     // The check also looks for the program.
     let program = root.path("/usr/bin/pactum");
     let unit = root.read(UNIT).replace("=/usr/bin/pactum", &format!("={}", program.display()));
@@ -98,8 +99,9 @@ fn the_unit_is_valid() {
 }
 
 #[test]
+#[ignore = "tests/full package"]
 fn the_service_reports_ready_alive_and_stopping() {
-    let Some(root) = Root::installed() else { return };
+    let root = Root::installed();
     let state = root.path("/var/lib/pactum");
     std::fs::create_dir_all(&state).unwrap();
     std::fs::set_permissions(&state, std::fs::Permissions::from_mode(0o777)).unwrap();
@@ -128,8 +130,9 @@ fn the_service_reports_ready_alive_and_stopping() {
 
 /// The unit cannot start without a log, and its command would say so too.
 #[test]
+#[ignore = "tests/full package"]
 fn the_installed_settings_are_valid() {
-    let Some(root) = Root::installed() else { return };
+    let root = Root::installed();
     let settings = root.path("/etc/pactum/pactum.toml");
     let program = root.path("/usr/bin/pactum");
     let check = ["config", "check", "--log", "sqlite:log.db", "--config", settings.to_str().unwrap()];
