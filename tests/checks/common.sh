@@ -1,0 +1,62 @@
+# shellcheck shell=bash
+# What the scripts in this directory share. Each of them is one layer of tests/full, and can also run alone.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+
+# The released commits, oldest first.
+# shellcheck disable=SC2034
+releases=(77d2a7687a6368c89e99d527ef2aabd0cd9790bf 9d839cd00edec90bf7bd5ffb16b6c7f8b18460b8)
+target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
+
+stop() {
+    printf '%s\n' "$*" >&2
+    exit 1
+}
+
+run() {
+    printf '\n$ %s\n' "$*"
+    "$@"
+}
+
+# count COUNTER VALUE: reports a counter of this layer.
+count() { echo "${0##*/} $1 $2" | tee -a "${PACTUM_EVIDENCE:-/dev/null}"; }
+
+# tool NAME: installs cargo-NAME if it is missing. Optimising it would take longer than its work does.
+tool() {
+    cargo "$1" --version >/dev/null 2>&1 || run cargo install --locked --debug \
+        --config 'profile.dev.debug=false' --config 'profile.dev.package."*".opt-level=0' "cargo-$1"
+}
+
+# Prints `CRATE` for each published crate, and `CRATE FEATURE` for each of its features.
+published() {
+    cargo metadata --no-deps --format-version 1 | python3 -c '
+import json, sys
+for crate in json.load(sys.stdin)["packages"]:
+    if crate["publish"] != []:
+        print(crate["name"])
+        for feature in crate["features"]:
+            print(crate["name"], feature)'
+}
+
+# run_tests PROGRAM ARGUMENT...: runs and counts tests of one test program. Fails if none matches.
+run_tests() {
+    local log=$target/${0##*/}.tests.log passed
+    mkdir -p "$target"
+    run cargo test --locked --workspace --all-features --test "$1" -- "${@:2}" | tee "$log"
+    passed=$(sed -n 's/^test result: ok\. \([0-9]*\) passed.*/\1/p' "$log")
+    [ "${passed:-0}" -gt 0 ] || stop "no test of $1 matches ${*:2}"
+    count tests "$passed"
+}
+
+# in_release COMMIT COMMAND...: runs a command in the sources of a released commit.
+#
+# Cargo tells the crates of two trees apart only by the times of their files. So releases are built apart from this
+# tree, and their files get the present time.
+in_release() (
+    git cat-file -e "$1^{commit}" 2>/dev/null || stop "commit $1 is missing in this clone. Run:  git fetch --unshallow"
+    rm -rf "$target/released/tree"
+    mkdir -p "$target/released/tree" "$target/released/$1"
+    git archive "$1" | tar -xm -C "$target/released/tree"
+    cd "$target/released/tree"
+    CARGO_TARGET_DIR=$target/released/build CARGO_INCREMENTAL=0 "${@:2}"
+)
