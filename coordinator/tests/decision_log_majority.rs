@@ -5,6 +5,7 @@ mod fixture;
 mod founding;
 mod growing;
 mod healing;
+mod identity;
 
 use fixture::Fixture;
 

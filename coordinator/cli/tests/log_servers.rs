@@ -178,3 +178,34 @@ fn a_log_on_one_server_grows_to_three() {
     let old = run(&["log", "status", "--log", &urls[0]]);
     assert!(!old.status.success() && stderr(&old).contains("one of the servers of a log"), "{old:?}");
 }
+
+#[test]
+fn operators_see_a_server_that_is_refused() {
+    let scene = Scene::start();
+    scene.checked(0);
+    let [first, second, _] = &scene.servers;
+    let dump = std::process::Command::new(first.bin().join("pg_dump")).arg(&scene.urls[0]).output().unwrap();
+    assert_exit(&dump, 0);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), dump.stdout).unwrap();
+    second.create_database("copy").unwrap();
+    second.run_script("copy", file.path()).unwrap();
+    second.psql("postgres", "DROP DATABASE log WITH (FORCE)").unwrap();
+    second.psql("postgres", "ALTER DATABASE copy RENAME TO log").unwrap();
+
+    let doctor = scene.with_log(&["doctor", "--no-coordinator", "-o", "json"]);
+    assert!(problems(&doctor).contains(&("log".to_owned(), "bad".to_owned())), "{doctor:?}");
+    assert!(stdout(&doctor).contains("given twice"), "{doctor:?}");
+    let refused = format!("server {} of the log is refused (2 of 3 answer)", scene.address(1));
+    let check =
+        until("the check names it", || Some(scene.checked(1)).filter(|check| check.contains(&refused)));
+    assert!(check.contains(&scene.address(0)) && check.contains("Next: correct its address"), "{check}");
+    for command in ["status", "doctor"] {
+        let page = stdout(&scene.coordinator.ask(&[command]));
+        assert!(page.contains("given twice"), "{page}");
+    }
+
+    second.psql("postgres", "DROP DATABASE log WITH (FORCE)").unwrap();
+    second.create_database("log").unwrap();
+    scene.checked(0);
+}

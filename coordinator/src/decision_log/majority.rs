@@ -15,6 +15,7 @@
 //! * **A server that lost something has no vote** on the incarnations that it had known or may have known. It went back
 //!   in time, or was replaced by an empty one. Its records still count, since they say what it accepted once. When these
 //!   incarnations have ended, it copies their commits and gets a vote again (`healing.rs`, `copying.rs`).
+//! * **A database votes at one address only.** Each new connection is checked for that (`postgres/seat.rs`).
 //! * **The start of an incarnation is sent to a server at most once.** Otherwise a server that lost it would get its vote
 //!   back. One that was away gets it when it returns (`owners.rs`).
 //! * **Whatever says who has ended, or is in doubt, needs a majority** of the answers (`merging.rs`).
@@ -44,6 +45,7 @@ use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::majority::{Reading, read};
 use pactum_core::outcome::LookUpResult;
 
+pub use self::founding::check_independent;
 pub use self::growing::found;
 use self::healing::Healing;
 use self::owners::Owners;

@@ -33,6 +33,7 @@ pub(crate) mod parameters;
 mod pooler;
 mod reading;
 mod rows;
+pub(in crate::decision_log) mod seat;
 mod session;
 mod sql;
 mod undecided;
@@ -84,12 +85,13 @@ impl PostgresLog {
     /// No connection; settings under which an acknowledged commit could be lost ([`DecisionLogError::Refused`]); a
     /// schema that is missing, old or newer than this program ([`DecisionLogError::SchemaNotReady`]).
     pub async fn open(options: PostgresLogOptions) -> Result<Self, DecisionLogError> {
-        let PostgresLogOptions { hosts, answer_limit, standbys_min, access, is_member } = options;
+        let PostgresLogOptions { hosts, answer_limit, standbys_min, access, seat } = options;
+        let is_member = seat.is_some();
         let [forced, lazy] = match access {
             Access::Serve | Access::Change => [Commits::Forced, Commits::Lazy],
             Access::Read => [Commits::Never; 2],
         };
-        let (ledger, is_short, is_pooled) = (Ledger::default(), AtomicBool::default(), AtomicBool::default());
+        let (ledger, is_short, is_pooled) = (Ledger::new(seat), AtomicBool::default(), AtomicBool::default());
         if hosts.are_several() {
             // If two servers claim to be the primary, the one that was promoted last is right.
             let primary = async |options: PgConnectOptions| {

@@ -112,6 +112,11 @@ pub struct ServerState {
     pub without_vote: u64,
 }
 
+impl ServerState {
+    /// How [`problem`](Self::problem) begins if a wrong database answers at the address.
+    pub const REFUSED: &str = "refused: ";
+}
+
 /// Identifies a server and its timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServerIdentity {

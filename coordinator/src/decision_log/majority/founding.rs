@@ -11,10 +11,11 @@ use pactum_core::id::Cluster;
 
 use pactum_proto::audit::CHAIN_STEP;
 
-use super::server::{Connected, Server, Servers};
-use crate::decision_log::DecisionLogError;
-use crate::decision_log::postgres::PostgresLog;
+use super::server::{Connected, Servers};
 use crate::decision_log::postgres::member::{Membership, REPLACED};
+use crate::decision_log::postgres::seat::{Seat, of_another_log, refused};
+use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions};
+use crate::decision_log::{Access, DecisionLogError};
 
 /// The most chains of audit entries. So their numbers stay below 2^53, and JSON can hold them.
 const CHAINS: u64 = 9000;
@@ -83,10 +84,7 @@ async fn admit(
 
 fn belongs(member: &Membership, cluster: &Cluster, servers: usize) -> Result<(), DecisionLogError> {
     if member.cluster != *cluster {
-        return Err(refused(
-            format!("one of the log {}, and the others are of {cluster}", member.cluster),
-            "give the servers of one log",
-        ));
+        return Err(of_another_log(&member.cluster.to_string(), cluster));
     }
     if member.servers != Some(servers) {
         return Err(refused(
@@ -97,17 +95,28 @@ fn belongs(member: &Membership, cluster: &Cluster, servers: usize) -> Result<(),
     Ok(())
 }
 
-/// Refuses a server that is given twice, also under another address: its votes would count twice.
-pub(super) fn given_twice(server: &Server) -> DecisionLogError {
-    refused(format!("given twice, the second time as {server}"), "give independent servers")
+/// Checks that no database is given twice, also under another address or as a copy. Changes nothing, and leaves out servers
+/// that cannot be read.
+///
+/// # Errors
+/// One is given twice.
+pub async fn check_independent(servers: Vec<PostgresLogOptions>) -> Result<(), DecisionLogError> {
+    let each =
+        Seat::for_each(&servers).into_iter().zip(servers).map(
+            async |(seat, options)| match PostgresLog::open(
+                options.with_access(Access::Read).for_member(&seat),
+            )
+            .await
+            {
+                Err(error) if seat.is_refused() => Err(error),
+                Ok(_) | Err(_) => Ok(()),
+            },
+        );
+    futures::future::try_join_all(each).await.map(drop)
 }
 
 /// The error of a server that took the place of another, and whose admission was interrupted. It is repeated then.
 pub(super) fn not_admitted() -> DecisionLogError {
     let found = "an empty one that was not admitted yet".into();
     DecisionLogError::Refused { setting: REPLACED, found, remedy: "it is admitted again" }
-}
-
-fn refused(found: String, remedy: &'static str) -> DecisionLogError {
-    DecisionLogError::Refused { setting: "the log's servers", found, remedy }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use pactum_core::id::{Cluster, Incarnation};
 use pactum_proto::audit::CHAIN_STEP;
 
+use crate::decision_log::postgres::seat::Seat;
 use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions, is_member, make_member};
 use crate::decision_log::{Access, DecisionLog as _, DecisionLogError};
 
@@ -41,19 +42,17 @@ pub async fn found(servers: Vec<PostgresLogOptions>) -> Result<Cluster, Decision
         }
         make_member(&first).await?;
     }
-    let log = PostgresLog::open(first.for_member()).await?;
+    let seats = Seat::for_each(&servers);
+    let log = PostgresLog::open(first.for_member(&seats[0])).await?;
     let membership = log.membership().await?;
     let cluster = membership.cluster;
     if membership.servers.is_some() {
         return Ok(cluster);
     }
     let (mut copies, mut is_copied) = (Vec::new(), false);
-    for other in others {
-        let copy = PostgresLog::open(other.clone().for_member()).await?;
+    for (other, seat) in others.iter().zip(&seats[1..]) {
+        let copy = PostgresLog::open(other.clone().for_member(seat)).await?;
         let member = copy.membership().await?;
-        if member.identity == membership.identity {
-            return refused(format!("given twice, as {other}"), "give independent servers");
-        }
         if (member.is_used || member.servers.is_some()) && member.cluster != cluster {
             return refused(format!("on {other}, too, and another one"), "give an empty database");
         }

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
@@ -20,6 +20,7 @@ use super::finishing::Backlog;
 use super::founding;
 use super::merging::Live;
 use crate::decision_log::postgres::member::{Membership, NO_SCHEMA, REPLACED};
+use crate::decision_log::postgres::seat::Seat;
 use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use crate::decision_log::{DecisionLogError, ServerState};
 
@@ -45,10 +46,6 @@ pub(super) struct Servers {
 /// What is known of the log as a whole.
 #[derive(Debug)]
 struct Known {
-    /// Its name, once enough servers were found.
-    cluster: OnceLock<Cluster>,
-    /// The identity of the database in each place.
-    identities: Mutex<Vec<Option<String>>>,
     /// A server has come back, or has other votes than before.
     has_changed: AtomicBool,
 }
@@ -58,6 +55,7 @@ pub(super) struct Server {
     /// Its place in the settings.
     place: usize,
     options: PostgresLogOptions,
+    seat: Arc<Seat>,
     known: Arc<Known>,
     log: tokio::sync::Mutex<Opened>,
     /// Held by the only question to a server that does not answer.
@@ -99,12 +97,6 @@ impl fmt::Display for Server {
     }
 }
 
-impl Known {
-    fn count(&self) -> usize {
-        self.identities.lock().unwrap_or_else(PoisonError::into_inner).len()
-    }
-}
-
 /// Whether another database answered than before, or one without a log.
 fn is_replaced(error: &DecisionLogError) -> bool {
     matches!(error, DecisionLogError::Refused { setting, .. } if [REPLACED, NO_SCHEMA].contains(setting))
@@ -142,13 +134,13 @@ impl Servers {
                 remedy: "give one, three, five or seven",
             });
         }
-        let identities = Mutex::new(vec![None; options.len()]);
-        let known =
-            Arc::new(Known { cluster: OnceLock::new(), identities, has_changed: AtomicBool::new(true) });
+        let seats = Seat::for_each(&options);
+        let known = Arc::new(Known { has_changed: AtomicBool::new(true) });
         let server = |(place, options): (usize, PostgresLogOptions)| {
             Arc::new(Server {
                 place,
-                options: options.for_member(),
+                options: options.for_member(&seats[place]),
+                seat: Arc::clone(&seats[place]),
                 known: Arc::clone(&known),
                 log: tokio::sync::Mutex::default(),
                 probe: tokio::sync::Mutex::default(),
@@ -174,7 +166,7 @@ impl Servers {
             };
             let opened = opened.await;
             server.note(opened.as_ref().err());
-            opened
+            opened.map_err(|error| (server, error))
         });
         let (mut found, mut failure, mut late) = (Vec::new(), None, None);
         let mut opening: FuturesUnordered<_> = opening.collect();
@@ -190,14 +182,19 @@ impl Servers {
             };
             match next {
                 Some(Ok(server)) => found.push(server),
-                Some(Err(error)) => failure = Some(worse(failure, error)),
+                // It is not known which of the two addresses is the right one.
+                Some(Err((server, error))) if server.seat.is_refused() => return Err(error),
+                Some(Err((_, error))) => failure = Some(worse(failure, error)),
                 None => break,
             }
         }
         drop(opening);
         found.sort_by_key(|found| found.server.place);
-        for Connected { server, member, .. } in &found {
-            server.is(&member.identity)?;
+        for server in &self.all {
+            if found.iter().all(|found| found.server.place != server.place) {
+                // It must show later that it belongs to this log.
+                server.log.lock().await.log = None;
+            }
         }
         match failure {
             Some(failure) if found.len() < self.majority() => Err(failure),
@@ -207,7 +204,7 @@ impl Servers {
 
     /// From now on every server must belong to this log, or join it.
     pub(super) fn belong_to(&self, cluster: Cluster) {
-        self.known.cluster.get_or_init(|| cluster);
+        self.all[0].seat.cluster().get_or_init(|| cluster);
     }
 
     pub(super) fn count(&self) -> usize {
@@ -380,13 +377,12 @@ impl Server {
 
     /// Another database answers, or one without a log: perhaps an empty one, after a disk was replaced.
     async fn admit_again(&self, log: &PostgresLog) {
-        let Some(cluster) = self.known.cluster.get() else { return };
+        let Some(cluster) = self.seat.cluster().get() else { return };
         // One attempt at a time.
         let Ok(_opened) = self.log.try_lock() else { return };
         let admit = async {
             log.prepare_again().await?;
-            self.is(&log.membership().await?.identity)?;
-            founding::join(log, cluster, self.known.count()).await?;
+            founding::join(log, cluster, self.seat.count()).await?;
             log.bind();
             Ok::<_, DecisionLogError>(())
         };
@@ -403,22 +399,6 @@ impl Server {
         }
     }
 
-    /// Notes the identity of the database in this place.
-    ///
-    /// # Errors
-    /// It is in another place, too.
-    fn is(&self, identity: &str) -> Result<(), DecisionLogError> {
-        let mut identities = self.known.identities.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_other = |(place, other): (usize, &Option<String>)| {
-            place != self.place && other.as_deref() == Some(identity)
-        };
-        if identities.iter().enumerate().any(is_other) {
-            return Err(founding::given_twice(self));
-        }
-        identities[self.place] = Some(identity.to_owned());
-        Ok(())
-    }
-
     /// The log on this server, opened if it was not yet.
     pub(super) async fn log(&self) -> Result<Arc<PostgresLog>, DecisionLogError> {
         let mut opened = self.log.lock().await;
@@ -431,9 +411,8 @@ impl Server {
         match PostgresLog::open(self.options.clone()).await {
             Ok(log) => {
                 let log = Arc::new(log);
-                if let Some(cluster) = self.known.cluster.get() {
-                    self.is(&log.membership().await?.identity)?;
-                    founding::join(&log, cluster, self.known.count()).await?;
+                if let Some(cluster) = self.seat.cluster().get() {
+                    founding::join(&log, cluster, self.seat.count()).await?;
                 }
                 log.bind();
                 opened.log = Some(Arc::clone(&log));
@@ -459,7 +438,8 @@ impl Server {
     pub(super) fn note(&self, error: Option<&DecisionLogError>) {
         let mut state = self.state();
         let Some(error) = error else {
-            if let Some((since, _)) = state.down.take() {
+            // Some questions succeed without a connection.
+            if let Some((since, _)) = state.down.take_if(|_| !self.seat.is_refused()) {
                 let away = since.elapsed().unwrap_or_default();
                 tracing::info!(server = %self, ?away, "a server of the log answers again");
                 self.known.has_changed.store(true, Ordering::Relaxed);
@@ -469,11 +449,19 @@ impl Server {
         // "The log did not answer" is said of the whole log, and its cause tells more.
         let why = match error {
             DecisionLogError::Database(cause) => crate::journal::chain(&**cause),
+            DecisionLogError::Refused { .. } if self.seat.is_refused() => {
+                format!("{}{error}", ServerState::REFUSED)
+            }
             DecisionLogError::Refused { .. }
             | DecisionLogError::SchemaNotReady { .. }
             | DecisionLogError::InUse { .. }
             | DecisionLogError::Corrupt { .. } => error.to_string(),
         };
+        if why.starts_with(ServerState::REFUSED)
+            && state.down.as_ref().is_none_or(|(_, latest)| *latest != why)
+        {
+            tracing::error!(server = %self, why, "an address of the log leads to a wrong database, which gets no vote");
+        }
         if let Some((_, latest)) = &mut state.down {
             if why != AGAIN {
                 *latest = why;

@@ -37,6 +37,9 @@ impl Session {
     /// The server was replaced by another one, or does not answer. The connection must not be used.
     pub(super) async fn identify(&mut self, ledger: &Ledger) -> Result<Era, DecisionLogError> {
         self.era = None;
+        if let Some(seat) = &ledger.seat {
+            seat.check(self).await?;
+        }
         for _ in 0..LOOKS_MAX {
             let before = ledger.position();
             let seen = self.observe().await?;

@@ -20,10 +20,11 @@
 //! as acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{Gid, Incarnation};
 
+use super::seat::Seat;
 use crate::decision_log::{DecisionLogError, ServerIdentity};
 
 /// How many replaced servers are remembered, to refuse them if they come back.
@@ -93,6 +94,8 @@ pub(super) struct Written {
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     state: Mutex<State>,
+    /// Set if this is one of several servers.
+    pub(super) seat: Option<Arc<Seat>>,
 }
 
 #[derive(Debug, Default)]
@@ -135,6 +138,10 @@ struct Own {
 }
 
 impl Ledger {
+    pub(super) fn new(seat: Option<Arc<Seat>>) -> Self {
+        Self { state: Mutex::default(), seat }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -222,7 +229,7 @@ impl Ledger {
     }
 
     /// From now on only a server with this system identifier is used, or any if it is `None`. One of several servers is
-    /// bound, because another one at its address might be the second of the same log.
+    /// bound, because another one at its address has to be admitted first.
     pub(super) fn bind(&self, system: Option<u64>) {
         self.state().bound = system;
     }
@@ -243,9 +250,9 @@ impl Ledger {
         }
     }
 
-    /// Whether this is the current era. Connections of earlier eras must not be used.
+    /// Whether this is the current era. Connections of earlier eras must not be used, nor any to a refused address.
     pub(super) fn is_current(&self, era: Era) -> bool {
-        self.state().current == Some(era)
+        self.state().current == Some(era) && !self.seat.as_deref().is_some_and(Seat::is_refused)
     }
 
     /// Remembers how many standbys a commit waits for in this era.

@@ -33,14 +33,10 @@ pub(in crate::decision_log) struct Membership {
     pub(in crate::decision_log) servers: Option<usize>,
     /// Whether a coordinator was ever started on it. The end of one may arrive without its start.
     pub(in crate::decision_log) is_used: bool,
-    /// Tells databases apart, even on one server.
-    pub(in crate::decision_log) identity: String,
 }
 
 const MEMBERSHIP: &str = "\
-SELECT s.cluster, s.servers, EXISTS (SELECT FROM pactum.progress) AS is_used,
-       c.system_identifier::text || '/' || s.objects AS identity
-FROM pactum.log_state s CROSS JOIN pg_control_system() c";
+SELECT s.cluster, s.servers, EXISTS (SELECT FROM pactum.progress) AS is_used FROM pactum.log_state s";
 
 /// `$1` name, `$2` servers, `$3` the number before the first of its audit, `$4` whether the log existed before, so that
 /// this server lacks something. In any case it has no vote on owners whose start has not reached it.
@@ -91,7 +87,6 @@ impl PostgresLog {
                         })?,
                         servers: get::<Option<i16>>(&row, "servers")?.map(|n| n.unsigned_abs().into()),
                         is_used: get(&row, "is_used")?,
-                        identity: get(&row, "identity")?,
                     })
                 })
             })

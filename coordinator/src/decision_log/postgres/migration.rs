@@ -109,13 +109,17 @@ async fn refuse_a_log_of_one_server(
     let sql = "SELECT EXISTS (SELECT FROM pactum.incarnations)";
     let is_used = sqlx::query_scalar::<_, bool>(sql).fetch_one(&mut session.connection).await;
     if is_used.map_err(not_ready_if_denied)? {
-        return Err(DecisionLogError::Refused {
-            setting: "one of the log's servers",
-            found: "a log of its own".into(),
-            remedy: "use an empty database, or turn this log into one on several servers with pactum log found",
-        });
+        return Err(log_of_its_own());
     }
     Ok(())
+}
+
+pub(super) fn log_of_its_own() -> DecisionLogError {
+    DecisionLogError::Refused {
+        setting: super::ledger::REPLACED,
+        found: "a log of its own".into(),
+        remedy: "use an empty database, or turn this log into one on several servers with pactum log found",
+    }
 }
 
 /// The applied steps; none if the table of migrations does not exist.

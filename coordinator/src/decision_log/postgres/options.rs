@@ -1,9 +1,11 @@
 //! Options for opening a log in PostgreSQL.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::hosts::Hosts;
+use super::seat::Seat;
 use crate::decision_log::{Access, DecisionLogError};
 
 /// How to reach a log, and how long to wait for it.
@@ -13,8 +15,8 @@ pub struct PostgresLogOptions {
     pub(super) answer_limit: Duration,
     pub(super) standbys_min: u32,
     pub(super) access: Access,
-    /// Whether this is one of several servers of a log.
-    pub(super) is_member: bool,
+    /// Set if this is one of several servers of a log.
+    pub(super) seat: Option<Arc<Seat>>,
 }
 
 impl fmt::Display for PostgresLogOptions {
@@ -40,7 +42,7 @@ impl PostgresLogOptions {
             answer_limit: Self::ANSWER_LIMIT,
             standbys_min: 0,
             access: Access::Serve,
-            is_member: false,
+            seat: None,
         })
     }
 
@@ -52,8 +54,8 @@ impl PostgresLogOptions {
 
     /// For one of several servers of a log.
     #[must_use]
-    pub(in crate::decision_log) fn for_member(self) -> Self {
-        Self { is_member: true, ..self }
+    pub(in crate::decision_log) fn for_member(self, seat: &Arc<Seat>) -> Self {
+        Self { seat: Some(Arc::clone(seat)), ..self }
     }
 
     /// The name of the connections in `pg_stat_activity`.

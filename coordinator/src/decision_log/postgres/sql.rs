@@ -320,6 +320,19 @@ pub(super) const OBSERVE: &str = concat!(
 FROM pg_control_system() c CROSS JOIN pactum.log_state s"
 );
 
+/// Who answers at an address of a log on several servers (`seat.rs`). Works on a log of one server too, which lacks the
+/// columns of step 5. A server that is not admitted has no votes, and no second name.
+pub(super) const OCCUPANT: &str = concat!(
+    "SELECT s.cluster, to_jsonb(s) ? 'servers' AS is_member,
+       to_jsonb(s) ->> 'servers' IS NOT NULL OR EXISTS (SELECT FROM pactum.progress) AS is_taken,
+       array_remove(ARRAY[c.system_identifier || '/' || ",
+    objects!(),
+    ", (to_jsonb(s) ->> 'audit_from') || ' ' || (
+           SELECT string_agg(extract(epoch FROM m.installed_on)::text, ' ' ORDER BY m.version)
+           FROM pactum.migrations m WHERE m.version <= 5)], NULL) AS names
+FROM pg_control_system() c CROSS JOIN pactum.log_state s"
+);
+
 /// Waits for running batches and blocks later ones. The tables are locked in the same order as by batches.
 pub(super) const LOCK_HISTORY: &str = "LOCK TABLE pactum.incarnations IN EXCLUSIVE MODE; \
 LOCK TABLE pactum.log_state IN EXCLUSIVE MODE";

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pactum_coordinator::config::LogUrl;
+use pactum_coordinator::decision_log::majority::check_independent;
 use pactum_coordinator::decision_log::postgres::{PostgresLogOptions, connect_options};
 use pactum_coordinator::decision_log::{schema_version, schema_version_of_several, standbys_required};
 use pactum_core::majority::majority;
@@ -47,13 +48,20 @@ pub(super) async fn look(url: &LogUrl, limit: Duration) -> Vec<Finding> {
 
 /// Checks each server of a log. One that does not answer is only a warning, as long as a majority does.
 async fn of_several(servers: &[LogUrl], limit: Duration) -> Vec<Finding> {
-    let each = futures::future::join_all(servers.iter().map(|server| of_one(server, limit))).await;
+    let options = servers.iter().filter_map(|server| PostgresLogOptions::from_url(server.reveal()).ok());
+    let independent = tokio::time::timeout(limit, check_independent(options.collect()));
+    let each = futures::future::join_all(servers.iter().map(|server| of_one(server, limit)));
+    let (independent, each) = tokio::join!(independent, each);
     let is_silent = |findings: &Vec<Finding>| findings.iter().any(|finding| finding.what == ANSWERS);
     let answering = each.iter().filter(|findings| !is_silent(findings)).count();
     let is_enough = answering >= majority(servers.len());
     let found = format!("{answering} of {} answer", servers.len());
     let next = "start the others: a majority must answer";
     let mut all = vec![Finding::bad(ABOUT, "servers", found).next(next).unless(is_enough)];
+    if let Ok(Err(twice)) = independent {
+        let next = "correct the address, or replace the copy by an empty database";
+        all.push(Finding::bad(ABOUT, "independent servers", twice.to_string()).next(next));
+    }
     for (server, findings) in servers.iter().zip(each) {
         let address = PostgresLogOptions::from_url(server.reveal()).map(|options| options.to_string());
         let about = format!("{ABOUT} {}", address.unwrap_or_else(|_| server.to_string()));

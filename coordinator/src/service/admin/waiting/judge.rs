@@ -128,8 +128,8 @@ fn log_servers(facts: &Facts) -> impl Iterator<Item = v1::Waiting> {
     facts.servers.iter().filter_map(move |(server, without_vote_for)| {
         let (concern, age, text, next) = if server.down_for.is_some() {
             let concern = if is_enough { Concern::Warning } else { Concern::Critical };
-            let text = words::log_server_away(server, answering, count);
-            (concern, length(server.down_for), text, words::LOG_SERVER_AWAY_NEXT)
+            let (text, next) = words::log_server_away(server, answering, count);
+            (concern, length(server.down_for), text, next)
         } else if server.without_vote > 0 && *without_vote_for >= ORDINARY {
             let concern = by_age(Some(*without_vote_for)).min(Concern::Warning);
             (

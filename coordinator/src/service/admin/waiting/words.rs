@@ -7,13 +7,16 @@ use pactum_proto::v1;
 use v1::{BranchVerdict, Concern, WaitingKind};
 
 use super::judge::Held;
+use crate::decision_log::ServerState;
 
 pub(super) const NOT_READY_NEXT: &str = "send new transactions to another coordinator, and check the log's server: disk, rights, read-only mode, standbys";
 pub(super) const SHEDS_NEXT: &str =
     "applications retry by themselves; if this lasts, add coordinators or check how fast the log writes";
 pub(super) const LOG_HISTORY_NEXT: &str =
     "compare what the participants have committed; then `pactum quarantine release`";
-pub(super) const LOG_SERVER_AWAY_NEXT: &str =
+const LOG_SERVER_REFUSED_NEXT: &str =
+    "correct its address, or give an empty database there; it then joins by itself";
+const LOG_SERVER_AWAY_NEXT: &str =
     "start it; if its data is lost, give an empty database at the same address, and it joins by itself";
 pub(super) const LOG_SERVER_VOTE_NEXT: &str =
     "it gets its votes by itself; do not replace another server before that";
@@ -62,12 +65,18 @@ pub(super) fn summary(totals: &[v1::WaitingTotal]) -> String {
     parts.join("; ")
 }
 
-pub(super) fn log_server_away(server: &v1::LogServer, answering: usize, count: usize) -> String {
+/// What is wrong with a server, and the next step.
+pub(super) fn log_server_away(
+    server: &v1::LogServer,
+    answering: usize,
+    count: usize,
+) -> (String, &'static str) {
     let answer = if answering == 1 { "answers" } else { "answer" };
-    format!(
-        "server {} of the log is down ({answering} of {count} {answer}): {}",
-        server.address, server.problem
-    )
+    let (is, why, next) = match server.problem.strip_prefix(ServerState::REFUSED) {
+        Some(why) => ("refused", why, LOG_SERVER_REFUSED_NEXT),
+        None => ("down", server.problem.as_str(), LOG_SERVER_AWAY_NEXT),
+    };
+    (format!("server {} of the log is {is} ({answering} of {count} {answer}): {why}", server.address), next)
 }
 
 pub(super) fn log_server_without_vote(server: &v1::LogServer) -> String {
