@@ -2,13 +2,13 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::Read;
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use pactum_process::Port;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -20,8 +20,6 @@ use crate::watchdog::Watchdog;
 /// For a start, crash recovery included, and for a stop. Generous: a loaded machine is slow, and
 /// a server that is broken ends by itself long before.
 pub(crate) const BOUND: Duration = Duration::from_mins(2);
-/// How many free ports are tried when another process is quicker to take them.
-const PORTS_MAX: u32 = 20;
 
 /// A program that runs, or is stopped, in a directory of its own. Dropping it kills the program and
 /// removes the directory.
@@ -35,16 +33,23 @@ pub(crate) struct Daemon {
     // Dropped in this order: the watchdog ends before the directory is removed.
     watchdog: Watchdog,
     directory: TempDir,
+    port: Port,
 }
 
 impl Daemon {
-    /// Makes the directory, and starts the watchdog that removes it.
+    /// Reserves a port, makes the directory, and starts the watchdog that removes it.
     pub(crate) fn prepare() -> Result<Self, ServerError> {
+        let port = Port::reserve().map_err(ServerError::io("cannot reserve a port"))?;
         let account = Account::needed()?;
         let directory = temporary_directory(account.as_ref())?;
         let watchdog = Watchdog::start(directory.path())?;
         let log = directory.path().join("server.log");
-        Ok(Self { child: None, paused: Vec::new(), account, log, watchdog, directory })
+        Ok(Self { child: None, paused: Vec::new(), account, log, watchdog, directory, port })
+    }
+
+    /// The port for the program to listen on.
+    pub(crate) fn port(&self) -> u16 {
+        self.port.number()
     }
 
     /// Who the program runs as, unless that is the user of this process.
@@ -83,6 +88,18 @@ impl Daemon {
         fs::write(&path, text).map_err(ServerError::io(format!("cannot write {name}")))?;
         self.account().map_or(Ok(()), |account| account.own(&path))?;
         Ok(path)
+    }
+
+    /// Starts the program and waits until it is ready.
+    pub(crate) fn start(
+        &mut self,
+        command: Command,
+        is_ready: impl Fn(u32) -> bool,
+    ) -> Result<(), ServerError> {
+        match self.launch(command, is_ready)? {
+            Launch::Ready => Ok(()),
+            Launch::Ended(status) => Err(failure(&self.log, &format!("ended at its start ({status})"))),
+        }
     }
 
     /// Starts the program and waits until it is ready or has ended.
@@ -182,31 +199,6 @@ pub(crate) enum Launch {
     Ended(ExitStatus),
 }
 
-/// Starts a server on a port that it returns. No server takes port 0: a free one is found by binding
-/// it, and another process may be quicker to take it, so this is tried again.
-pub(crate) fn on_a_free_port(
-    log: &Path,
-    mut start: impl FnMut(u16) -> Result<Launch, ServerError>,
-) -> Result<u16, ServerError> {
-    for _ in 0..PORTS_MAX {
-        let probe =
-            TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(ServerError::io("cannot bind a port"))?;
-        let port = probe.local_addr().map_err(ServerError::io("cannot read the port"))?.port();
-        drop(probe);
-        match start(port)? {
-            Launch::Ready => return Ok(port),
-            Launch::Ended(_) if log_tail(log).contains("in use") => {}
-            Launch::Ended(status) => return Err(ended(log, status)),
-        }
-    }
-    Err(failure(log, "found every port taken"))
-}
-
-/// The error of a server that ended instead of becoming ready.
-pub(crate) fn ended(log: &Path, status: ExitStatus) -> ServerError {
-    failure(log, &format!("ended at its start ({status})"))
-}
-
 /// An error with the end of the server's log.
 pub(crate) fn failure(log: &Path, what: &str) -> ServerError {
     ServerError::Server { what: what.to_owned(), log_tail: log_tail(log) }
@@ -242,11 +234,34 @@ pub(crate) fn command(program: &Path) -> Command {
     command
 }
 
+/// Runs a program to its end and returns what it printed.
+pub(crate) fn run(program: &'static str, command: &mut Command) -> Result<String, ServerError> {
+    let output = command.output().map_err(ServerError::io(format!("cannot run {program}")))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() {
+        return Ok(text(&output.stdout));
+    }
+    Err(ServerError::ProgramFailed {
+        program,
+        output: format!("{}\n{}", text(&output.stdout), text(&output.stderr)),
+    })
+}
+
+/// Copies a directory, with the owners of its files, to a path that does not exist yet.
+pub(crate) fn copy_directory(from: &Path, to: &Path) -> Result<(), ServerError> {
+    run("cp", command(Path::new("cp")).args(["-R", "-p"]).arg(from).arg(to)).map(drop)
+}
+
 /// 128 random bits, in digits that need no quoting in a URL.
 pub(crate) fn random_password() -> Result<String, ServerError> {
-    let mut bytes = [0_u8; 16];
+    Ok(format!("{:032x}", u128::from_ne_bytes(random_bytes()?)))
+}
+
+/// Random bytes from the operating system.
+pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], ServerError> {
+    let mut bytes = [0_u8; N];
     File::open("/dev/urandom")
         .and_then(|mut source| source.read_exact(&mut bytes))
         .map_err(ServerError::io("cannot read /dev/urandom"))?;
-    Ok(format!("{:032x}", u128::from_ne_bytes(bytes)))
+    Ok(bytes)
 }

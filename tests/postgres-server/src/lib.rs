@@ -24,7 +24,8 @@
 //! - `fsync` stays on, as do all other settings that durability hangs on: what was acknowledged
 //!   survives [`PostgresServer::kill`] and [`MysqlServer::kill`] unless the caller's own settings
 //!   say otherwise.
-//! - It listens on 127.0.0.1 only, with a random password; there is no Unix socket.
+//! - It listens on 127.0.0.1 only, with a random password; there is no Unix socket. Its port stays
+//!   reserved while it is stopped.
 //! - Run as root, it hands the server to the user `postgres` or, failing that, `nobody`.
 //! - The server is a direct child, so that a killed one is reaped at once (a pid file whose
 //!   process an init has not reaped yet keeps the next start from taking the directory over).
@@ -35,6 +36,10 @@
 //! restore from backup.
 //!
 //! A [`PgBouncer`] can stand in front of it, in any of its pool modes.
+//!
+//! If `TEST_SERVER_TEMPLATES` names a directory, new servers are copied from templates that are made there
+//! once, for all processes. Such servers share a password, and each has its own system identifier or
+//! `server_uuid`. The caller removes the directory.
 //!
 //! Calls block; none needs a runtime. Unix only.
 
@@ -47,6 +52,7 @@ mod pooler;
 mod process;
 mod server;
 mod settings;
+mod template;
 mod watchdog;
 
 pub use error::ServerError;

@@ -10,10 +10,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::Signal;
 
-use crate::daemon::{BOUND, Daemon, Launch, command, ended, failure, on_a_free_port, random_password};
+use crate::daemon::{BOUND, Daemon, Launch, command, failure, random_password};
 use crate::error::ServerError;
 use crate::process::{signal, stopped, wait_until};
 use crate::settings::Settings;
+use crate::template::{Origin, copy_or_make};
 
 pub use program::MysqlKind;
 
@@ -30,13 +31,14 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("skip_name_resolve", "ON"),
     ("max_connections", "300"),
     ("innodb_buffer_pool_size", "64M"),
-    ("innodb_log_buffer_size", "16M"),
+    ("innodb_log_buffer_size", "2M"),
+    ("key_buffer_size", "1M"),
     ("table_open_cache", "400"),
     ("character_set_server", "utf8mb4"),
     ("sync_binlog", "1"),
 ];
-/// MariaDB writes the whole log file at its first start.
-const MARIADB: &[(&str, &str)] = &[("innodb_log_file_size", "32M")];
+/// MariaDB writes the whole log file at its first start, and sets up the whole cache at each.
+const MARIADB: &[(&str, &str)] = &[("innodb_log_file_size", "8M"), ("aria_pagecache_buffer_size", "4M")];
 /// The X protocol would listen on a port of its own.
 const MYSQL: &[(&str, &str)] = &[("mysqlx", "OFF")];
 
@@ -91,10 +93,11 @@ impl MysqlServer {
             settings.set("user", "root")?;
         }
         let (data, log) = (daemon.directory().join("data"), daemon.log().to_owned());
+        let port = daemon.port();
         let (password, inner) = (random_password()?, Mutex::new(Inner { daemon, settings }));
-        let mut server = Self { kind, program, port: 0, password, inner, data, log };
+        let mut server = Self { kind, program, port, password, inner, data, log };
         server.initialise()?;
-        server.port = on_a_free_port(&server.log, |port| server.launch(&mut server.lock(), port))?;
+        server.restart()?;
         Ok(server)
     }
 
@@ -146,14 +149,11 @@ impl MysqlServer {
     /// [`kill`](Self::kill) this is a crash recovery. On return it accepts connections.
     ///
     /// # Errors
-    /// It does not start: for example because another process has taken the port meanwhile.
+    /// It does not start.
     pub fn restart(&self) -> Result<(), ServerError> {
         let mut inner = self.lock();
         inner.daemon.stop(Signal::TERM, BOUND)?;
-        match self.launch(&mut inner, self.port)? {
-            Launch::Ready => Ok(()),
-            Launch::Ended(status) => Err(ended(&self.log, status)),
-        }
+        self.launch(&mut inner)
     }
 
     /// Changes a setting for the next [`restart`](Self::restart).
@@ -196,9 +196,24 @@ impl MysqlServer {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Copies or makes the data. Some settings shape it, so each set of settings has its own template.
+    fn initialise(&mut self) -> Result<(), ServerError> {
+        let options: Vec<String> = self.lock().settings.options().collect();
+        let origin = copy_or_make(&self.program, &options, &self.data, &self.password, || self.make_data())?;
+        if let Origin::Copied { password } = origin {
+            self.password = password;
+            if self.kind == MysqlKind::MySql {
+                // Without this file it draws a new `server_uuid`.
+                fs::remove_file(self.data.join("auto.cnf"))
+                    .map_err(ServerError::io("cannot remove auto.cnf"))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Makes the data with one account and its databases. The server does this itself: it runs SQL and
     /// ends, without listening anywhere.
-    fn initialise(&self) -> Result<(), ServerError> {
+    fn make_data(&self) -> Result<(), ServerError> {
         let mut inner = self.lock();
         let Inner { daemon, settings } = &mut *inner;
         fs::create_dir(&self.data).map_err(ServerError::io("cannot make the data directory"))?;
@@ -238,13 +253,13 @@ impl MysqlServer {
         fs::remove_file(script).map_err(ServerError::io("cannot remove initialise.sql"))
     }
 
-    /// Starts the server and waits until it is ready or has ended.
-    fn launch(&self, inner: &mut Inner, port: u16) -> Result<Launch, ServerError> {
+    /// Starts the server and waits until it is ready.
+    fn launch(&self, inner: &mut Inner) -> Result<(), ServerError> {
         let read_log = || fs::read_to_string(&self.log).unwrap_or_default();
         let old = read_log().len();
         let mut command = self.command(&inner.settings);
-        command.arg(format!("--port={port}"));
-        inner.daemon.launch(command, |_| read_log().split_off(old).contains("ready for connections"))
+        command.arg(format!("--port={}", self.port));
+        inner.daemon.start(command, |_| read_log().split_off(old).contains("ready for connections"))
     }
 
     fn command(&self, settings: &Settings) -> Command {

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 
 use crate::binaries::in_path;
-use crate::daemon::{Daemon, command, on_a_free_port};
+use crate::daemon::{Daemon, command};
 use crate::error::ServerError;
 use crate::server::{PostgresServer, SUPERUSER};
 
@@ -54,25 +54,23 @@ impl PgBouncer {
     ) -> Result<Self, ServerError> {
         let program = find()?;
         let mut daemon = Daemon::prepare()?;
-        let log = daemon.log().to_owned();
+        let port = daemon.port();
         let password = server.password().to_owned();
         let users = daemon.write("users.txt", &format!("\"{SUPERUSER}\" \"{password}\"\n"))?;
-        let port = on_a_free_port(&log, |port| {
-            let mut text = format!(
-                "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
-                 listen_port = {port}\nunix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\n\
-                 pool_mode = {}\n",
-                server.port(),
-                users.display(),
-                mode.name()
-            );
-            for (name, value) in settings {
-                writeln!(text, "{name} = {value}").expect("writing to a String does not fail");
-            }
-            let mut command = command(&program);
-            command.arg(daemon.write("pgbouncer.ini", &text)?);
-            daemon.launch(command, |_| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok())
-        })?;
+        let mut text = format!(
+            "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {port}\nunix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\n\
+             pool_mode = {}\n",
+            server.port(),
+            users.display(),
+            mode.name()
+        );
+        for (name, value) in settings {
+            writeln!(text, "{name} = {value}").expect("writing to a String does not fail");
+        }
+        let mut command = command(&program);
+        command.arg(daemon.write("pgbouncer.ini", &text)?);
+        daemon.start(command, |_| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok())?;
         Ok(Self { port, password, _daemon: daemon })
     }
 

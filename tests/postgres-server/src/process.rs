@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-/// How often a condition is looked at.
-const POLL: Duration = Duration::from_millis(5);
+/// A condition is looked at again after a tenth of the time waited so far, within these limits: on a busy machine,
+/// waiting must not take the processor from what is awaited.
+const POLL_MIN: Duration = Duration::from_millis(2);
+const POLL_MAX: Duration = Duration::from_millis(100);
 
 /// Sends a signal.
 pub(crate) fn signal(pid: u32, signal: Signal) -> io::Result<()> {
@@ -70,15 +72,15 @@ pub(crate) fn stopped(pid: u32) -> bool {
 
 /// Waits for a condition; false if it did not come within the bound.
 pub(crate) fn wait_until(bound: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + bound;
+    let started = Instant::now();
     loop {
         if condition() {
             return true;
         }
-        if Instant::now() >= deadline {
+        if started.elapsed() >= bound {
             return false;
         }
-        thread::sleep(POLL);
+        thread::sleep((started.elapsed() / 10).clamp(POLL_MIN, POLL_MAX));
     }
 }
 

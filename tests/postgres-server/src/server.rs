@@ -1,9 +1,10 @@
 //! One PostgreSQL server.
 
 mod copy;
+mod data;
 mod replication;
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,10 +14,11 @@ use rustix::process::Signal;
 
 use crate::account::Account;
 use crate::binaries;
-use crate::daemon::{BOUND, Daemon, Launch, command, ended, failure, on_a_free_port, random_password};
+use crate::daemon::{BOUND, Daemon, command, failure, random_password, run};
 use crate::error::ServerError;
 use crate::process::{children, gone, signal, stopped, wait_until};
 use crate::settings::{DEFAULTS, RELOAD_MARK, Settings};
+use crate::template::Origin;
 
 pub use copy::{DataCopy, Restored};
 
@@ -62,8 +64,10 @@ impl PostgresServer {
     /// As [`start`](Self::start), and for a name or value that has no place in a settings file.
     pub fn start_with(settings: &[(&str, &str)]) -> Result<Self, ServerError> {
         let mut server = Self::prepare(Settings::with(DEFAULTS, settings)?, random_password()?)?;
-        server.initialise()?;
-        server.start_on_a_free_port()?;
+        if let Origin::Copied { password } = server.initialise()? {
+            server.password = password;
+        }
+        server.restart()?;
         Ok(server)
     }
 
@@ -71,10 +75,10 @@ impl PostgresServer {
     fn prepare(settings: Settings, password: String) -> Result<Self, ServerError> {
         let bin = binaries::find()?;
         let daemon = Daemon::prepare()?;
-        let account = daemon.account().cloned();
+        let (account, port) = (daemon.account().cloned(), daemon.port());
         let (data, log) = (daemon.directory().join("data"), daemon.log().to_owned());
         let inner = Inner { daemon, settings, reloads: 0 };
-        Ok(Self { bin, account, port: 0, password, inner: Mutex::new(inner), data, log })
+        Ok(Self { bin, account, port, password, inner: Mutex::new(inner), data, log })
     }
 
     /// The address of a database for the superuser:
@@ -125,7 +129,7 @@ impl PostgresServer {
                 rule: "a database name is 1 to 63 of a-z, 0-9 and _",
             });
         }
-        self.psql("postgres", &format!("create database \"{name}\""))?;
+        self.psql("postgres", &format!("create database \"{name}\" {}", self.creation_strategy()))?;
         Ok(self.url(name))
     }
 
@@ -154,6 +158,8 @@ impl PostgresServer {
         let mut command = command(&binaries::client(&self.bin, program)?);
         command
             .args(["-w", "-h", "127.0.0.1", "-U", SUPERUSER, "-p", &self.port.to_string()])
+            // The server offers no encryption, and to look for it takes time.
+            .envs([("PGSSLMODE", "disable"), ("PGGSSENCMODE", "disable")])
             .env("PGPASSWORD", &self.password);
         Ok(command)
     }
@@ -216,7 +222,7 @@ impl PostgresServer {
     /// [`kill`](Self::kill) this is a crash recovery. On return it accepts connections.
     ///
     /// # Errors
-    /// It does not start: for example because another process has taken the port meanwhile.
+    /// It does not start.
     pub fn restart(&self) -> Result<(), ServerError> {
         let mut inner = self.lock();
         inner.daemon.stop(Signal::INT, BOUND)?;
@@ -250,45 +256,9 @@ impl PostgresServer {
 
     fn start_locked(&self, inner: &mut Inner) -> Result<(), ServerError> {
         self.write_settings(inner)?;
-        match self.launch(inner)? {
-            Launch::Ready => Ok(()),
-            Launch::Ended(status) => Err(ended(&self.log, status)),
-        }
-    }
-
-    /// `initdb`, with the password handed over in a file that only the server's user may read.
-    fn initialise(&self) -> Result<(), ServerError> {
-        let password_file = self.lock().daemon.write("password", &self.password)?;
-        let mut command = command(&self.bin.join("initdb"));
-        command
-            .args(["--auth=scram-sha-256", "--encoding=UTF8", "--locale=C", "--no-instructions", "--no-sync"])
-            .args(["--username", SUPERUSER])
-            .arg("--pgdata")
-            .arg(&self.data)
-            .arg("--pwfile")
-            .arg(&password_file);
-        if let Some(account) = &self.account {
-            account.apply(&mut command);
-        }
-        run("initdb", &mut command)?;
-        fs::remove_file(&password_file).map_err(ServerError::io("cannot remove the password file"))?;
-        let mut configuration = OpenOptions::new()
-            .append(true)
-            .open(self.data.join("postgresql.conf"))
-            .map_err(ServerError::io("cannot open postgresql.conf"))?;
-        std::io::Write::write_all(&mut configuration, b"\ninclude = 'pactum.conf'\n")
-            .map_err(ServerError::io("cannot write postgresql.conf"))
-    }
-
-    fn start_on_a_free_port(&mut self) -> Result<(), ServerError> {
-        let log = self.log.clone();
-        on_a_free_port(&log, |port| {
-            self.port = port;
-            let mut inner = self.lock();
-            self.write_settings(&mut inner)?;
-            self.launch(&mut inner)
-        })
-        .map(drop)
+        let mut command = command(&self.bin.join("postgres"));
+        command.arg("-D").arg(&self.data);
+        inner.daemon.start(command, |pid| self.is_ready(pid))
     }
 
     fn write_settings(&self, inner: &mut Inner) -> Result<(), ServerError> {
@@ -317,13 +287,6 @@ impl PostgresServer {
         if in_time && !refused { Ok(()) } else { Err(self.failure("did not take the setting")) }
     }
 
-    /// Starts the postmaster and waits until it is ready or has ended.
-    fn launch(&self, inner: &mut Inner) -> Result<Launch, ServerError> {
-        let mut command = command(&self.bin.join("postgres"));
-        command.arg("-D").arg(&self.data);
-        inner.daemon.launch(command, |pid| self.is_ready(pid))
-    }
-
     /// The postmaster writes its state into the eighth line of its pid file; `pg_ctl` reads the same.
     fn is_ready(&self, pid: u32) -> bool {
         let text = fs::read_to_string(self.data.join("postmaster.pid")).unwrap_or_default();
@@ -343,17 +306,4 @@ impl Drop for PostgresServer {
         // Immediate shutdown, for all of its processes: the data will not be read again.
         drop(inner.daemon.stop(Signal::QUIT, Duration::from_secs(10)));
     }
-}
-
-/// Runs a program to its end and returns what it printed.
-fn run(program: &'static str, command: &mut Command) -> Result<String, ServerError> {
-    let output = command.output().map_err(ServerError::io(format!("cannot run {program}")))?;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() {
-        return Ok(text(&output.stdout));
-    }
-    Err(ServerError::ProgramFailed {
-        program,
-        output: format!("{}\n{}", text(&output.stdout), text(&output.stderr)),
-    })
 }

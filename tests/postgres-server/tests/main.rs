@@ -6,3 +6,4 @@ mod mysql;
 mod pooler;
 mod replication;
 mod server;
+mod template;

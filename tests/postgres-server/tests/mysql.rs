@@ -5,8 +5,6 @@ use std::time::Duration;
 use pactum_postgres_server::{MysqlKind, MysqlServer, ServerError};
 use sqlx::{Connection, Executor, MySqlConnection};
 
-const KINDS: [MysqlKind; 2] = [MysqlKind::MariaDb, MysqlKind::MySql];
-
 async fn connect(server: &MysqlServer) -> MySqlConnection {
     MySqlConnection::connect(&server.url("bank_a")).await.unwrap()
 }
@@ -17,7 +15,7 @@ async fn number(connection: &mut MySqlConnection, query: &'static str) -> i64 {
 
 #[tokio::test]
 async fn commits_and_prepared_transactions_survive_a_kill_and_a_stop() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server = MysqlServer::start(kind).unwrap();
         let mut connection = connect(&server).await;
         // These two are what a power cut asks for, which a kill does not show.
@@ -49,7 +47,7 @@ async fn commits_and_prepared_transactions_survive_a_kill_and_a_stop() {
 
 #[tokio::test]
 async fn a_password_is_needed() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server = MysqlServer::start(kind).unwrap();
         for account in ["pactum", "pactum:guess", "root", "nobody"] {
             let url = format!("mysql://{account}@127.0.0.1:{}/bank_a", server.port());
@@ -71,7 +69,7 @@ async fn a_changed_setting_counts_from_the_next_start() {
     server.restart().unwrap();
     assert_eq!(number(&mut connect(&server).await, MAX).await, 60);
     assert!(matches!(server.set("port", "1"), Err(ServerError::Invalid { .. })));
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let error = MysqlServer::start_with(kind, &[("no_such_setting", "1")]).unwrap_err();
         assert!(error.to_string().contains("no_such_setting"), "{kind}: {error}");
     }

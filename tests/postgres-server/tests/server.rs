@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError, binaries};
 
-const KINDS: [&str; 3] = ["PostgreSQL", "MariaDB", "MySQL"];
+fn kinds() -> Vec<String> {
+    MysqlKind::under_test().iter().map(MysqlKind::to_string).chain(["PostgreSQL".to_owned()]).collect()
+}
 
 /// Starts a server, and tells its process and its directory.
 fn start(kind: &str) -> (Box<dyn Any>, u32, PathBuf) {
@@ -76,9 +78,10 @@ fn a_paused_server_answers_when_it_goes_on_and_can_be_killed_or_dropped() {
     server.restart().unwrap();
     assert_eq!(server.psql("postgres", "select 1").unwrap(), "1");
     server.pause().unwrap();
-    let started = Instant::now();
+    let log = std::fs::File::open(server.log_path()).unwrap();
     drop(server);
-    assert!(started.elapsed() < Duration::from_secs(9), "its processes went on and ended");
+    let log = std::io::read_to_string(log).unwrap();
+    assert!(log.contains("database system is shut down"), "its processes went on and ended: {log}");
 }
 
 #[test]
@@ -152,7 +155,7 @@ fn a_setting_that_the_server_refuses_is_an_error_with_its_log() {
 
 #[test]
 fn dropping_stops_the_server_and_removes_its_directory() {
-    for kind in KINDS {
+    for kind in &kinds() {
         let (server, pid, directory) = start(kind);
         assert!(is_alive(pid) && directory.is_dir(), "{kind}");
         drop(server);
@@ -176,7 +179,7 @@ fn the_binaries_are_found() {
 
 #[test]
 fn a_server_does_not_outlive_a_killed_parent() {
-    for kind in KINDS {
+    for kind in &kinds() {
         let mut holder = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "server::the_binaries_are_found", "--nocapture"])
             .env("PACTUM_SERVER_TEST_HOLD", kind)

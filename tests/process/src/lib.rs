@@ -11,15 +11,18 @@
 //! A child ends when its standard input is closed, so it never outlives its parent. Orders are not passed as arguments,
 //! because they may contain passwords. [`halt`] lets a process kill or stop itself at an exact step.
 //!
-//! A [`Relay`] forwards connections between two processes. Unix only.
+//! A [`Relay`] forwards connections between two processes. [`free_port`] reserves a port for a server.
+//! Unix only.
 
 mod child;
 mod halt;
 mod parent;
+mod port;
 mod relay;
 
 pub use child::Child;
 pub use halt::{go_on, halt};
 pub use parent::{Parent, report};
+pub use port::{Port, free_address, free_port};
 pub use relay::{Relay, host_and_port};
 pub use rustix::process::Signal;

@@ -46,6 +46,16 @@ impl fmt::Display for MysqlKind {
 }
 
 impl MysqlKind {
+    /// The kinds that tests run on: MariaDB, and with `TEST_ORACLE_MYSQL=1` also MySQL, which the package managers of
+    /// Linux do not install beside it.
+    pub fn under_test() -> Vec<Self> {
+        if env::var_os("TEST_ORACLE_MYSQL").is_some_and(|value| value == "1") {
+            vec![Self::MariaDb, Self::MySql]
+        } else {
+            vec![Self::MariaDb]
+        }
+    }
+
     /// The variable that names the directory of the program, overriding the search.
     fn variable(self) -> &'static str {
         match self {
@@ -74,7 +84,7 @@ impl MysqlKind {
 }
 
 /// The server program: in the directory that the variable names, else in `PATH`, in the usual places,
-/// or in `mysql/bin` beside or above the running program, which is where `tests/run` installs MySQL.
+/// or in `mysql/bin` beside or above the running program, which is where `tests/full` installs MySQL.
 pub(super) fn find(kind: MysqlKind) -> Result<PathBuf, ServerError> {
     let variable = kind.variable();
     let (searched, directories) = if let Some(directory) = env::var_os(variable).filter(|d| !d.is_empty()) {

@@ -2,12 +2,11 @@
 //! disk.
 
 use std::fs;
-use std::path::Path;
 
 use tempfile::TempDir;
 
-use super::{PostgresServer, run};
-use crate::daemon::{BOUND, command, temporary_directory};
+use super::PostgresServer;
+use crate::daemon::{BOUND, copy_directory, temporary_directory};
 use crate::error::ServerError;
 use crate::process::wait_until;
 
@@ -55,7 +54,7 @@ impl PostgresServer {
         let mut inner = self.lock();
         self.kill_locked(&mut inner)?;
         fs::remove_dir_all(&self.data).map_err(ServerError::io("cannot remove the data directory"))?;
-        self.copy_files(&copy.data(), &self.data)?;
+        copy_directory(&copy.data(), &self.data)?;
         if how == Restored::NewTimeline {
             // An archive that has nothing more than the copy brought along.
             inner.settings.set("restore_command", "false")?;
@@ -78,16 +77,7 @@ impl PostgresServer {
     pub fn wipe(&self) -> Result<(), ServerError> {
         self.kill()?;
         fs::remove_dir_all(&self.data).map_err(ServerError::io("cannot remove the data directory"))?;
-        self.initialise()
-    }
-
-    /// As the server's user, so that it owns them.
-    fn copy_files(&self, from: &Path, to: &Path) -> Result<(), ServerError> {
-        let mut command = command(Path::new("cp"));
-        command.args(["-R", "-p"]).arg(from).arg(to);
-        if let Some(account) = &self.account {
-            account.apply(&mut command);
-        }
-        run("cp", &mut command).map(drop)
+        // A server that was copied has the password of the template already.
+        self.initialise().map(drop)
     }
 }

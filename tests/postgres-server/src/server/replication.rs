@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use super::{PostgresServer, SUPERUSER, run};
-use crate::daemon::BOUND;
+use super::{PostgresServer, SUPERUSER};
+use crate::daemon::{BOUND, run};
 use crate::error::ServerError;
 use crate::process::wait_until;
 
@@ -22,10 +22,10 @@ impl PostgresServer {
         settings.remove("synchronous_standby_names");
         settings.set("primary_conninfo", &self.connection_string(name))?;
         settings.set("wal_retrieve_retry_interval", "100ms")?;
-        let mut standby = Self::prepare(settings, self.password.clone())?;
+        let standby = Self::prepare(settings, self.password.clone())?;
         self.base_backup(&standby.data)?;
         standby.make_file("standby.signal")?;
-        standby.start_on_a_free_port()?;
+        standby.restart()?;
         standby.until_streaming()?;
         Ok(standby)
     }
@@ -132,7 +132,10 @@ impl PostgresServer {
     /// it takes to be consistent.
     pub(super) fn base_backup(&self, to: &std::path::Path) -> Result<(), ServerError> {
         let mut command: Command = self.client("pg_basebackup")?;
-        command.args(["--checkpoint=fast", "--wal-method=stream", "--no-sync"]).arg("--pgdata").arg(to);
+        command
+            .args(["--checkpoint=fast", "--wal-method=stream", "--no-sync", "--no-manifest"])
+            .arg("--pgdata")
+            .arg(to);
         if let Some(account) = &self.account {
             account.apply(&mut command);
         }
