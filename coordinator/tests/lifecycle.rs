@@ -47,7 +47,7 @@ async fn a_drain_finishes_what_is_in_flight_and_starts_nothing_new() {
 #[tokio::test]
 async fn a_silent_connection_does_not_hold_up_the_stop() {
     let quick = Config { drain: Duration::from_secs(2), stop_within: Duration::from_secs(4), ..config() };
-    let node = Node::with(quick, MemoryLog::new()).await;
+    let node = Node::with(Config { listen: pactum_process::free_address(), ..quick }, MemoryLog::new()).await;
     let _silent = tokio::net::TcpStream::connect(node.coordinator.public_addr()).await.unwrap();
     let mut half = tokio::net::TcpStream::connect(node.coordinator.public_addr()).await.unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut half, b"PRI * HT").await.unwrap();

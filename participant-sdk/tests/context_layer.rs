@@ -160,9 +160,7 @@ async fn a_service_that_calls_another_passes_on_what_enlisted_there() {
 
 #[tokio::test]
 async fn a_service_that_lost_an_answer_says_that_there_may_be_more() {
-    let unused = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let nobody = format!("http://{}", unused.local_addr().unwrap());
-    drop(unused);
+    let nobody = format!("http://{}", pactum_process::free_address());
     let relay = move |Extension(_): Extension<Context>| async move {
         let request = Request::builder().uri(nobody).body(Body::empty()).unwrap();
         assert!(http_client(false).oneshot(request).await.is_err());

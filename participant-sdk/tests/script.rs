@@ -110,7 +110,8 @@ impl Coordinator {
         greeting: Greeting,
         script: impl FnMut(usize, &Call) -> Reply + Send + 'static,
     ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // Its clients call again when it is gone, and must not reach another test.
+        let listener = TcpListener::bind(pactum_process::free_address()).await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
         Self::serve(incarnation, greeting, address, TcpListenerStream::new(listener), script)
     }

@@ -10,6 +10,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -117,8 +118,13 @@ class Server:
         initdb = ["--auth=scram-sha-256", "--encoding=UTF8", "--locale=C", "--no-sync", "--username=postgres"]
         processes.run([f"{programs}/initdb", *initdb, f"--pwfile={password}", f"--pgdata={data}"], **options)
 
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            self.port = probe.getsockname()[1]
+        # While this socket is bound, Linux gives its port to no other. The server can still listen there.
+        self.reservation = socket.socket()
+        self.reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self.reservation.bind(("127.0.0.1", 0))
+        self.port = self.reservation.getsockname()[1]
+        if sys.platform != "linux":
+            self.reservation.close()
         self.url = url(self.port)
         self.psql = [psql(), "--host=127.0.0.1", f"--port={self.port}", "--username=postgres"]
         with open(data / "postgresql.conf", "a") as file:

@@ -43,7 +43,11 @@ impl Cluster {
     ///
     /// # Panics
     /// The coordinator does not start.
-    pub async fn start_on(log_url: &str, config: Config) -> Self {
+    pub async fn start_on(log_url: &str, mut config: Config) -> Self {
+        if config.listen.port() == 0 {
+            // Its clients call again when it is gone, and must not reach another test.
+            config.listen.set_port(pactum_process::free_port());
+        }
         let log = open_log(log_url).await.expect("the log opens");
         let listeners = Listeners::bind(&config).await.expect("loopback ports can be had");
         let coordinator = Coordinator::start(listeners, log, config).expect("the coordinator starts");

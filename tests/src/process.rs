@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use http::{HeaderMap, HeaderValue};
 use pactum::context::{Context, ENLISTED_HEADER};
-use pactum_process::{Child, Signal};
+use pactum_process::{Child, Port, Signal};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -46,14 +46,16 @@ pub struct Role {
     address: SocketAddr,
     child: Mutex<Child>,
     directory: TempDir,
+    port: Port,
 }
 
 impl Role {
     async fn start(arguments: Vec<String>, at: Option<At>) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let program = first_program(&arguments[0]);
-        let (child, address) = launch(program, &arguments, "127.0.0.1:0", at, &directory).await;
-        Self { arguments, address: address.expect("it says so"), child: Mutex::new(child), directory }
+        let port = Port::reserve().expect("a port can be reserved");
+        let (child, address) = launch(program, &arguments, &port.address().to_string(), at, &directory).await;
+        Self { arguments, address: address.expect("it says so"), child: Mutex::new(child), directory, port }
     }
 
     /// Its address, which stays the same after a restart.
@@ -116,7 +118,7 @@ impl Role {
     pub async fn restart(&self, at: Option<At>) {
         let mut running = self.child.lock().await;
         running.kill().await.expect("a child can be killed");
-        let listen = self.address.to_string();
+        let listen = self.port.address().to_string();
         (*running, _) = launch(program(), &self.arguments, &listen, at, &self.directory).await;
     }
 

@@ -208,7 +208,7 @@ async fn a_service_outgrows_its_embedded_coordinator_by_one_line() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_are_served_if_the_service_opens_an_address() {
     let databases = Databases::create().await;
-    let free = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap();
+    let free = pactum_process::free_address();
     let pactum = Pactum::embedded_with(databases.log()).admin(free).start().await.unwrap();
     let mut admin =
         pactum_proto::v1::admin_service_client::AdminServiceClient::connect(format!("http://{free}"))

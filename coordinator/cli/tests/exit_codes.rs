@@ -48,7 +48,7 @@ fn each_kind_of_answer_has_its_exit_code_and_names_its_error() {
 
 #[test]
 fn a_server_that_is_not_there_cannot_be_connected_to() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = pactum_process::free_address();
     let output = run(&["tx", "list", "--server", &format!("http://{free}")]);
     assert_exit(&output, 4);
     assert!(stderr(&output).contains("CANNOT_CONNECT (PACTUM-0037)"), "{}", stderr(&output));

@@ -241,7 +241,7 @@ fn serve_takes_its_settings_from_file_variables_and_flags() {
 
 #[test]
 fn no_password_is_shown_when_the_log_cannot_be_reached() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = pactum_process::free_address();
     let url = format!("postgres://u:canary-secret@{free}/db");
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("log-url");

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import random
 import socket
 import subprocess
 import time
@@ -36,6 +37,7 @@ insert into odd values (1);
 """
 
 _numbers = itertools.count()
+_reservations: list[socket.socket] = []
 
 
 class Process:
@@ -73,8 +75,18 @@ class Process:
 
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return f"127.0.0.1:{server.getsockname()[1]}"
+    """An address that is reserved until this process ends. tests/process/src/port.rs explains how."""
+    ports = range(15_000, 30_000)
+    for port in random.sample(ports, len(ports)):
+        with socket.socket(type=socket.SOCK_DGRAM) as reservation, socket.socket() as probe:
+            try:
+                reservation.bind(("127.0.0.1", port))
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+            _reservations.append(reservation.dup())
+            return f"127.0.0.1:{port}"
+    raise OSError("no port is free")
 
 
 class Coordinator:

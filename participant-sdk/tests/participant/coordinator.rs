@@ -55,7 +55,8 @@ impl ParticipantsService for Service {
 
 impl Coordinator {
     pub(crate) async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // Its clients call again when it is gone, and must not reach another test.
+        let listener = TcpListener::bind(pactum_process::free_address()).await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
         let (service, streams) = Service::new();
         let serving = tonic::transport::Server::builder()

@@ -12,16 +12,15 @@
 //! The demo runs until it is interrupted. Lines on stdin restart killed banks: `start bank-b`.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use pactum::{Pactum, Transaction};
 use pactum_core::id::Gid;
+use pactum_process::{Port, free_address};
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
@@ -29,7 +28,7 @@ use tonic::transport::Channel;
 
 use super::options::Outage;
 use super::place::{OUTAGE_BANKS, Place};
-use super::process::{FREE, Life, Process, Seen};
+use super::process::{Life, Process, Seen};
 use super::steps::COORDINATOR;
 use super::wire::{BankOrders, CoordinatorOrders, KillAt, Orders, Reporting};
 use super::workload::BankClient;
@@ -110,6 +109,7 @@ struct Cast {
     clients: BTreeMap<&'static str, BankClient>,
     pactum: Pactum,
     _coordinator: Process,
+    _ports: [Port; 2],
 }
 
 async fn play(place: &Place, tasks: &TaskTracker, output: &Output) -> Result<Exit, Failure> {
@@ -138,7 +138,8 @@ impl Cast {
         seen: &mpsc::UnboundedSender<Seen>,
         tasks: &TaskTracker,
     ) -> Result<Self, Failure> {
-        let (listen, admin_listen) = addresses().await;
+        let ports = ports().context("no port is free for the demo's coordinator")?;
+        let [listen, admin_listen] = ports.each_ref().map(Port::address);
         let orders = Orders::Coordinator(CoordinatorOrders {
             log: place.log_url(),
             listen,
@@ -166,7 +167,7 @@ impl Cast {
                 name: bank.to_owned(),
                 coordinator: format!("http://{public}"),
                 secure: None,
-                listen: FREE,
+                listen: free_address(),
                 store: place.store(bank),
                 reporting: Reporting { transactions: 0, kill_at },
             });
@@ -179,7 +180,7 @@ impl Cast {
         let server = format!("http://{admin}");
         let pactum = Pactum::connect(format!("http://{public}")).await.cannot_connect(NO_CONNECTION)?;
         let admin = AdminServiceClient::connect(server.clone()).await.cannot_connect(NO_CONNECTION)?;
-        Ok(Self { admin, server, banks, clients, pactum, _coordinator: coordinator })
+        Ok(Self { admin, server, banks, clients, pactum, _coordinator: coordinator, _ports: ports })
     }
 
     /// Debits one bank and credits another in a new transaction, which the caller must commit. Each transaction
@@ -344,11 +345,11 @@ impl Cast {
 }
 
 /// The default ports if both are free, otherwise any free ports.
-async fn addresses() -> (SocketAddr, SocketAddr) {
-    let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let (public, admin) = (at(USUAL.0), at(USUAL.1));
-    let free = TcpListener::bind(public).await.is_ok() && TcpListener::bind(admin).await.is_ok();
-    if free { (public, admin) } else { (FREE, FREE) }
+fn ports() -> std::io::Result<[Port; 2]> {
+    match (Port::reserve_exactly(USUAL.0), Port::reserve_exactly(USUAL.1)) {
+        (Ok(public), Ok(admin)) => Ok([public, admin]),
+        _ => Ok([Port::reserve()?, Port::reserve()?]),
+    }
 }
 
 fn tell(scene: &Scene, output: &Output) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 //! ordered.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +13,6 @@ use tokio_util::task::TaskTracker;
 
 use super::wire::{Orders, Report, StepReport, micros};
 use crate::failure::Failure;
-
-/// Any free port of the loopback interface.
-pub(super) const FREE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// How long a child may take to stop before it is killed. A child ends itself sooner than that.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
@@ -95,6 +92,7 @@ impl Process {
             name: name.to_owned(),
             orders,
             life,
+            was_ready: false,
             seen: seen.clone(),
             state: sender,
             again: Arc::clone(&again),
@@ -138,6 +136,7 @@ struct Keeper {
     name: String,
     orders: Orders,
     life: Life,
+    was_ready: bool,
     seen: mpsc::UnboundedSender<Seen>,
     state: watch::Sender<State>,
     again: Arc<Notify>,
@@ -199,7 +198,7 @@ impl Keeper {
     }
 
     fn ready(&mut self, public: SocketAddr, admin: Option<SocketAddr>) {
-        if self.orders.keep_addresses(public, admin) {
+        if std::mem::replace(&mut self.was_ready, true) {
             self.tell(Event::Back { at_us: micros() });
         }
         self.state.send_replace(State::Up { public, admin });
@@ -232,18 +231,5 @@ impl Orders {
             Self::Bank(orders) => &mut orders.reporting,
         };
         reporting.kill_at = None;
-    }
-
-    /// Stores the child's addresses, so that it gets the same ones after a restart. Returns whether this was a restart.
-    fn keep_addresses(&mut self, public: SocketAddr, admin: Option<SocketAddr>) -> bool {
-        match self {
-            Self::Coordinator(orders) => {
-                let again = orders.listen == public;
-                orders.listen = public;
-                orders.admin_listen = admin.unwrap_or(orders.admin_listen);
-                again
-            }
-            Self::Bank(orders) => std::mem::replace(&mut orders.listen, public) == public,
-        }
     }
 }

@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 
 use super::options::{Role, Transfer as Options};
 use super::place::{BANKS, Place, Survey};
-use super::process::{FREE, Life, Process};
+use super::process::{Life, Process};
 use super::secure;
 use super::steps::{COORDINATOR, Steps};
 use super::summary::{CrashSummary, Summary, Tally, round};
@@ -205,8 +205,8 @@ async fn start_coordinator(
 ) -> Result<Served, Failure> {
     let orders = Orders::Coordinator(CoordinatorOrders {
         log: place.log_url(),
-        listen: FREE,
-        admin_listen: FREE,
+        listen: pactum_process::free_address(),
+        admin_listen: pactum_process::free_address(),
         scratch: place.scratch().into_iter().chain(secure.map(Path::to_owned)).collect(),
         secure: secure.map(Path::to_owned),
         participant_grace: None,
@@ -240,7 +240,7 @@ fn bank_orders(
         name: bank.to_owned(),
         coordinator: coordinator.to_owned(),
         secure: secure.map(Path::to_owned),
-        listen: FREE,
+        listen: pactum_process::free_address(),
         store: place.store(bank),
         reporting,
     })
