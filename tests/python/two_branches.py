@@ -27,6 +27,8 @@ def generate(proto_dir, stub_dir):
         + files
     )
     assert code == 0, "the .proto files do not compile"
+    # As a regular package the stubs hide the SDK, if that is installed.
+    Path(stub_dir, "pactum/__init__.py").touch()
     sys.path.insert(0, str(stub_dir))
 
 

@@ -1,13 +1,12 @@
 //! `pactum conformance`: both SDKs keep all rules, and each rule notices a participant that breaks it.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
 
 use clap::Parser;
 use futures::{StreamExt as _, stream};
 use pactum_conformance::{Conformance, Report, check, names};
+use pactum_process::free_port;
 use pactum_terminal::Output;
 use pactum_terminal::output::{Color, Format};
 use pactum_tests::bank::Books;
@@ -39,18 +38,6 @@ async fn conformance<T: AsRef<str>>(arguments: &[T]) -> Result<Report, String> {
     Ok(report.expect("it is not interrupted"))
 }
 
-/// A port for a service that is stopped and started again. Not one that the system gives to connections meanwhile.
-fn port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % 10_000).unwrap();
-    loop {
-        let port = 20_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
 /// The command that does work at this path of a service.
 fn work(port: u16, path: &str) -> String {
     format!(r#"curl -si -X POST -H "pactum-context: $PACTUM_CONTEXT" 127.0.0.1:{port}/{path}"#)
@@ -66,7 +53,7 @@ fn arguments(database: &str, port: u16) -> Vec<String> {
 
 /// The Python that has the SDK.
 async fn python() -> PathBuf {
-    let programs = tokio::task::spawn_blocking(|| python::installed(env!("CARGO_TARGET_TMPDIR")));
+    let programs = tokio::task::spawn_blocking(python::installed);
     programs.await.unwrap().join("python")
 }
 
@@ -90,7 +77,7 @@ async fn both_sdks_keep_all_rules() {
 }
 
 async fn the_rust_sdk_keeps_all_rules() {
-    let (port, database) = (port(), postgres::database(postgres::shared(), "bank"));
+    let (port, database) = (free_port(), postgres::database(postgres::shared(), "bank"));
     Books::create(&database).await;
     let mut arguments = arguments(&database, port);
     let (role, listen) = (env!("CARGO_BIN_EXE_pactum-tests-role"), format!("127.0.0.1:{port}"));
@@ -140,13 +127,14 @@ def end():
 app.run("#;
 
 async fn the_python_sdk_keeps_all_rules() {
-    let (port, database) = (port(), shop().await);
+    let (port, database) = (free_port(), shop().await);
     let python = python().await;
     let directory = tempfile::tempdir().unwrap();
     let (program, command) = example();
     let adapted = |text: &str| {
-        let text = text.replace("postgresql://me:secret@localhost/shop", &database);
-        text.replace("8000", &port.to_string()).replace("localhost:", "127.0.0.1:")
+        // The database last: its password and its port may contain these digits.
+        let text = text.replace("8000", &port.to_string()).replace("localhost:", "127.0.0.1:");
+        text.replace("postgresql://me:secret@localhost/shop", &database)
     };
     let service = directory.path().join("service.py");
     std::fs::write(&service, adapted(&program).replace("\napp.run(", MORE_WORK)).unwrap();
@@ -171,7 +159,7 @@ async fn the_python_sdk_keeps_all_rules() {
 /// Checks the participant of `tests/conformance` that breaks this rule. The options replace others, or are added.
 async fn breaking(rule: &str, options: &[(&str, &str)]) -> Result<Report, String> {
     let python = python().await;
-    let (port, database) = (port(), shop().await);
+    let (port, database) = (free_port(), shop().await);
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/broken.py");
     let mut arguments = arguments(&database, port);
     for (name, value) in options {

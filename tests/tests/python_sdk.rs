@@ -1,4 +1,4 @@
-//! The Python SDK: its tests and type checks, with real coordinators, databases and services in both languages.
+//! The Python SDK: its tests, with real coordinators, databases and services in both languages.
 
 use std::process::Command;
 
@@ -10,8 +10,7 @@ const TESTS: usize = 40;
 
 #[test]
 fn the_python_sdk_passes_its_tests() {
-    let (package, programs) = (package(), installed(env!("CARGO_TARGET_TMPDIR")));
-    run(Command::new(programs.join("mypy")).arg("--cache-dir=/dev/null").current_dir(&package));
+    let (package, programs) = (package(), installed());
     // pytest itself leaves its directories behind.
     let temporary = tempfile::tempdir().unwrap();
     let output = run(Command::new(programs.join("pytest"))

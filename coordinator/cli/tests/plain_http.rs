@@ -2,7 +2,6 @@
 //! does nothing, because the programs are built already.
 
 use std::fs::{File, read_to_string};
-use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -10,6 +9,8 @@ use std::process::{Command, ExitStatus};
 
 use pactum_postgres_server::PostgresServer;
 use rustix::process::{Pid, Signal, kill_process_group};
+
+const PAGE: &str = include_str!("../../../docs/http.md");
 
 /// The content of all blocks of this kind, in order.
 fn blocks(page: &str, kind: &str) -> String {
@@ -24,12 +25,12 @@ fn without_names(printed: &str) -> String {
     printed.split('"').map(|part| if is_name(part) { "…" } else { part }).collect::<Vec<_>>().join("\"")
 }
 
-/// Ports for the page's services. They are free now, and below those that the system gives to outgoing connections.
-fn ports() -> [String; 3] {
-    let first = 20_000 + std::process::id() % 10_000;
-    let free = (first..32_000).filter(|port| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok());
-    let free: Vec<String> = free.take(3).map(|port| port.to_string()).collect();
-    free.try_into().unwrap()
+/// The programs of the Python environment that all tests share.
+fn shared_python() -> String {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/python/environment");
+    let output = Command::new(script).output().unwrap();
+    crate::support::assert_exit(&output, 0);
+    crate::support::stdout(&output).trim_end().to_owned()
 }
 
 /// What came of the page's commands.
@@ -52,7 +53,7 @@ fn play(page: &str) -> Played {
 
     let mut commands = blocks(page, "sh");
     let url = server.superuser_url();
-    let free = ports();
+    let free = [(); 3].map(|()| pactum_process::free_port().to_string());
     let replaced = [
         ("postgres://postgres:secret@localhost", url.rsplit_once('/').unwrap().0),
         ("7600", &free[0]),
@@ -78,6 +79,7 @@ fn play(page: &str) -> Played {
         .args(["-ec", &format!("cargo() {{ :; }}\n{commands}")])
         .current_dir(directory.path())
         .env("PATH", format!("{}:{}:{path}", programs.display(), server.bin().display()))
+        .env("SHARED_PYTHON", shared_python())
         .env("PACTUM_LISTEN", format!("127.0.0.1:{}", free[0]))
         .env("PACTUM_ADMIN_LISTEN", "127.0.0.1:0")
         .stdout(File::create(&printed).unwrap())
@@ -94,12 +96,25 @@ fn play(page: &str) -> Played {
     Played { printed: without_names(&read_to_string(printed).unwrap()), errors, ended, server }
 }
 
+/// The two commands that install the Python SDK are left to the next test.
 #[test]
 fn curl_moves_money_between_two_services_as_the_manual_says() {
+    let (before, rest) = PAGE.split_once("python3 -m venv target/venv\ntarget/venv/bin/pip install").unwrap();
+    let (_, after) = rest.split_once('\n').unwrap();
+    check(&format!("{before}mkdir target\nPATH=$SHARED_PYTHON:$PATH\n{after}"));
+}
+
+/// This also shows that the SDK needs no package that only its tests install.
+#[test]
+#[ignore = "tests/full package"]
+fn the_python_sdk_is_installed_as_the_manual_says() {
+    check(PAGE);
+}
+
+fn check(page: &str) {
     crate::support::build_example("bank");
-    let page = read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http.md")).unwrap();
-    let Played { printed, errors, ended, server } = play(&page);
-    assert_eq!(printed, blocks(&page, "text"), "{errors}");
+    let Played { printed, errors, ended, server } = play(page);
+    assert_eq!(printed, blocks(page, "text"), "{errors}");
     assert!(ended.success(), "{errors}");
     for (database, balance) in [("bank_a", "95"), ("bank_b", "105")] {
         assert_eq!(
