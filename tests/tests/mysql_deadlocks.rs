@@ -115,7 +115,7 @@ async fn a_deadlock_between_postgres_and_mariadb_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deadlock_between_two_databases_ends_whichever_processes_use_them() {
-    for kind in [MysqlKind::MySql, MysqlKind::MariaDb] {
+    for kind in MysqlKind::under_test() {
         let cluster = Cluster::start().await;
         let urls = [database(kind).await, database(kind).await];
         let processes = [cluster.application().await, cluster.application().await];

@@ -15,7 +15,6 @@ use sqlx::{AssertSqlSafe, MySqlConnection, MySqlPool};
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
 pub(crate) const MARIADB: MysqlKind = MysqlKind::MariaDb;
-pub(crate) const KINDS: [MysqlKind; 2] = [MysqlKind::MariaDb, MysqlKind::MySql];
 
 /// The server for all tests that do not stop it or change its settings.
 pub(crate) fn server(kind: MysqlKind) -> &'static MysqlServer {

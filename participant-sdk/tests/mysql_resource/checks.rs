@@ -3,12 +3,12 @@
 use pactum::resource::{MysqlResource, Resource as _};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 
-use crate::mysql_resource::bank::{Bank, KINDS, pool, resource, run};
+use crate::mysql_resource::bank::{Bank, pool, resource, run};
 
 /// [M3, M5, M7] Those that can be changed on a running server. `checks.rs` in the source has tests for all.
 #[tokio::test]
 async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server = MysqlServer::start_with(kind, &[("log_bin", "binlog")]).unwrap();
         let bank = Bank::open_on(&server).await;
         // After a crash, MariaDB could show a commit in one phase as prepared again.
@@ -43,7 +43,7 @@ async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure(
 /// [M7]
 #[tokio::test]
 async fn a_filter_of_the_binary_log_is_refused() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server =
             MysqlServer::start_with(kind, &[("log_bin", "binlog"), ("binlog_do_db", "shop")]).unwrap();
         let refused = Bank::open_on(&server).await.resource.check().await.unwrap_err().to_string();
@@ -53,7 +53,7 @@ async fn a_filter_of_the_binary_log_is_refused() {
 
 #[tokio::test]
 async fn a_missing_right_is_named_with_its_grant() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let database = bank.url.rsplit('/').next().unwrap();
         let user = format!("u{:08x}", rand::random::<u32>());
@@ -72,7 +72,7 @@ async fn a_missing_right_is_named_with_its_grant() {
 /// The first start creates the marker tables.
 #[tokio::test]
 async fn a_new_database_needs_no_preparation_and_has_an_identity_of_its_own() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let before = bank.resource.check().await.unwrap();
         assert!(before.marker && before.settings.contains_key("version"), "{before:?}");
@@ -88,7 +88,7 @@ async fn a_new_database_needs_no_preparation_and_has_an_identity_of_its_own() {
 
 #[tokio::test]
 async fn a_pool_without_a_database_is_told_what_to_name() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let url = crate::mysql_resource::bank::server(kind).url("");
         let refused = resource(&url).check().await.unwrap_err().to_string();
         assert!(refused.contains("name it in their URL"), "{kind}: {refused}");
@@ -99,7 +99,7 @@ async fn a_pool_without_a_database_is_told_what_to_name() {
 #[tokio::test]
 async fn tables_that_cannot_be_rolled_back_are_warned_of() {
     use tracing::instrument::WithSubscriber as _;
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("CREATE TABLE visits (id INT) ENGINE = MyISAM").await;
         let (log, read) = log();
@@ -130,7 +130,7 @@ fn log() -> (impl tracing::Subscriber + Send + Sync, Written) {
 
 #[tokio::test]
 async fn the_printed_statements_install_as_well() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("DROP TABLE pactum_marker, pactum_marker_floor").await;
         run(&pool(&bank.url, 1), MysqlResource::install_sql()).await;

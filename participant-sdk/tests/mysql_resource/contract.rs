@@ -3,8 +3,9 @@
 use pactum::resource::{BeginOptions, BranchContext, MysqlResource, NoVote};
 use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
+use pactum_postgres_server::MysqlKind;
 
-use crate::mysql_resource::bank::{Bank, KINDS, resource, write};
+use crate::mysql_resource::bank::{Bank, resource, write};
 
 struct Ledger(Bank);
 
@@ -49,7 +50,7 @@ impl Fixture for Ledger {
 /// [C2, C4, C10, H3, H5, M1, M2, M6]
 #[tokio::test]
 async fn the_contract_holds() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let checked = testing::contract(&Ledger(Bank::open(kind).await)).await;
         let checked = checked.unwrap_or_else(|broken| panic!("{kind}: {broken}"));
         assert_eq!(checked.len(), 26, "{kind}: {checked:?}");

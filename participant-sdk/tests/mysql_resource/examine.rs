@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use pactum::resource::{BranchPresence, BranchQuestion, Resource as _};
+use pactum_postgres_server::MysqlKind;
 
-use crate::mysql_resource::bank::{Bank, KINDS, until};
+use crate::mysql_resource::bank::{Bank, until};
 
 #[tokio::test]
 async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server = pactum_postgres_server::MysqlServer::start(kind).unwrap();
         let bank = Bank::open_on(&server).await;
         let (branch, evidence) = bank.prepared(1).await;
@@ -35,7 +36,7 @@ async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {
 
 #[tokio::test]
 async fn branches_of_other_clusters_are_counted_and_named_apart() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let mut bank = Bank::open(kind).await;
         let (first, _) = bank.prepared(1).await;
         let cluster = std::mem::replace(&mut bank.cluster, pactum::Cluster::new("other").unwrap());

@@ -4,9 +4,9 @@ use pactum::HeuristicOutcome;
 use pactum::resource::{BeginOptions, MysqlResource, Resource as _};
 use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
-use pactum_postgres_server::MysqlServer;
+use pactum_postgres_server::{MysqlKind, MysqlServer};
 
-use crate::mysql_resource::bank::{Bank, KINDS, MARIADB, pool, resource, until, write, yes};
+use crate::mysql_resource::bank::{Bank, MARIADB, pool, resource, until, write, yes};
 use crate::proxy::Proxy;
 
 const COMMITTED: Result<BranchOutcome, pactum::resource::HookError> = Ok(BranchOutcome::Committed);
@@ -27,7 +27,7 @@ async fn behind_proxy(server: &MysqlServer, bank: &Bank) -> (Proxy, MysqlResourc
 /// and commit nothing. This happened more often when the owner had many prepared statements.
 #[tokio::test]
 async fn a_branch_whose_process_has_just_ended_is_committed_in_truth() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         for entry in 0..20 {
             let process = MysqlResource::new("bank", pool(&bank.url, 1)).unwrap();
@@ -76,7 +76,7 @@ async fn a_branch_whose_session_was_reset_is_not_taken_for_committed() {
 /// [C4, D3, D8, M6] `XA COMMIT` of a missing branch answers the same, however it ended.
 #[tokio::test]
 async fn a_branch_that_was_ended_by_hand_is_told_by_its_marker() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server = MysqlServer::start(kind).unwrap();
         let bank = Bank::open_on(&server).await;
         for (entry, end, outcome) in [(1, "COMMIT", COMMITTED), (2, "ROLLBACK", LOST)] {
@@ -138,7 +138,7 @@ async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
 /// [C2, D9, M1] With its locks.
 #[tokio::test]
 async fn a_prepared_branch_survives_the_death_of_its_server() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server = MysqlServer::start(kind).unwrap();
         let bank = Bank::open_on(&server).await;
         let (committed, evidence) = bank.prepared(1).await;
@@ -161,7 +161,7 @@ async fn a_prepared_branch_survives_the_death_of_its_server() {
 /// [D4] Somebody is committing it by hand and waits for the end of a backup. The branch is neither listed nor ended.
 #[tokio::test]
 async fn a_branch_that_another_session_is_ending_has_no_outcome_yet() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let server = MysqlServer::start(kind).unwrap();
         let bank = Bank::open_on(&server).await;
         let (branch, evidence) = bank.abandoned(1).await;
@@ -185,7 +185,7 @@ async fn a_branch_that_another_session_is_ending_has_no_outcome_yet() {
 /// [D3, H6] Two databases under one name, or an address that leads to the old primary.
 #[tokio::test]
 async fn an_order_at_another_database_than_the_branchs_is_never_acknowledged() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let (bank, other) = (Bank::open(kind).await, Bank::open(kind).await);
         let (branch, evidence) = bank.prepared(1).await;
         let refused = other.resource.commit(&branch, &evidence, None).await.unwrap_err().to_string();
@@ -201,7 +201,7 @@ async fn an_order_at_another_database_than_the_branchs_is_never_acknowledged() {
 /// `XA RECOVER` lists the branches of all databases and programs.
 #[tokio::test]
 async fn the_branches_of_other_databases_and_programs_are_not_listed() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let (bank, other) = (Bank::open(kind).await, Bank::open(kind).await);
         let (branch, _) = other.prepared(1).await;
         bank.run("XA START 'pactum', 'pactum:test:1', 1; INSERT INTO ledger (entry) VALUES (5)").await;

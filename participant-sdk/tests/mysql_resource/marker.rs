@@ -6,13 +6,14 @@ use pactum::HeuristicOutcome;
 use pactum::resource::{BeginOptions, BranchPresence, BranchQuestion, RegisterAnswer, Resource as _};
 use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
+use pactum_postgres_server::MysqlKind;
 
-use crate::mysql_resource::bank::{Bank, KINDS, write};
+use crate::mysql_resource::bank::{Bank, write};
 
 /// [H5] Whoever asks while the branch is about to commit waits for it, or is told that it is not known yet.
 #[tokio::test]
 async fn racing_askers_and_committers_agree() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         for entry in 0..20 {
             let branch = bank.worked(entry).await;
@@ -38,7 +39,7 @@ async fn racing_askers_and_committers_agree() {
 
 #[tokio::test]
 async fn a_read_only_branch_has_a_register_too() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let branch = bank.branch();
         let options = BeginOptions::new().read_only();
@@ -51,7 +52,7 @@ async fn a_read_only_branch_has_a_register_too() {
 /// [E7]
 #[tokio::test]
 async fn under_the_floor_nothing_is_written_and_the_answer_is_forgotten() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let known = bank.worked(1).await;
         assert_eq!(bank.resource.commit_one_phase(&known, None).await, RegisterAnswer::Committed);
@@ -66,7 +67,7 @@ async fn under_the_floor_nothing_is_written_and_the_answer_is_forgotten() {
 /// A branch that is still prepared keeps its marker, and does not keep the others.
 #[tokio::test]
 async fn old_markers_are_deleted_though_a_branch_is_in_doubt() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let (doubtful, evidence) = bank.prepared(1000).await;
         for entry in 0..5 {

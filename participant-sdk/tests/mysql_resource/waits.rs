@@ -9,7 +9,7 @@ use pactum_postgres_server::MysqlKind;
 use sqlx::MySqlConnection;
 use tokio::task::JoinHandle;
 
-use crate::mysql_resource::bank::{Bank, KINDS, resource, until};
+use crate::mysql_resource::bank::{Bank, resource, until};
 
 async fn change(session: &mut MySqlConnection, entry: i64) -> Result<(), sqlx::Error> {
     let change = sqlx::query("UPDATE ledger SET amount = amount + 1 WHERE entry = ?");
@@ -54,7 +54,7 @@ async fn reported(resource: &MysqlResource, expected: &[LockWait]) {
 
 #[tokio::test]
 async fn a_wait_is_reported_for_an_open_branch_and_for_a_prepared_one() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("INSERT INTO ledger (entry) VALUES (1), (2), (3)").await;
         let (open, prepared) = (holder(&bank, 1).await, holder(&bank, 2).await);
@@ -75,7 +75,7 @@ async fn a_wait_is_reported_for_an_open_branch_and_for_a_prepared_one() {
 
 #[tokio::test]
 async fn a_wait_for_a_branch_of_another_process_is_reported() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
         let (open, other) = (bank.branch(), bank.restarted());
@@ -101,7 +101,7 @@ async fn a_wait_for_a_branch_of_another_process_is_reported() {
 
 #[tokio::test]
 async fn a_wait_for_another_program_is_reported_with_its_session_and_those_that_it_waits_for() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("INSERT INTO ledger (entry) VALUES (1), (2)").await;
         let open = holder(&bank, 1).await;
@@ -124,7 +124,7 @@ async fn a_wait_for_another_program_is_reported_with_its_session_and_those_that_
 
 #[tokio::test]
 async fn a_branch_that_is_not_needed_stops_waiting_and_leaves_a_sound_session() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
         let open = holder(&bank, 1).await;
@@ -143,6 +143,7 @@ async fn a_branch_that_is_not_needed_stops_waiting_and_leaves_a_sound_session() 
 
 /// MySQL has a right of its own for this.
 #[tokio::test]
+#[ignore = "tests/full mysql"]
 async fn waits_that_the_user_may_not_see_are_no_error_and_can_be_ended() {
     let mut bank = Bank::open(MysqlKind::MySql).await;
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;

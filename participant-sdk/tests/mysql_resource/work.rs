@@ -10,7 +10,7 @@ use pactum_core::vote::AbortReason;
 use pactum_postgres_server::MysqlKind;
 use sqlx::{Connection as _, MySqlConnection};
 
-use crate::mysql_resource::bank::{Bank, KINDS, MARIADB, pool, write, yes};
+use crate::mysql_resource::bank::{Bank, MARIADB, pool, write, yes};
 
 fn no(vote: Result<Prepared, AbortReason>) -> AbortReason {
     match vote {
@@ -26,7 +26,7 @@ async fn ask(session: &mut MySqlConnection, sql: &'static str) -> String {
 /// A failed statement has no effect, and does not end the branch. What the service handles is its own affair.
 #[tokio::test]
 async fn the_rest_of_a_branch_commits_after_a_failed_statement_that_was_handled() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let branch = bank.branch();
         let mut work = bank.begin(&branch).await;
@@ -46,7 +46,7 @@ async fn the_rest_of_a_branch_commits_after_a_failed_statement_that_was_handled(
 /// [C6] The marker would be committed alone, and falsely prove a commit.
 #[tokio::test]
 async fn a_branch_that_its_user_ended_votes_no_and_has_no_marker() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         for (entry, end) in [(1, "ROLLBACK"), (2, "COMMIT")] {
             let branch = bank.branch();
@@ -70,7 +70,7 @@ async fn a_branch_that_its_user_ended_votes_no_and_has_no_marker() {
 /// The server refuses them, without an implicit commit.
 #[tokio::test]
 async fn a_branch_cannot_contain_a_commit_or_a_change_of_tables() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let branch = bank.branch();
         let mut work = bank.begin(&branch).await;
@@ -88,7 +88,7 @@ async fn a_branch_cannot_contain_a_commit_or_a_change_of_tables() {
 /// A deadlock is the one failure that ends a branch.
 #[tokio::test]
 async fn a_branch_that_lost_a_deadlock_votes_no() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("INSERT INTO ledger (entry) VALUES (1), (2)").await;
         let branches = [bank.branch(), bank.branch()];
@@ -117,7 +117,7 @@ async fn a_branch_that_lost_a_deadlock_votes_no() {
 /// [H12]
 #[tokio::test]
 async fn a_lock_that_is_not_had_in_time_is_told_as_such() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let (held, _) = bank.prepared(1).await;
         let options = BeginOptions::new().lock_timeout(Duration::from_secs(1));
@@ -136,7 +136,7 @@ async fn a_lock_that_is_not_had_in_time_is_told_as_such() {
 /// [C9, M4] A prepared branch without changes would be forgotten by MariaDB at a crash.
 #[tokio::test]
 async fn a_read_only_branch_ends_at_its_vote_and_can_write_nothing() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let branch = bank.branch();
         let options = BeginOptions::new().read_only();
@@ -153,7 +153,7 @@ async fn a_read_only_branch_ends_at_its_vote_and_can_write_nothing() {
 /// MySQL cannot prepare a branch that used a temporary table, and MariaDB can.
 #[tokio::test]
 async fn a_temporary_table_is_refused_where_it_cannot_be_prepared() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         // One connection, so that the branch finds the table.
         let resource = pactum::resource::MysqlResource::new("bank", pool(&bank.url, 1)).unwrap();
@@ -177,7 +177,7 @@ async fn a_temporary_table_is_refused_where_it_cannot_be_prepared() {
 async fn nothing_of_a_branch_reaches_the_next_user_of_its_connection() {
     const STATE: &str = "SELECT CONCAT_WS('|', @@SESSION.sql_mode, @@SESSION.wait_timeout, \
          @@SESSION.innodb_lock_wait_timeout, @@SESSION.lock_wait_timeout, IS_FREE_LOCK('mine'))";
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let pool = pool(&bank.url, 1);
         let resource = pactum::resource::MysqlResource::new("bank", pool.clone()).unwrap();
@@ -219,7 +219,7 @@ async fn nothing_of_a_branch_reaches_the_next_user_of_its_connection() {
 /// A cancelled future does not stop its statement.
 #[tokio::test]
 async fn a_branch_dropped_in_the_middle_of_a_statement_leaves_nothing() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let branch = bank.branch();
         let mut work = bank.begin(&branch).await;
@@ -237,7 +237,7 @@ async fn a_branch_dropped_in_the_middle_of_a_statement_leaves_nothing() {
 
 #[tokio::test]
 async fn a_nested_transaction_is_a_savepoint() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         let branch = bank.branch();
         let mut work = bank.begin(&branch).await;
@@ -258,7 +258,7 @@ async fn a_nested_transaction_is_a_savepoint() {
 
 #[tokio::test]
 async fn a_branch_has_the_isolation_asked_for() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         for (options, level) in [
             (BeginOptions::new().read_committed(), "READ COMMITTED"),
@@ -288,7 +288,7 @@ async fn a_branch_has_the_isolation_asked_for() {
 /// A name has two parts of at most 64 bytes.
 #[tokio::test]
 async fn the_longest_cluster_name_fits() {
-    for kind in KINDS {
+    for kind in MysqlKind::under_test() {
         let mut bank = Bank::open(kind).await;
         bank.cluster = Cluster::new(&"c".repeat(24)).unwrap();
         let (branch, evidence) = bank.prepared(1).await;

@@ -36,6 +36,8 @@ pub(super) const OTHERS: &[&str] = &[
     "PACTUM_WHO",
     "PACTUM_YES",
     "PACTUM_POSTGRES_BIN",
+    "PACTUM_MARIADB_BIN",
+    "PACTUM_MYSQL_BIN",
     "PACTUM_CONFORMANCE_DATABASE",
     // `pactum conformance` sets these for the programs that it starts.
     "PACTUM_COORDINATOR",

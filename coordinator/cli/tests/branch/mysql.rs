@@ -9,7 +9,7 @@ use pactum_postgres_server::{MysqlKind, MysqlServer};
 use sqlx::MySqlPool;
 
 use super::scene::Scene;
-use super::support::{assert_exit, run, stderr, stdout, until};
+use crate::support::{assert_exit, run, stderr, stdout, until};
 
 /// Prepares a branch that writes `entry`, in a process that then ends.
 fn prepare(scene: &Scene, url: &str, name: &PreparedName, entry: i64) -> Evidence {
@@ -45,7 +45,7 @@ fn execute(scene: &Scene, url: &str, sql: &'static str) {
 
 #[test]
 fn branches_are_listed_and_ended_as_the_log_says() {
-    for kind in [MysqlKind::MariaDb, MysqlKind::MySql] {
+    for kind in MysqlKind::under_test() {
         let scene = Scene::new();
         let server = MysqlServer::start(kind).unwrap();
         let url = server.url("shop");

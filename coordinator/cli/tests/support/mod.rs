@@ -25,7 +25,7 @@ pub(crate) fn pactum(args: &[&str]) -> Command {
 /// Removes what the test run has set from the environment: the command refuses variables that are no settings.
 pub(crate) fn without_settings(command: &mut Command) {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PACTUM_")) {
-        if name != "PACTUM_POSTGRES_BIN" {
+        if !name.ends_with("_BIN") {
             command.env_remove(name);
         }
     }
