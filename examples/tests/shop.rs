@@ -31,6 +31,19 @@ fn a_database_in_mariadb_is_changed_together_with_one_in_postgresql() {
 }
 
 #[test]
+fn without_postgresql_it_says_what_is_missing_and_what_runs_without() {
+    let empty = tempfile::tempdir().unwrap();
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_shop")).env("PACTUM_POSTGRES_BIN", empty.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let error = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(
+        error.contains("there is no postgres") && error.contains("cargo run -- demo transfer"),
+        "{error}"
+    );
+}
+
+#[test]
 fn a_single_url_is_refused() {
     let output = shop(&["postgres://localhost/orders"]);
     assert!(!output.status.success());

@@ -38,6 +38,22 @@ fn money_is_moved_and_none_is_lost() {
     );
 }
 
+/// The README's first command.
+#[test]
+fn money_is_moved_on_a_machine_without_database_servers() {
+    let empty = tempfile::tempdir().unwrap();
+    let places = ["PATH", "PACTUM_POSTGRES_BIN", "PACTUM_MARIADB_BIN", "PACTUM_MYSQL_BIN"];
+    let run = |args| pactum(args).envs(places.map(|name| (name, empty.path()))).output().unwrap();
+    let output = run(&["demo", "transfer"]);
+    assert_exit(&output, 0);
+    let page = stdout(&output) + &stderr(&output);
+    for words in ["SQLite", "bank-a committed", "bank-b committed", "the same"] {
+        assert!(page.contains(words), "{words}:\n{page}");
+    }
+    let refused = run(&["demo", "transfer", "--postgres"]);
+    assert!(stderr(&refused).contains("PACTUM-0042"), "PostgreSQL is missing: {refused:?}");
+}
+
 #[test]
 fn money_is_moved_over_mutual_tls_also_through_a_crash() {
     for crash in [&["--secure"][..], &["--secure", "--crash", "coordinator@decided"]] {
@@ -74,16 +90,18 @@ fn money_is_moved_between_postgresql_and_mariadb() {
 #[test]
 fn the_database_made_on_a_mysql_server_that_was_given_is_dropped_again() {
     use pactum_postgres_server::{MysqlKind, MysqlServer};
-    let server = MysqlServer::start(MysqlKind::MySql).unwrap();
-    transfer(&["--mysql", &server.url("")]);
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let left: Vec<String> = runtime.block_on(async {
-        let pool = sqlx::MySqlPool::connect(&server.url("shop")).await.unwrap();
-        let names =
-            "SELECT schema_name FROM information_schema.schemata WHERE schema_name LIKE 'pactum\\_demo%'";
-        sqlx::query_scalar(names).fetch_all(&pool).await.unwrap()
-    });
-    assert!(left.is_empty(), "{left:?}");
+    for kind in MysqlKind::under_test() {
+        let server = MysqlServer::start(kind).unwrap();
+        transfer(&["--mysql", &server.url("")]);
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let left: Vec<String> = runtime.block_on(async {
+            let pool = sqlx::MySqlPool::connect(&server.url("shop")).await.unwrap();
+            let names =
+                "SELECT schema_name FROM information_schema.schemata WHERE schema_name LIKE 'pactum\\_demo%'";
+            sqlx::query_scalar(names).fetch_all(&pool).await.unwrap()
+        });
+        assert!(left.is_empty(), "{kind}: {left:?}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The two databases: those that were given, or new ones on temporary servers.
 
-use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer};
+use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError};
 use sqlx::{Connection as _, MySqlConnection, PgConnection};
 
 type Error = Box<dyn std::error::Error>;
@@ -25,7 +25,11 @@ impl Databases {
         let (urls, servers) = match <[String; 2]>::try_from(urls) {
             Ok(urls) => (urls, None),
             Err(none) if none.is_empty() => {
-                let (urls, servers) = tokio::task::spawn_blocking(move || start(mariadb)).await??;
+                let started = tokio::task::spawn_blocking(move || start(mariadb)).await?;
+                let (urls, servers) = started.map_err(|error| {
+                    anyhow::Error::new(error)
+                        .context("no temporary server; `cargo run -- demo transfer` needs none")
+                })?;
                 (urls, Some(servers))
             }
             Err(_) => return Err("give the URLs of two databases, or none".into()),
@@ -68,7 +72,7 @@ impl Databases {
 
 type Servers = ([String; 2], (PostgresServer, Option<MysqlServer>));
 
-fn start(mariadb: bool) -> Result<Servers, pactum_postgres_server::ServerError> {
+fn start(mariadb: bool) -> Result<Servers, ServerError> {
     let postgres = PostgresServer::start()?;
     let orders = postgres.create_database("orders")?;
     if !mariadb {
