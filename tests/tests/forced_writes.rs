@@ -6,6 +6,23 @@ use pactum_tests::cluster::{Cluster, config};
 use pactum_tests::history::{TIMEOUT, Told, fresh_key, transfer};
 use pactum_tests::postgres;
 use pactum_tests::wait::eventually;
+use rustix::process::{Pid, Signal, kill_process};
+
+/// Pauses the server's WAL writer, at a moment when it is idle and holds no lock. Returns its process.
+async fn pause_wal_writer(server: &PostgresServer) -> Pid {
+    let query = "select pid from pg_stat_activity where wait_event = 'WalWriterMain'";
+    let idle = || Pid::from_raw(server.psql("postgres", query).unwrap().parse().ok()?);
+    eventually("the WAL writer being idle", || async {
+        let writer = idle()?;
+        kill_process(writer, Signal::STOP).unwrap();
+        let paused = idle();
+        if paused.is_none() {
+            kill_process(writer, Signal::CONT).unwrap();
+        }
+        paused
+    })
+    .await
+}
 
 /// How often the server has forced its write-ahead log. Processes report their count when they end, so this first
 /// waits until all connections are closed.
@@ -73,10 +90,10 @@ async fn run(server: &PostgresServer, log_url: &str, work: Work, banks: [&str; 2
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_forces_the_log_once_and_an_abort_never() {
-    // The server's WAL writer also forces writes that no commit waits for (heartbeats, end records). With these
-    // settings it seldom runs during the test.
     let server =
         postgres::own(&[("wal_writer_delay", "10s"), ("autovacuum", "off"), ("checkpoint_timeout", "1h")]);
+    // It forces writes that no commit waits for (heartbeats, end records): the more of them, the slower the machine.
+    let wal_writer = pause_wal_writer(&server).await;
     let log_url = postgres::database(&server, "log");
     let banks =
         [postgres::database(postgres::shared(), "bank-a"), postgres::database(postgres::shared(), "bank-b")];
@@ -88,6 +105,7 @@ async fn a_commit_forces_the_log_once_and_an_abort_never() {
     let idle = run(&server, &log_url, Work::Nothing, banks).await;
     let commits = run(&server, &log_url, Work::Commits, banks).await - idle;
     let aborts = run(&server, &log_url, Work::Aborts, banks).await - idle;
+    kill_process(wal_writer, Signal::CONT).unwrap();
     assert!((98..=105).contains(&commits), "100 commits forced the log {commits} times (idle: {idle})");
     assert!(aborts <= 5, "100 aborts forced the log {aborts} times (idle: {idle})");
 }
