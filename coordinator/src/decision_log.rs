@@ -249,6 +249,19 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
             .collect())
     }
 
+    /// Those of these transactions whose owner is in doubt, and whose commit a minority of the log's servers still holds.
+    /// Such a commit is no decision until [`release`](Self::release) makes it one. The default is for a log on one server.
+    ///
+    /// # Errors
+    /// The log could not be read.
+    async fn surviving_commits(
+        &self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        let _ = ids;
+        Ok(BTreeSet::new())
+    }
+
     /// Up to `limit` entries of the audit.
     ///
     /// # Errors
@@ -287,7 +300,7 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// Lifts doubts, for an operator who knows that no commit of these incarnations is missing, or has settled by hand
     /// what is. After the return their undecided transactions may be aborted again. `reason` is stored for people.
     /// Returns how many doubts were lifted, including those of incarnations without a row. Repeatable. Durable on
-    /// return.
+    /// return. Their [surviving commits](Self::surviving_commits) become decisions first.
     ///
     /// # Errors
     /// After an error it may or may not have been done.
@@ -496,6 +509,7 @@ pub mod postgres;
 mod schema;
 pub mod sqlite;
 mod status;
+pub mod surviving;
 pub mod writer;
 
 pub use access::Access;

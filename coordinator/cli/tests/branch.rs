@@ -6,6 +6,7 @@ mod mysql;
 mod overruling;
 mod same_answer;
 mod scene;
+mod surviving;
 
 use std::process::Stdio;
 

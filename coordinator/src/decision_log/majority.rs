@@ -19,6 +19,7 @@
 //! * **The start of an incarnation is sent to a server at most once.** Otherwise a server that lost it would get its vote
 //!   back. One that was away gets it when it returns (`owners.rs`).
 //! * **Whatever says who has ended, or is in doubt, needs a majority** of the answers (`merging.rs`).
+//! * **If no majority votes**, a commit that some server still has waits for an operator (`surviving.rs`, `releasing.rs`).
 //! * **Finish marks** go to every server. One that misses some gets the sum of them later (`finishing.rs`).
 //! * **The floor** is raised only while all servers answer. So nothing is forgotten while one is away.
 //! * **The audit** is kept on the first server that answers. Its numbers tell from which server an entry is.
@@ -33,7 +34,9 @@ mod merging;
 mod operators;
 mod owners;
 mod recovering;
+mod releasing;
 mod server;
+mod surviving;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -133,9 +136,15 @@ impl MajorityLog {
                 }
             });
         }
+        // If the owner was not named, every server has answered as if it had a vote.
+        let surviving = surviving::among(&self.servers, &unclear).await?;
+        unclear.retain(|id| !surviving.contains(id));
+        let surviving: BTreeSet<Gid> = surviving.iter().map(|id| id.gid).collect();
         let settled = closing::settle(&self.servers, unclear).await;
         for (gid, result) in gids.iter().zip(&mut results) {
-            if let (LookUpResult::Unknown, Some(Some(record))) = (&result, settled.get(gid)) {
+            if surviving.contains(gid) {
+                *result = LookUpResult::NoRecord;
+            } else if let (LookUpResult::Unknown, Some(Some(record))) = (&result, settled.get(gid)) {
                 *result = LookUpResult::Stands(Box::new(record.clone()));
             }
         }
@@ -221,14 +230,14 @@ impl DecisionLog for MajorityLog {
         &self,
         incarnations: &[Incarnation],
     ) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
-        let asked = incarnations.to_vec();
-        let ask = move |server: Arc<PostgresLog>, _| {
-            let asked = asked.clone();
-            async move { server.doubted_of(&asked).await }
-        };
-        let told = self.servers.ask(ask).await?;
-        let doubted = told.into_iter().map(|told| told.answer.into_iter().collect());
-        Ok(merging::by_too_many(self.servers.count(), doubted).into_iter().collect())
+        surviving::doubted_of(&self.servers, incarnations.to_vec()).await
+    }
+
+    async fn surviving_commits(
+        &self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        surviving::among(&self.servers, ids).await
     }
 
     async fn unrecovered_incarnations(&self) -> Result<Vec<Incarnation>, DecisionLogError> {
@@ -353,7 +362,7 @@ impl DecisionLog for MajorityLog {
     }
 
     async fn release(&self, which: Release, reason: &str) -> Result<u64, DecisionLogError> {
-        operators::release(self, which, reason).await
+        releasing::release(self, which, reason).await
     }
 
     async fn forget_heuristics(&self, gid: Gid) -> Result<u64, DecisionLogError> {

@@ -50,6 +50,14 @@ impl Fixture {
         Self { name, urls, log: Arc::new(log) }
     }
 
+    /// The same servers, as another process has them.
+    pub(crate) async fn reopened(self) -> Self {
+        let log = open(&self.urls).await.unwrap();
+        // Waits for all servers, so that empty ones have their tables.
+        settled(async || log.newest_older_than(LIMIT).await).await;
+        Self::of(self.name, self.urls, log)
+    }
+
     pub(crate) fn log(&self) -> Arc<dyn DecisionLog> {
         self.log.clone()
     }

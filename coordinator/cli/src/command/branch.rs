@@ -170,6 +170,7 @@ impl Site {
             | LogAnswer::TakenByAnother
             | LogAnswer::NoRecord(_)
             | LogAnswer::Doubted
+            | LogAnswer::Survives
             | LogAnswer::Forgotten
             | LogAnswer::Unreadable => None,
         };

@@ -12,10 +12,10 @@ use v1::coordinator_message::Message as Down;
 use v1::inquiry_answer::Answer;
 use v1::participant_message::Message as Up;
 
-use super::common::database::Database;
-use super::common::{Node, Participant, config};
 use super::scene::Scene;
-use super::support::{assert_exit, run, stdout};
+use crate::common::database::Database;
+use crate::common::{Node, Participant, config};
+use crate::support::{assert_exit, run, stdout};
 
 /// The expected answers in one situation.
 struct Expected {
@@ -108,7 +108,7 @@ async fn console(node: &Node) -> String {
 }
 
 /// Sends the inquiry of a participant that has found this branch prepared.
-async fn inquire(
+pub(super) async fn inquire(
     participant: &mut Participant,
     id: &v1::TransactionId,
     evidence: v1::Evidence,
@@ -130,7 +130,7 @@ async fn inquire(
     }
 }
 
-async fn ask(node: &Node, args: &[&str]) -> std::process::Output {
+pub(super) async fn ask(node: &Node, args: &[&str]) -> std::process::Output {
     let server = node.coordinator.admin_url();
     let args: Vec<String> = [args, &["--server", &server]].concat().into_iter().map(str::to_owned).collect();
     let asked = move || run(&args.iter().map(String::as_str).collect::<Vec<_>>());

@@ -44,6 +44,13 @@ impl Scene {
         Self::on(PostgresServer::start().unwrap(), Some(log_server), log_url)
     }
 
+    /// Starts one server for the bank, and for a log in the databases `log_a`, `log_b` and `log_c`.
+    pub(crate) fn of_three() -> Self {
+        let server = PostgresServer::start().unwrap();
+        let urls = ["log_a", "log_b", "log_c"].map(|name| server.create_database(name).unwrap());
+        Self::on(server, None, urls.join(" "))
+    }
+
     fn on(server: PostgresServer, log_server: Option<PostgresServer>, log_url: String) -> Self {
         let bank_url = server.create_database("bank").unwrap();
         server.psql("bank", "CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL)").unwrap();

@@ -124,8 +124,8 @@ async fn promise(
         let promised = promised(votes);
         let proposal = match choice(count, &promised) {
             Choice::Adopt(proposal) => proposal.clone(),
-            Choice::Abort => open.abort.clone(),
-            Choice::Wait => {
+            Choice::Abort if !votes.iter().any(is_passed_over) => open.abort.clone(),
+            Choice::Abort | Choice::Wait => {
                 open.ballot = next_ballot(open.ballot, votes);
                 return true;
             }
@@ -200,6 +200,12 @@ fn promised(votes: &[Vote]) -> Vec<&Vote> {
     };
     let places: Vec<usize> = (0..promisers.len()).collect();
     together(&places, knows).into_iter().map(|place| promisers[place]).collect()
+}
+
+/// Whether a server holds a record, and would promise a higher ballot. Earlier versions release incarnations without copying
+/// their commits, so this may be the last copy of a decision.
+fn is_passed_over(vote: &Vote) -> bool {
+    !vote.done && vote.answer.votes && !vote.answer.forgotten && vote.answer.holds.is_some()
 }
 
 /// What to write, by what they held.

@@ -20,14 +20,18 @@ const PAGE: u32 = 1000;
 type Votes<'a> = Vec<(usize, &'a StoredCommit)>;
 
 /// One page of the commits, on all servers.
-struct Page {
+pub(super) struct Page {
     of_servers: Vec<Vec<StoredCommit>>,
     /// The last number, or `None` if nothing follows.
-    end: Option<i64>,
+    pub(super) end: Option<i64>,
 }
 
 impl Page {
-    async fn read(servers: &Servers, incarnation: Incarnation, after: i64) -> Result<Self, DecisionLogError> {
+    pub(super) async fn read(
+        servers: &Servers,
+        incarnation: Incarnation,
+        after: i64,
+    ) -> Result<Self, DecisionLogError> {
         let read = move |log: Arc<PostgresLog>| async move { log.commits_of(incarnation, after, PAGE).await };
         let of_servers = servers.ask_all(read).await?;
         // Beyond the end of a full page, that server may have more.
@@ -36,7 +40,7 @@ impl Page {
         Ok(Self { of_servers, end })
     }
 
-    fn commits(&self) -> BTreeMap<Gid, Votes<'_>> {
+    pub(super) fn commits(&self) -> BTreeMap<Gid, Votes<'_>> {
         let mut found: BTreeMap<Gid, Votes<'_>> = BTreeMap::new();
         for (place, page) in self.of_servers.iter().enumerate() {
             let is_in = |commit: &&StoredCommit| self.end.is_none_or(|end| commit.columns.number <= end);
@@ -48,13 +52,13 @@ impl Page {
     }
 
     /// The vote that a majority has cast.
-    fn standing<'a>(&self, votes: &Votes<'a>) -> Option<&'a StoredCommit> {
+    pub(super) fn standing<'a>(&self, votes: &Votes<'a>) -> Option<&'a StoredCommit> {
         let equal = |vote: &StoredCommit| votes.iter().filter(|(_, other)| other.equals(vote)).count();
         votes.iter().map(|(_, vote)| *vote).find(|vote| equal(vote) >= majority(self.of_servers.len()))
     }
 }
 
-fn is_straggler(votes: &Votes<'_>) -> bool {
+pub(super) fn is_straggler(votes: &Votes<'_>) -> bool {
     votes.iter().any(|(_, vote)| vote.is_straggler)
 }
 
@@ -148,7 +152,7 @@ pub(super) async fn remove_finished(
     remove_stragglers(servers, listed).await
 }
 
-async fn remove_stragglers(servers: &Servers, finished: Vec<Gid>) -> Result<(), DecisionLogError> {
+pub(super) async fn remove_stragglers(servers: &Servers, finished: Vec<Gid>) -> Result<(), DecisionLogError> {
     if finished.is_empty() {
         return Ok(());
     }

@@ -20,8 +20,8 @@ use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::{majority, together};
 use tokio::time::Instant;
 
-use super::copying;
 use super::server::Servers;
+use super::{copying, surviving};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::{History, Known, includes};
 use crate::decision_log::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
@@ -156,6 +156,7 @@ async fn compare(servers: &Servers, heals: bool) -> Result<(), DecisionLogError>
     if !heals {
         return Ok(());
     }
+    surviving::announce(servers, &histories).await?;
     for (place, incarnation) in unmarked {
         mark_recovered(servers, place, incarnation).await?;
     }
@@ -171,7 +172,7 @@ async fn compare(servers: &Servers, heals: bool) -> Result<(), DecisionLogError>
     failure.map_or(Ok(()), Err)
 }
 
-async fn histories(servers: &Servers) -> Result<Vec<History>, DecisionLogError> {
+pub(super) async fn histories(servers: &Servers) -> Result<Vec<History>, DecisionLogError> {
     servers.ask_all(|log| async move { log.history().await }).await
 }
 
@@ -275,7 +276,7 @@ impl Group<'_> {
 }
 
 /// Raises it in steps, since each step reads all commits that it passes. Returns whether it got there.
-async fn raise_floor(log: &PostgresLog, to: Gid) -> Result<bool, DecisionLogError> {
+pub(super) async fn raise_floor(log: &PostgresLog, to: Gid) -> Result<bool, DecisionLogError> {
     loop {
         let step = log.newest_older_than(Duration::ZERO).await?.map_or(to, |newest| newest.min(to));
         if log.raise_floor(step).await? < step {

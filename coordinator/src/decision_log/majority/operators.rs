@@ -5,27 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 
-use pactum_core::id::{Gid, Incarnation, TransactionId};
+use pactum_core::id::{Gid, TransactionId};
 use pactum_core::majority::majority;
 use pactum_core::outcome::{Decision, LookUpResult};
 
-use super::MajorityLog;
 use super::server::{Servers, Told};
+use super::{MajorityLog, surviving};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::{
     AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, HeuristicRecord, ListPage, LogProbe,
-    Release, StoredHeuristic, StoredState, StoredTransaction, whole_gids,
+    StoredHeuristic, StoredState, StoredTransaction, whole_gids,
 };
 
 /// Merges pages that are sorted by gid, newest first. An item counts if one server has it and another one is away, or if
-/// so many have it that the others are no majority. `join` merges what two servers have of one item. Returns the items,
-/// and where the next page begins if there are more.
+/// so many have it that the others are no majority, or if it `survives`. `join` merges what two servers have of one item.
+/// Returns the items, and where the next page begins if there are more.
 fn merge<T, K: Ord + Copy>(
     servers: usize,
     limit: u32,
     pages: Vec<Vec<T>>,
     key: impl Fn(&T) -> (Reverse<Gid>, K),
     join: impl Fn(&mut T, T),
+    survives: impl Fn(&T) -> bool,
 ) -> (Vec<T>, Option<Gid>) {
     let needed = if pages.len() < servers { 1 } else { servers - majority(servers) + 1 };
     let full = pages.iter().filter(|page| !page.is_empty() && page.len() >= limit as usize);
@@ -42,7 +43,11 @@ fn merge<T, K: Ord + Copy>(
             }
         }
     }
-    let items = found.into_values().filter(|(_, count)| *count >= needed).map(|(item, _)| item).collect();
+    let items = found
+        .into_values()
+        .filter(|(item, count)| *count >= needed || survives(item))
+        .map(|(item, _)| item)
+        .collect();
     (items, end)
 }
 
@@ -58,9 +63,11 @@ pub(super) async fn list(
             let page = asked.clone();
             async move { log.list(&page).await }
         };
-        let pages = answers(servers.ask(ask).await?);
+        let mut pages = answers(servers.ask_patiently(ask).await?);
+        let surviving = surviving::in_pages(servers, &mut pages).await?;
+        let survives = |stored: &StoredTransaction| surviving.contains(&stored.id);
         let (mut found, end) =
-            merge(servers.count(), page.limit, pages, |stored| (Reverse(stored.id.gid), ()), join);
+            merge(servers.count(), page.limit, pages, |stored| (Reverse(stored.id.gid), ()), join, survives);
         if !found.is_empty() || end.is_none() {
             found.truncate(page.limit as usize);
             return Ok(found);
@@ -101,7 +108,7 @@ pub(super) async fn heuristics(
     };
     let pages = answers(servers.ask(ask).await?);
     let key = |record: &HeuristicRecord| (Reverse(record.id.gid), record.branch.id);
-    let (mut found, _) = merge(servers.count(), u32::MAX, pages, key, |_, _| {});
+    let (mut found, _) = merge(servers.count(), u32::MAX, pages, key, |_, _| {}, |_| false);
     found.sort_by_key(|record| (record.id.gid, record.branch.id));
     Ok(found)
 }
@@ -120,7 +127,7 @@ pub(super) async fn list_heuristics(
         let join = |known: &mut StoredHeuristic, other: StoredHeuristic| {
             known.decision = known.decision.or(other.decision);
         };
-        let (found, end) = merge(servers.count(), limit, answers(pages), key, join);
+        let (found, end) = merge(servers.count(), limit, answers(pages), key, join, |_| false);
         if !found.is_empty() || end.is_none() {
             return Ok(whole_gids(found, limit));
         }
@@ -236,27 +243,4 @@ pub(super) async fn hear_committed(
     };
     let new: BTreeSet<TransactionId> = answers(log.servers.ask(ask).await?).into_iter().flatten().collect();
     Ok(new.into_iter().collect())
-}
-
-/// Gives servers their votes on incarnations back. As long as a majority votes on one, nothing is released: a server
-/// that has lost votes could contradict the others.
-pub(super) async fn release(
-    log: &MajorityLog,
-    which: Release,
-    reason: &str,
-) -> Result<u64, DecisionLogError> {
-    let incarnations: Vec<Incarnation> = match which {
-        Release::One(incarnation) => log.doubted_of(&[incarnation]).await?.into_iter().collect(),
-        Release::All => log.doubts().await?.into_iter().map(|doubted| doubted.incarnation).collect(),
-    };
-    let mut released = 0;
-    for incarnation in incarnations {
-        let text = reason.to_owned();
-        let ask = move |log: Arc<PostgresLog>, _| {
-            let reason = text.clone();
-            async move { log.release(Release::One(incarnation), &reason).await }
-        };
-        released += answers(log.servers.ask(ask).await?).into_iter().max().unwrap_or(0);
-    }
-    Ok(released)
 }

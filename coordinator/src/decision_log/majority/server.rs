@@ -267,6 +267,21 @@ impl Servers {
         self.ask_until(ask, |_| true, LATE).await
     }
 
+    /// As [`ask`](Self::ask), for what a single server may know alone: it waits a while for all that are up.
+    pub(super) async fn ask_patiently<T, A>(
+        &self,
+        ask: impl Fn(Arc<PostgresLog>, Arc<Server>) -> A + Clone + Send + Sync + 'static,
+    ) -> Result<Vec<Told<T>>, DecisionLogError>
+    where
+        T: Send + 'static,
+        A: Future<Output = Result<T, DecisionLogError>> + Send + 'static,
+    {
+        let is_heard = |told: &[Told<T>], server: &Server| told.iter().any(|told| told.place == server.place);
+        let is_enough =
+            |told: &[Told<T>]| self.all.iter().all(|server| is_heard(told, server) || !server.is_up());
+        self.ask_until(ask, is_enough, super::closing::MORE).await
+    }
+
     /// As [`ask`](Self::ask). If a majority has answered and this `is_enough`, the others are waited for no longer than
     /// [`LATE`]; if it is not, no longer than `more`.
     pub(super) async fn ask_until<T, A>(

@@ -17,9 +17,6 @@ use crate::decision_log::{
     codec, standbys_required,
 };
 
-/// `$1` incarnation. Every server votes on it now, also those that a vote was not bound to (`healing.rs`).
-const UNBIND: &str = "UPDATE pactum.incarnations SET voters = '{}' WHERE id = $1";
-
 /// The most gids that one line of the program's log names.
 const NAMED_MAX: usize = 20;
 
@@ -104,10 +101,6 @@ impl Session {
         };
         let statement = statement.execute(&mut self.connection);
         let released = self.notices.watch(self.limit, statement).await?.rows_affected();
-        if let Some(incarnation) = of.filter(|_| self.is_member) {
-            let statement = sqlx::query(UNBIND).bind(*incarnation.as_uuid()).execute(&mut self.connection);
-            self.notices.watch(self.limit, statement).await?;
-        }
         self.note(LogEventKind::Released, of, reason).await?;
         self.execute("COMMIT").await?;
         tracing::warn!(released, reason, "an operator lifted doubts");

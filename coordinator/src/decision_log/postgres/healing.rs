@@ -12,8 +12,8 @@ use uuid::Uuid;
 use super::rows::{self, get};
 use super::session::{Session, SessionError};
 use super::{PostgresLog, uuids};
-use crate::decision_log::DecisionLogError;
 use crate::decision_log::codec::DecisionColumns;
+use crate::decision_log::{DecisionLogError, LogEventKind};
 
 /// Who a server is. It is another one after it went back in time, or was replaced.
 macro_rules! identity {
@@ -54,6 +54,9 @@ UPDATE pactum.incarnations i SET voters = $3::text[] FROM these
 WHERE i.id = these.id AND ended_at IS NOT NULL AND NOT doubted
   AND (coalesce(cardinality(voters), 0) = 0 OR $2::text[] <@ voters)";
 
+/// `$1` incarnation, `$2` all servers of the log. Waits for what is being accepted.
+const BIND_ANEW: &str = "UPDATE pactum.incarnations SET voters = $2::text[] WHERE id = $1";
+
 /// `$1` incarnations, `$2` all servers of the log.
 const VOTE: &str = "\
 WITH these AS MATERIALIZED (SELECT id FROM pactum.incarnations WHERE id = ANY ($1::uuid[]) ORDER BY id FOR UPDATE)
@@ -68,19 +71,20 @@ SELECT d.gid, d.number, d.decision, d.reason_kind, d.reason_message, d.branches,
        d.number <= coalesce((SELECT p.finished_through FROM pactum.progress p WHERE p.incarnation = $1), 0) AS is_marked
 FROM pactum.decisions d WHERE d.incarnation = $1 AND d.number > 0 AND d.number > $2 ORDER BY d.number LIMIT $3";
 
-/// `$1` incarnation, `$2` gids, `$3` numbers, `$4` branches, `$5` details, `$6` formats, `$7` ballots, `$8` times. The
-/// commits stand, so it does not matter what was promised.
+/// `$1` incarnation, `$2` gids, `$3` numbers, `$4` branches, `$5` details, `$6` formats, `$7` ballots, `$8` times, `$9`
+/// decisions, `$10` and `$11` reasons. The records stand, so it does not matter what was promised.
 const COPY: &str = "\
 INSERT INTO pactum.decisions AS d
-    (gid, incarnation, number, decision, branches, details, format, ballot, promised, decided_at)
-SELECT c.gid, $1, c.number, 'commit', c.branches, c.details, c.format, nullif(c.ballot, 0), nullif(c.ballot, 0),
-       'epoch'::timestamptz + c.decided * '1 microsecond'::interval
-FROM unnest($2::uuid[], $3::int8[], $4::text[], $5::text[], $6::int2[], $7::int8[], $8::int8[])
-    AS c (gid, number, branches, details, format, ballot, decided)
+    (gid, incarnation, number, decision, branches, details, format, ballot, promised, decided_at, reason_kind, reason_message)
+SELECT c.gid, $1, c.number, c.decision, c.branches, c.details, c.format, nullif(c.ballot, 0), nullif(c.ballot, 0),
+       'epoch'::timestamptz + c.decided * '1 microsecond'::interval, c.kind, c.message
+FROM unnest($2::uuid[], $3::int8[], $4::text[], $5::text[], $6::int2[], $7::int8[], $8::int8[],
+            $9::text[], $10::text[], $11::text[])
+    AS c (gid, number, branches, details, format, ballot, decided, decision, kind, message)
 ORDER BY c.gid
 ON CONFLICT (gid) DO UPDATE SET incarnation = excluded.incarnation, number = excluded.number,
-    decision = excluded.decision, reason_kind = NULL, reason_message = NULL, branches = excluded.branches,
-    details = excluded.details, format = excluded.format, ballot = excluded.ballot,
+    decision = excluded.decision, reason_kind = excluded.reason_kind, reason_message = excluded.reason_message,
+    branches = excluded.branches, details = excluded.details, format = excluded.format, ballot = excluded.ballot,
     promised = nullif(greatest(coalesce(d.promised, 0), coalesce(excluded.ballot, 0)), 0), decided_at = excluded.decided_at
 WHERE d.reason_kind = 'promise' OR coalesce(d.ballot, 0) < coalesce(excluded.ballot, 0)";
 
@@ -201,6 +205,38 @@ impl PostgresLog {
         .await
     }
 
+    /// Binds this server's vote on a coordinator in doubt to all servers of the log, whatever it was bound to before.
+    pub(in crate::decision_log) async fn bind_anew(
+        &self,
+        server: String,
+        which: Incarnation,
+        all: Vec<String>,
+    ) -> Result<(), DecisionLogError> {
+        self.change(server, move |session| {
+            Box::pin(async move {
+                session.run(sqlx::query(BIND_ANEW).bind(*which.as_uuid()).bind(all)).await.map(drop)
+            })
+        })
+        .await
+    }
+
+    /// As [`vote_again`](Self::vote_again), because an operator says so.
+    pub(in crate::decision_log) async fn release_vote(
+        &self,
+        server: String,
+        which: Incarnation,
+        all: Vec<String>,
+        reason: String,
+    ) -> Result<(), DecisionLogError> {
+        self.change(server, move |session| {
+            Box::pin(async move {
+                session.run(sqlx::query(VOTE).bind(incarnations(&[which])).bind(all)).await?;
+                Ok(session.note(LogEventKind::Released, Some(which), &reason).await?)
+            })
+        })
+        .await
+    }
+
     /// The next commits of a coordinator, finished or not.
     pub(in crate::decision_log) async fn commits_of(
         &self,
@@ -221,7 +257,7 @@ impl PostgresLog {
             .await
     }
 
-    /// Stores commits that stand, and lists some of them as stragglers.
+    /// Stores commits that stand, or the aborts that they lost against, and lists some of them as stragglers.
     pub(in crate::decision_log) async fn copy_commits(
         &self,
         server: String,
@@ -240,7 +276,10 @@ impl PostgresLog {
                     .bind(of().map(|columns| &*columns.details).collect::<Vec<_>>())
                     .bind(of().map(|columns| columns.format).collect::<Vec<_>>())
                     .bind(commits.iter().map(|commit| commit.ballot).collect::<Vec<_>>())
-                    .bind(commits.iter().map(|commit| commit.decided_micros).collect::<Vec<_>>());
+                    .bind(commits.iter().map(|commit| commit.decided_micros).collect::<Vec<_>>())
+                    .bind(of().map(|columns| &*columns.decision).collect::<Vec<_>>())
+                    .bind(of().map(|columns| columns.reason_kind.as_deref()).collect::<Vec<_>>())
+                    .bind(of().map(|columns| columns.reason_message.as_deref()).collect::<Vec<_>>());
                 session.run(statement).await?;
                 let statement = sqlx::query(LIST).bind(*incarnation.as_uuid()).bind(uuids(&stragglers));
                 session.run(statement).await.map(drop)

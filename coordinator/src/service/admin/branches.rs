@@ -112,6 +112,10 @@ impl Admin {
             |id: &&TransactionId| matches!(known.records.get(&id.gid), Some(LookUpResult::NoRecord));
         let owners: BTreeSet<Incarnation> =
             others.iter().filter(without_record).map(|id| id.incarnation).collect();
+        let held = known.open.values().filter(|open| open.held.is_some()).map(|open| open.id);
+        let undecided: Vec<TransactionId> =
+            others.iter().filter(without_record).copied().chain(held).collect();
+        known.surviving = self.surviving(&undecided).await;
         known.owners = self.owners(owners).await;
         Ok(known)
     }
@@ -170,6 +174,7 @@ struct Known {
     open: BTreeMap<TransactionId, TransactionView>,
     records: BTreeMap<Gid, LookUpResult>,
     owners: BTreeMap<Incarnation, Owner>,
+    surviving: BTreeSet<TransactionId>,
     /// Why the log did not answer.
     silence: Option<String>,
 }
@@ -180,6 +185,7 @@ impl Known {
         let owner = prepared.id.incarnation;
         let unasked = || Owner::Unknown { why: "it was not asked".to_owned() };
         let facts = match (self.open.get(&prepared.id), self.records.get(&prepared.id.gid)) {
+            _ if self.surviving.contains(&prepared.id) => Facts::Survives,
             (Some(open), _) => Facts::Open(open),
             (None, None | Some(LookUpResult::Unknown)) => Facts::Silent(self.silence.as_deref()),
             (None, Some(LookUpResult::Forgotten)) => Facts::Forgotten,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use pactum_core::id::{Branch, BranchId, Incarnation, ResourceName};
+use pactum_core::id::{Branch, BranchId, Incarnation, ResourceName, TransactionId};
 use pactum_proto::v1;
 
 use super::Admin;
@@ -59,8 +59,22 @@ impl Admin {
                 }
             },
         };
+        let is_held = |found: &&Found| match &found.open {
+            Some(open) => open.held.is_some(),
+            None => show::state(found) == v1::TransactionState::Undecided,
+        };
+        let held: Vec<TransactionId> = found.iter().filter(is_held).map(Found::id).collect();
+        let surviving = self.surviving(&held).await;
         let (log_problem, registry) = (self.lifecycle.log_problem(), self.registry.clone());
-        Surroundings { own, members, doubted, log_problem, registry }
+        Surroundings { own, members, doubted, surviving, log_problem, registry }
+    }
+
+    /// Those of these transactions whose commit is known to survive on a minority of the log's servers.
+    pub(super) async fn surviving(&self, ids: &[TransactionId]) -> BTreeSet<TransactionId> {
+        self.log.surviving_commits(ids).await.unwrap_or_else(|error| {
+            tracing::warn!(error = %chain(&error), "the log did not say which commits survive");
+            BTreeSet::new()
+        })
     }
 
     /// Asks the participants of every branch, and adds their reports.

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use pactum_core::coordinator::{BranchView, Phase, TransactionOutcome, TransactionView};
 use pactum_core::deadlock::LockHolder;
-use pactum_core::id::{Branch, BranchId, Gid, Incarnation};
+use pactum_core::id::{Branch, BranchId, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{BranchOutcome, Decision, Details, HeuristicOutcome, combine};
 use pactum_core::vote::{AbortReason, Vote};
 use pactum_proto::v1;
@@ -139,6 +139,8 @@ pub(super) struct Surroundings {
     pub(super) members: Vec<Member>,
     /// Owners that have ended and are in doubt; `None` if the log did not answer.
     pub(super) doubted: Option<BTreeSet<Incarnation>>,
+    /// Transactions whose commit survives on a minority of the log's servers.
+    pub(super) surviving: BTreeSet<TransactionId>,
     /// Why the log cannot be written now.
     pub(super) log_problem: Option<Arc<str>>,
     /// The attached participants.
@@ -222,7 +224,9 @@ fn parts(found: &Found, around: &Surroundings) -> (Details, Option<AbortReason>,
     match (&found.open, &found.stored) {
         (Some(open), _) => {
             let branches = open.branches.iter().map(|view| live_branch(open, view, heuristics, around));
-            (Details::clone(&open.details), open.reason.clone(), branches.collect())
+            // An abort that is only proposed may still lose against a commit.
+            let reason = open.reason.clone().filter(|_| open.phase != Phase::Deciding);
+            (Details::clone(&open.details), reason, branches.collect())
         }
         (None, Some(stored)) => match &stored.state {
             StoredState::Decided { record, finished, .. } => {

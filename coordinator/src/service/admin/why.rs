@@ -14,6 +14,7 @@ use pactum_proto::v1;
 
 use super::find::Found;
 use super::show::Surroundings;
+use crate::decision_log::surviving::SURVIVES;
 use crate::decision_log::{StoredState, StoredTransaction};
 use crate::registry::{LockWaited, Presence};
 
@@ -50,6 +51,8 @@ pub(super) enum Waits {
     Closing { gid: Gid, doubt_unknown: bool },
     /// An operator: the log went back in time, so a missing record does not mean abort.
     Doubt,
+    /// An operator: too few servers of the log still have its commit.
+    Survivor,
 }
 
 /// A branch that has not answered yet.
@@ -67,9 +70,10 @@ impl Waits {
     /// What a transaction waits for. `shown` are its branches for display, in the same order.
     pub(super) fn of(found: &Found, shown: &[v1::BranchStatus], around: &Surroundings) -> Self {
         match (&found.open, &found.stored) {
+            (None, None) => Self::Nothing,
+            _ if around.surviving.contains(&found.id()) => Self::Survivor,
             (Some(open), _) => Self::of_open(open, shown, around),
             (None, Some(stored)) => Self::of_stored(stored, around),
-            (None, None) => Self::Nothing,
         }
     }
 
@@ -262,6 +266,9 @@ impl fmt::Display for Waits {
                     f.write_str("; the log cannot tell now whether it went back in time")?;
                 }
                 Ok(())
+            }
+            Self::Survivor => {
+                write!(f, "an operator: {SURVIVES}; compare the databases, then `pactum quarantine release` commits it")
             }
             Self::Doubt => f.write_str(
                 "an operator: the log went back in time and may have lost its commit; compare the databases, then \

@@ -8,7 +8,7 @@ use std::time::Duration;
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::{Access, DecisionLog, DecisionLogError, Proposal};
 use pactum_coordinator::{Config, OpenLogError, open_log_for};
-use pactum_core::id::{Cluster, Gid, Incarnation, PreparedName};
+use pactum_core::id::{Cluster, Gid, Incarnation, PreparedName, TransactionId};
 use pactum_core::outcome::{Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 
@@ -44,6 +44,8 @@ pub(super) enum LogAnswer {
     NoRecord(Owner),
     /// No record, but it may be missing: the log went back in time, and the owner is in doubt.
     Doubted,
+    /// The owner is in doubt, and a minority of the log's servers still has a commit.
+    Survives,
     /// The log no longer has records of that age.
     Forgotten,
     /// There is a record, but it cannot be read.
@@ -192,6 +194,8 @@ impl Log {
         if owners.is_empty() {
             return Ok(read);
         }
+        let ids: Vec<TransactionId> = names.iter().filter(undecided).map(|name| name.id).collect();
+        read.surviving = log.surviving_commits(&ids).await?;
         read.doubted = log.doubted_of(&owners.iter().copied().collect::<Vec<_>>()).await?;
         read.owners = living(log, &owners).await?;
         Ok(read)
@@ -241,6 +245,7 @@ impl Log {
 struct Read {
     results: BTreeMap<Gid, LookUpResult>,
     doubted: BTreeSet<Incarnation>,
+    surviving: BTreeSet<TransactionId>,
     owners: BTreeMap<Incarnation, Owner>,
 }
 
@@ -253,6 +258,7 @@ impl Read {
             Some(LookUpResult::Stands(record)) => answer_of(record, name),
             Some(LookUpResult::Forgotten) => LogAnswer::Forgotten,
             Some(LookUpResult::Unknown) | None => LogAnswer::Unreadable,
+            Some(LookUpResult::NoRecord) if self.surviving.contains(&name.id) => LogAnswer::Survives,
             Some(LookUpResult::NoRecord) if self.doubted.contains(&name.id.incarnation) => LogAnswer::Doubted,
             Some(LookUpResult::NoRecord) => {
                 let owner = self.owners.get(&name.id.incarnation);

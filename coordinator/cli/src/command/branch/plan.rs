@@ -1,6 +1,7 @@
 //! What will be done with a prepared branch. `pactum_core::verdict` decides it. This file has the texts for people and
 //! the names for JSON.
 
+use pactum_coordinator::decision_log::surviving::SURVIVES;
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 use pactum_core::verdict::{self, Act, Execution, Fate, Wish};
 use pactum_proto::error::ErrorCode;
@@ -99,6 +100,11 @@ impl Known {
                 "run the command without --overrule to abort the transaction; a commit before the decision is only \
                  allowed if the log cannot be reached",
             ),
+            verdict::Refusal::InDoubt if self.answer == LogAnswer::Survives => (
+                ErrorCode::InQuarantine,
+                SURVIVES.to_owned(),
+                "compare the databases; then run `pactum log release` and this command again, or use --overrule commit",
+            ),
             verdict::Refusal::InDoubt => (
                 ErrorCode::InQuarantine,
                 "the log went back in time, and commits of its coordinator may be missing".to_owned(),
@@ -194,7 +200,7 @@ impl LogAnswer {
             Self::NoRecord(Owner::Alive { .. }) => verdict::Known::Undecided(verdict::Owner::Alive),
             Self::NoRecord(Owner::Silent) => verdict::Known::Undecided(verdict::Owner::Silent),
             Self::NoRecord(Owner::Ended) => verdict::Known::Undecided(verdict::Owner::Ended),
-            Self::Doubted => verdict::Known::InDoubt,
+            Self::Doubted | Self::Survives => verdict::Known::InDoubt,
             Self::Forgotten => verdict::Known::Forgotten,
             Self::Unreadable => verdict::Known::Unreadable,
         }
@@ -216,7 +222,7 @@ impl LogAnswer {
             Self::TakenByAnother => "taken-by-another",
             Self::NoRecord(Owner::Alive { .. }) => "nothing-owner-alive",
             Self::NoRecord(Owner::Silent | Owner::Ended) => "nothing",
-            Self::Doubted => "in-doubt",
+            Self::Doubted | Self::Survives => "in-doubt",
             Self::Forgotten => "forgotten",
             Self::Unreadable => "unreadable",
         }
@@ -254,6 +260,7 @@ impl LogAnswer {
                 "no record, but a commit may be missing: the log went back in time, and its coordinator is in doubt"
                     .to_owned()
             }
+            Self::Survives => SURVIVES.to_owned(),
             Self::Forgotten => "it no longer has records of that age".to_owned(),
             Self::Unreadable => "its record cannot be read".to_owned(),
         }

@@ -1,7 +1,7 @@
 //! `pactum log release`.
 
 use clap::Args;
-use pactum_coordinator::decision_log::{self, Access};
+use pactum_coordinator::decision_log::{self, Access, surviving};
 use pactum_core::id::Incarnation;
 
 use super::{Opened, URLS, Which, check_reason};
@@ -38,6 +38,9 @@ impl Release {
             None => decision_log::Release::All,
         };
         let opened = Opened::open(self.which, Access::Change).await?;
+        let surviving =
+            surviving::unfinished(&*opened.log, whose).await.map_err(|error| opened.not_read(&error))?;
+        let committed: Vec<String> = surviving.iter().map(|id| id.gid.to_string()).collect();
         let released =
             opened.log.release(whose, &self.reason).await.map_err(|error| opened.not_known(&error))?;
         if output.for_people() {
@@ -46,9 +49,16 @@ impl Release {
                 1 => "1 incarnation released".to_owned(),
                 count => format!("{count} incarnations released"),
             })?;
+            for gid in &committed {
+                output.text(format!(
+                    "commit is decided for {gid}, which had survived on a minority of the servers"
+                ))?;
+            }
             output.hint("Next: pactum tx list shows what is still unfinished");
         } else {
-            output.document(&serde_json::json!({ "log": opened.url, "released": released }))?;
+            output.document(
+                &serde_json::json!({ "log": opened.url, "released": released, "committed": committed }),
+            )?;
         }
         Ok(Exit::Ok)
     }

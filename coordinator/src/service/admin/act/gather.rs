@@ -19,6 +19,7 @@ use pactum_proto::v1;
 
 use super::super::Admin;
 use super::super::find::Found;
+use crate::decision_log::surviving::SURVIVES;
 use crate::decision_log::{
     DecisionLogError, HeuristicRecord, StoredState, StoredTransaction, UndecidedRecord,
 };
@@ -402,6 +403,9 @@ impl Admin {
         }
         if forgotten {
             return Ok(Verdict::Quarantined(FORGOTTEN));
+        }
+        if self.log.surviving_commits(&[id]).await.map_err(|error| log_failed(&error))?.contains(&id) {
+            return Ok(Verdict::Quarantined(SURVIVES));
         }
         let doubted = self.log.doubted_of(&[id.incarnation]).await.map_err(|error| log_failed(&error))?;
         Ok(if doubted.contains(&id.incarnation) { Verdict::Quarantined(DOUBTED) } else { Verdict::Undecided })

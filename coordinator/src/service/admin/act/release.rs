@@ -11,8 +11,12 @@ use super::gather::log_failed;
 use super::plan::{Work, count};
 use super::state::DoubtState;
 use super::{End, Proposal, Refusal};
-use crate::decision_log::{LogStatus, Release};
+use crate::decision_log::surviving::{self, SURVIVES};
+use crate::decision_log::{DecisionLogError, LogStatus, Release};
 use crate::error::ServiceError;
+
+/// The most surviving commits that a plan names.
+const NAMED_MAX: usize = 20;
 
 /// What a release would do: the state, the facts, the proposal.
 pub(super) async fn propose(
@@ -50,6 +54,11 @@ pub(super) async fn propose(
         }
         Release::One(one) if steps.is_empty() => steps.push(format!("release {one}, whose row the log lost")),
         Release::One(_) | Release::All => {}
+    }
+    let surviving = surviving::unfinished(&*admin.log, which).await.map_err(|error| log_failed(&error))?;
+    steps.extend(surviving.iter().take(NAMED_MAX).map(|id| format!("commit {}: {SURVIVES}", id.gid)));
+    if surviving.len() > NAMED_MAX {
+        steps.push(format!("commit {} more of that kind: see `pactum tx list`", surviving.len() - NAMED_MAX));
     }
     steps.push("their transactions without a record are aborted when a participant inquires".to_owned());
     let risk = "if the log has lost a commit that one database has carried out already, the other branches of that \
@@ -102,6 +111,9 @@ impl Admin {
             Ok(lifted) => {
                 let lifted = usize::try_from(lifted).unwrap_or(usize::MAX);
                 End::Done(format!("{} lifted", count(lifted, "doubt was", "doubts were")))
+            }
+            Err(error @ DecisionLogError::Refused { .. }) => {
+                End::Failed(Refusal::new(ErrorCode::LogUnavailable, error.to_string()))
             }
             Err(error) => {
                 let why = log_failed(&error).to_string();

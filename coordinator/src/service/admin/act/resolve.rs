@@ -14,6 +14,7 @@ use super::super::Admin;
 use super::gather::{Owner, Subject, Verdict};
 use super::plan::{Work, in_database, named};
 use super::{End, Proposal, Refusal};
+use crate::decision_log::surviving::SURVIVES;
 use crate::error::ServiceError;
 use crate::wire;
 
@@ -68,6 +69,9 @@ pub(super) fn proposed(subject: &Subject, title: String) -> Proposal {
 
 /// Why a missing record proves nothing here.
 pub(super) fn quarantined(why: &str) -> String {
+    if why == SURVIVES {
+        return format!("{why}: compare the databases, then `pactum quarantine release` commits it");
+    }
     format!(
         "{why}, so a missing record does not mean abort: compare the databases, then end its branches with `pactum tx \
          overrule`, or confirm with `pactum quarantine release` that no commit is missing"

@@ -10,6 +10,8 @@ use pactum_core::vote::Evidence;
 use pactum_proto::v1;
 use pactum_proto::v1::BranchVerdict;
 
+use crate::decision_log::surviving::SURVIVES;
+
 /// A branch that is prepared in a database.
 #[derive(Clone, Debug)]
 pub(super) struct Prepared {
@@ -44,6 +46,8 @@ pub(super) enum Facts<'a> {
     Decided(&'a DecisionRecord, Option<Owner>),
     /// The log has no record, although it would have one if there were a decision to commit.
     NoRecord(Owner),
+    /// Its commit survives on a minority of the log's servers.
+    Survives,
     /// It is at or below the log's floor.
     Forgotten,
     /// The log did not answer, and why.
@@ -83,7 +87,7 @@ impl Facts<'_> {
             Self::NoRecord(Owner::Us) => Known::Abort,
             Self::NoRecord(Owner::Alive { .. }) => Known::Undecided(verdict::Owner::Alive),
             Self::NoRecord(Owner::Ended { doubted: false }) => Known::Undecided(verdict::Owner::Ended),
-            Self::NoRecord(Owner::Ended { doubted: true }) => Known::InDoubt,
+            Self::NoRecord(Owner::Ended { doubted: true }) | Self::Survives => Known::InDoubt,
             Self::NoRecord(Owner::Unknown { .. }) | Self::Silent(_) => Known::NoAnswer,
             Self::Forgotten => Known::Forgotten,
         }
@@ -118,6 +122,9 @@ impl Facts<'_> {
                 "nothing is decided and its coordinator has ended: the next inquiry aborts it, and so does `pactum \
                  tx resolve {gid}`"
             ),
+            Known::InDoubt if matches!(self, Self::Survives) => {
+                format!("{SURVIVES}: compare the databases; then `pactum quarantine release` commits it, or {by_hand}")
+            }
             Known::InDoubt => format!(
                 "the log went back in time and may have lost its commit: compare the databases; then `pactum \
                  quarantine release` allows the abort, or {by_hand}"
@@ -130,9 +137,12 @@ impl Facts<'_> {
                 let why = match self {
                     Self::NoRecord(Owner::Unknown { why }) => why,
                     Self::Silent(Some(why)) => *why,
-                    Self::Open(_) | Self::Decided(..) | Self::NoRecord(_) | Self::Forgotten | Self::Silent(None) => {
-                        "no answer came"
-                    }
+                    Self::Open(_)
+                    | Self::Decided(..)
+                    | Self::NoRecord(_)
+                    | Self::Survives
+                    | Self::Forgotten
+                    | Self::Silent(None) => "no answer came",
                 };
                 format!("the log did not answer, so the decision is not known: {why}; ask again")
             }
@@ -149,7 +159,7 @@ impl Facts<'_> {
                 )
             }
             Self::Decided(_, Some(Owner::Alive { address })) => format!("{} delivers it", at(address)),
-            Self::Decided(..) | Self::NoRecord(_) | Self::Forgotten | Self::Silent(_) => {
+            Self::Decided(..) | Self::NoRecord(_) | Self::Survives | Self::Forgotten | Self::Silent(_) => {
                 "its participant will ask for the decision and end the branch".to_owned()
             }
         }

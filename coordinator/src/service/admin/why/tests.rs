@@ -62,6 +62,7 @@ fn around() -> Surroundings {
         own: Some(id(OURS).incarnation),
         members: vec![member(OURS, "10.0.0.1:7600"), member(THEIRS, "10.0.0.2:7600")],
         doubted: Some(BTreeSet::new()),
+        surviving: BTreeSet::new(),
         log_problem: None,
         registry: Arc::new(Registry::new(8)),
     }

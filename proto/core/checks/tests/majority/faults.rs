@@ -49,6 +49,14 @@ pub enum Fault {
     FloorNotCopied,
     /// For a reader, one server below its floor is enough.
     ForgottenByOne,
+    /// A release gives the votes back without copying a commit that survives.
+    ReleaseCopiesNothing,
+    /// A release is content with the answers of a majority.
+    ReleaseReadsMajority,
+    /// A release copies a commit although an abort has a higher ballot.
+    ReleaseIgnoresBallots,
+    /// After a release, servers accept what the lost ones had promised.
+    ReleaseNotBound,
 }
 
 /// The fault that a scope has, if any.

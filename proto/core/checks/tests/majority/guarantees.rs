@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use stateright::Property;
 
 use crate::faults::{Fault, Faults};
+use crate::release::Stage;
 use crate::scope::Scope;
 use crate::server::{Owner, Record};
 use crate::state::{Server, State};
@@ -28,13 +29,14 @@ pub const ALL: [&str; 5] = [ONE_DECISION, FOUND, REMEMBERED, RECOVERED, KEPT];
 pub const COMMITTED: &str = "a commit is told";
 pub const ABORTED: &str = "an abort is told";
 pub const FORGOTTEN: &str = "a finished commit is forgotten";
+pub const RELEASED: &str = "a commit outlasts a release";
 
 /// All of them, for the checker.
 pub fn properties() -> Vec<Property<Scope>> {
     vec![
         Property::always(ONE_DECISION, |_, state: &State| !state.contradicted),
         Property::always(FOUND, |scope: &Scope, state: &State| {
-            let is_needed = if scope.heals {
+            let is_needed = if scope.heals || scope.releases {
                 state.told.is_some_and(|told| told != Record::Abort)
             } else {
                 state.told.is_some()
@@ -55,6 +57,10 @@ pub fn properties() -> Vec<Property<Scope>> {
         }),
         Property::sometimes(COMMITTED, |_, state: &State| matches!(state.told, Some(Record::Commit(_)))),
         Property::sometimes(ABORTED, |_, state: &State| state.told == Some(Record::Abort)),
+        Property::sometimes(RELEASED, |_, state: &State| {
+            matches!(state.told, Some(Record::Commit(_)))
+                && state.servers.iter().all(|server| server.release == Stage::Released)
+        }),
         Property::sometimes(FORGOTTEN, |scope: &Scope, state: &State| {
             state.finished && reads_forgotten(state, scope)
         }),

@@ -37,6 +37,10 @@ pub struct Voters {
 }
 
 impl Voters {
+    pub fn after_all_losses(scope: &Scope) -> Self {
+        Self { list: 0, at: Time::try_from(scope.losses).unwrap() }
+    }
+
     fn contain(self, server: &Server, identity: Identity) -> bool {
         server.listed[self.list] && (identity.from..identity.until).contains(&self.at)
     }

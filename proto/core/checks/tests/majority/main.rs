@@ -11,8 +11,7 @@
 //! There are no messages: a statement may reach its server at any time, late, again, or never. No reader collects answers
 //! either. Instead, the model keeps what each server has ever accepted, and reads every combination of it.
 //!
-//! Left out are operators who lift a doubt, and a loss while two owners use one gid. Both owners may then be told that they
-//! have committed.
+//! Left out is a loss while two owners use one gid. Both owners may then be told that they have committed.
 //!
 //! In an ordinary run the scopes are smaller than in a full one:
 //! `PACTUM_SCALE=full cargo test -p pactum-core-checks --test majority -- --nocapture`.
@@ -29,6 +28,7 @@ mod faults;
 mod guarantees;
 mod healing;
 mod mutants;
+mod release;
 mod run;
 mod scope;
 mod scopes;

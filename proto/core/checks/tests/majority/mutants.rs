@@ -64,3 +64,16 @@ fn faults_of_recovery_and_the_floor_are_caught() {
         (Fault::ForgottenByOne, REMEMBERED, floor(&[])),
     ]);
 }
+
+#[test]
+fn faults_of_a_release_are_caught() {
+    let releases = |ballots| Scope { releases: true, losses: 2, backups: false, ..three(ballots) };
+    check([
+        (Fault::ReleaseCopiesNothing, ONE_DECISION, releases(&[1])),
+        (Fault::ReleaseReadsMajority, ONE_DECISION, releases(&[1])),
+        (Fault::ReleaseNotBound, ONE_DECISION, releases(&[1])),
+        (Fault::ReleaseIgnoresBallots, ONE_DECISION, Scope { backups: true, ..releases(&[1]) }),
+        (Fault::FloorNotCopied, FOUND, Scope { floor: true, ..releases(&[]) }),
+        (Fault::CopiedAsFinished, REMEMBERED, Scope { floor: true, ..releases(&[]) }),
+    ]);
+}

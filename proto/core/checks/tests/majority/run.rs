@@ -6,10 +6,14 @@ use std::time::Instant;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use crate::guarantees::{self, ABORTED, COMMITTED, FORGOTTEN};
+use crate::guarantees::{self, ABORTED, COMMITTED, FORGOTTEN, RELEASED};
 use crate::scope::Scope;
 use crate::state::State;
 use crate::steps::{self, Step};
+
+/// The checks spend much of their time allocating.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const THREADS: usize = 2;
 
@@ -72,7 +76,12 @@ impl Scope {
             assert!(way.is_none(), "scope {name} breaks the guarantee that {guarantee}: {way:#?}");
         }
         assert!(checker.is_done(), "the scope was not explored to its end");
-        let sights = [(COMMITTED, true), (ABORTED, !self.closings.is_empty()), (FORGOTTEN, self.floor)];
+        let sights = [
+            (COMMITTED, true),
+            (ABORTED, !self.closings.is_empty()),
+            (FORGOTTEN, self.floor),
+            (RELEASED, self.releases),
+        ];
         for (sight, expected) in sights {
             assert_eq!(checker.discovery(sight).is_some(), expected, "scope {name}: {sight}");
         }

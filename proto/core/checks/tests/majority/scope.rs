@@ -36,6 +36,8 @@ pub struct Scope {
     pub backups: bool,
     /// Servers without a vote get one: they copy what was decided.
     pub heals: bool,
+    /// After the last loss, an operator releases the first owner if it is in doubt.
+    pub releases: bool,
     /// No server loses data before the others have their votes.
     pub in_turn: bool,
     /// The answer to a promise may be lost.
@@ -62,6 +64,7 @@ impl Scope {
             losses: 0,
             backups: true,
             heals: false,
+            releases: false,
             in_turn: false,
             lost_answers: false,
             faults: Faults::default(),

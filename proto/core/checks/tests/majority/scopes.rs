@@ -57,3 +57,13 @@ fn each_server_may_raise_its_floor_alone() {
     Scope { losses: 1, ..floor(&[1]) }.explore("floor and a loss");
     Scope { losses: 1, ends: true, ..floor(&[]) }.explore("floor, a loss and recovery");
 }
+
+#[test]
+fn an_operator_may_release_what_is_in_doubt() {
+    let releases = |ballots| Scope { releases: true, losses: 2, backups: false, ..three(ballots) };
+    Scope { backups: full(), ..releases(&[1]) }.explore("a release");
+    Scope { floor: true, ..releases(&[]) }.explore("a release and the floor");
+    if full() {
+        releases(&[1, 2]).explore("a release and two closings");
+    }
+}

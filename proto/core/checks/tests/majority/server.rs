@@ -184,14 +184,24 @@ impl Disk {
 
     /// HEAL: takes over the decision from the others, and votes together with them.
     pub fn heal(&mut self, decision: Option<Vote>, unfinished: bool, voters: Voters) {
-        if let Some((ballot, record)) = decision {
+        self.copy(decision, unfinished);
+        self.bind(voters);
+        self.vote_again();
+    }
+
+    /// COPY: takes over a record, whatever it has promised.
+    pub fn copy(&mut self, vote: Option<Vote>, unfinished: bool) {
+        if let Some((ballot, record)) = vote {
             let promised = self.row.map_or(ballot, |row| row.promised.max(ballot));
             self.row = Some(Row { promised, holds: Some((ballot, record)) });
         }
-        self.owners[Owner::First as usize] = Standing::Ended;
-        self.voters = Some(voters);
         self.marked = true;
         self.straggler = unfinished;
+    }
+
+    /// VOTE: the first owner is no longer in doubt.
+    pub fn vote_again(&mut self) {
+        self.owners[Owner::First as usize] = Standing::Ended;
     }
 
     pub fn is_forgotten(&self) -> bool {

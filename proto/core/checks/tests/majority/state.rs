@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 
 use crate::faults::Fault;
 use crate::healing::Identity;
+use crate::release::Stage;
 use crate::scope::{List, Scope};
 use crate::server::{Blank, Disk, Promise, Record, Standing, Vote, wide};
 use crate::votes::Votes;
@@ -31,6 +32,7 @@ pub struct Server {
     pub recovery: Option<bool>,
     /// An answer that a slow reader got after a decision was told. Only an answer without a record can mislead it.
     pub earlier: Option<Blank>,
+    pub release: Stage,
 }
 
 /// One state of the protocol.
@@ -63,6 +65,7 @@ impl State {
                 promises: [None; CLOSINGS_MAX],
                 recovery: None,
                 earlier: None,
+                release: Stage::Waits,
             }
         };
         Self {

@@ -81,6 +81,10 @@ pub enum Step {
         server: usize,
         list: List,
     },
+    /// An operator's release takes its next step on the server.
+    Release {
+        server: usize,
+    },
     /// A slow reader asks the server.
     Ask {
         server: usize,
@@ -114,6 +118,9 @@ pub fn add_all(scope: &Scope, steps: &mut Vec<Step>) {
             steps.extend(
                 scope.lists().flat_map(|list| [Step::Bind { server, list }, Step::Heal { server, list }]),
             );
+        }
+        if scope.releases {
+            steps.push(Step::Release { server });
         }
         if scope.losses > 0 {
             steps.push(Step::Replace { server });
@@ -180,6 +187,7 @@ impl State {
             Step::Replace { server } => self.lose(server, Disk::replacement(), scope),
             Step::Bind { server, list } => self.bind(server, list, scope),
             Step::Heal { server, list } => self.heal(server, list, scope),
+            Step::Release { server } => self.release(server, scope),
             Step::Ask { server } => {
                 let server = &mut self.servers[server];
                 if self.told.is_some() && server.earlier.is_none() {

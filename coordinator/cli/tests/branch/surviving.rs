@@ -1,0 +1,104 @@
+//! What operators see and can do if a commit survives on one of the log's three servers.
+
+use std::sync::Arc;
+
+use pactum_coordinator::decision_log::memory::MemoryLog;
+use pactum_coordinator::open_log;
+use pactum_core::id::PreparedName;
+use pactum_core::outcome::Decision;
+use pactum_proto::v1;
+use uuid::Uuid;
+
+use super::gid;
+use super::same_answer::{ask, inquire};
+use super::scene::Scene;
+use crate::common::database::Database;
+use crate::common::{Node, Participant, config};
+use crate::support::{assert_exit, run, stderr, stdout, until};
+
+const SURVIVES: &str = "its commit survives on a minority of the log's servers";
+
+/// A prepared branch, whose commit only the third server still has.
+fn survivor() -> (Scene, PreparedName) {
+    let mut scene = Scene::of_three();
+    let until_one = |scene: &Scene, database, rows: &str| {
+        until(rows, || {
+            drop(scene.wait(scene.log.heartbeat(scene.owner)));
+            scene
+                .server
+                .psql(database, &format!("SELECT count(*) FROM {rows}"))
+                .ok()
+                .filter(|count| count == "1")
+        });
+    };
+    let name = scene.name();
+    scene.prepare(&name, 1);
+    until_one(&scene, "log_c", "pactum.incarnations");
+    scene.decide_commit(&name);
+    until_one(&scene, "log_c", "pactum.decisions");
+    for database in ["log_a", "log_b"] {
+        scene.server.psql("postgres", &format!("DROP DATABASE {database} WITH (FORCE)")).unwrap();
+        scene.server.create_database(database).unwrap();
+    }
+    scene.log = scene.wait(open_log(&scene.log_url)).unwrap();
+    for database in ["log_a", "log_b"] {
+        until_one(&scene, database, "pactum.log_state WHERE servers = 3");
+    }
+    scene.owner_ends();
+    (scene, name)
+}
+
+#[test]
+fn a_surviving_commit_is_shown_and_can_be_committed_by_hand() {
+    let (scene, name) = survivor();
+    assert_eq!(scene.says(&name), ("in-doubt".into(), "leave".into()));
+    assert!(stdout(&scene.pactum(&["list"])).contains(SURVIVES));
+    let refused = scene.finish(&[&gid(&name)]);
+    assert_exit(&refused, 6);
+    assert!(stderr(&refused).contains(SURVIVES) && scene.is_prepared(&name), "{refused:?}");
+    let against = scene.finish(&["--overrule", "rollback", "--dry-run", &gid(&name)]);
+    assert!(stderr(&against).contains(SURVIVES), "{against:?}");
+
+    assert_exit(&scene.finish(&["--overrule", "commit", &gid(&name)]), 0);
+    assert_eq!(scene.balance(1), 90);
+}
+
+#[test]
+fn after_a_release_of_the_log_a_surviving_commit_is_the_decision() {
+    let (scene, name) = survivor();
+    let released = run(&["log", "release", "--all", "--reason", "two were lost", "--log", &scene.log_url]);
+    assert_exit(&released, 0);
+    assert!(stdout(&released).contains(&gid(&name)), "{released:?}");
+    assert_exit(&scene.finish(&[&gid(&name)]), 0);
+    assert_eq!(scene.balance(1), 90);
+    assert_eq!(scene.heuristics(&name), []);
+}
+
+#[test]
+fn a_coordinator_shows_a_surviving_commit_and_never_aborts_it() {
+    let (scene, name) = survivor();
+    let (gid, id): (_, v1::TransactionId) = (gid(&name), name.id.into());
+    let evidence: v1::Evidence = scene.evidence(&name).into();
+    scene.wait(async {
+        let node = Node::over(config(), Arc::clone(&scene.log), MemoryLog::new()).await;
+        let says = async |args: &[&str], code| {
+            let output = ask(&node, args).await;
+            let text = stdout(&output) + &stderr(&output);
+            assert!(text.contains(SURVIVES) && !text.contains("aborted: "), "{args:?}: {text}");
+            assert_exit(&output, code);
+        };
+        says(&["tx", "show", &gid], 0).await;
+        // From now on the coordinator tries to close it.
+        let mut participant = Participant::attach(&node, Uuid::now_v7(), &[("bank-a", false)]).await.unwrap();
+        assert_eq!(inquire(&mut participant, &id, evidence.clone()).await, "quarantine");
+        drop(participant);
+        let bank = Database::attach(&node, "bank-a").await;
+        bank.put_execution(&id, 1, &evidence.execution);
+        says(&["tx", "show", &gid], 0).await;
+        says(&["quarantine", "list"], 0).await;
+        says(&["tx", "resolve", &gid, "--reason", "it waits", "--yes"], 6).await;
+        says(&["quarantine", "release", "--all", "--reason", "two were lost", "--yes"], 0).await;
+        node.coordinator.kill();
+    });
+    assert_eq!(scene.decision(&name).unwrap().decision, Decision::Commit);
+}

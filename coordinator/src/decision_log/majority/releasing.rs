@@ -1,0 +1,154 @@
+//! An operator gives the servers their votes on an incarnation back, although too many of them have lost something.
+//!
+//! Afterwards servers without a record can abort a transaction. So first they get what the others still have:
+//!
+//! 1. Every server ends the incarnation, and binds its vote to the present servers. What lost ones had promised is void.
+//! 2. If any server holds a commit, the record of the highest ballot is copied to all. So is the highest floor.
+//! 3. Every server votes again.
+//!
+//! It needs all servers, and can be repeated. `proto/core/checks/tests/majority/release.rs` has a model of it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pactum_core::id::{Gid, Incarnation};
+use pactum_core::outcome::Decision;
+
+use super::copying::{self, Page};
+use super::server::Servers;
+use super::{MajorityLog, by_transaction, founding, healing, merging, surviving};
+use crate::decision_log::codec::{self, DecisionColumns};
+use crate::decision_log::postgres::PostgresLog;
+use crate::decision_log::postgres::healing::{History, StoredCommit};
+use crate::decision_log::postgres::seat::refused;
+use crate::decision_log::postgres::votes::Asked;
+use crate::decision_log::{DecisionLog as _, DecisionLogError, Release};
+
+/// As long as a majority votes on an incarnation, it is not released: a server that has lost votes could contradict the
+/// others.
+pub(super) async fn release(
+    log: &MajorityLog,
+    which: Release,
+    reason: &str,
+) -> Result<u64, DecisionLogError> {
+    let servers = &*log.servers;
+    let histories = histories(servers).await?;
+    surviving::announce(servers, &histories).await?;
+    let owners: BTreeSet<Incarnation> = match which {
+        Release::One(incarnation) => log.doubted_of(&[incarnation]).await?,
+        Release::All => {
+            let doubts = servers.ask_all(|log| async move { log.doubts().await }).await?;
+            let doubts =
+                doubts.iter().map(|doubts| doubts.iter().map(|doubted| doubted.incarnation).collect());
+            merging::by_too_many(servers.count(), doubts).into_iter().collect()
+        }
+    };
+    if owners.is_empty() {
+        return Ok(0);
+    }
+    let all: Vec<String> = histories.iter().map(|history| history.identity.clone()).collect();
+    let each = || servers.all().iter().zip(all.clone());
+    for owner in owners.iter().copied() {
+        servers.ask_all(move |log| async move { log.end_for_ever(owner).await }).await?;
+        for (server, identity) in each() {
+            let all = all.clone();
+            server.ask(|log| async move { log.bind_anew(identity, owner, all).await }).await?;
+        }
+        let mut next = Some(0);
+        while let Some(after) = next {
+            let page = Page::read(servers, owner, after).await?;
+            copy(servers, &histories, owner, &page).await?;
+            next = page.end;
+        }
+        // What is unfinished is listed now.
+        for (server, identity) in each() {
+            server.ask(|log| async move { log.end_all(identity, vec![owner]).await }).await?;
+        }
+    }
+    copy_floor(servers).await?;
+    for owner in owners.iter().copied() {
+        for (server, identity) in each() {
+            let (all, reason) = (all.clone(), reason.to_owned());
+            server.ask(|log| async move { log.release_vote(identity, owner, all, reason).await }).await?;
+        }
+    }
+    tracing::warn!(released = owners.len(), reason, "an operator lifted doubts");
+    Ok(owners.len() as u64)
+}
+
+/// What each server knows. It must be admitted, since that changes its identity.
+async fn histories(servers: &Servers) -> Result<Vec<History>, DecisionLogError> {
+    let mut histories = Vec::new();
+    for server in servers.all() {
+        let read = |log: Arc<PostgresLog>| async move {
+            log.membership().await?.servers.ok_or_else(founding::not_admitted)?;
+            log.history().await
+        };
+        histories.push(server.ask(read).await.map_err(|error| {
+            refused(
+                format!("incomplete without {server} ({})", crate::journal::chain(&error)),
+                "a release needs every server, since one may hold the only copy of a commit; start it, or give an empty \
+                 database if its data is lost",
+            )
+        })?);
+    }
+    Ok(histories)
+}
+
+/// Gives all servers the same record of each transaction in this page, and lists the commits that may be unfinished.
+async fn copy(
+    servers: &Servers,
+    histories: &[History],
+    owner: Incarnation,
+    page: &Page,
+) -> Result<(), DecisionLogError> {
+    let commits = page.commits();
+    let asked: Vec<Asked> = commits.keys().map(|gid| (*gid, Some(owner))).collect();
+    let ask = move |log: Arc<PostgresLog>| {
+        let asked = asked.clone();
+        async move { log.votes(asked).await }
+    };
+    let votes = by_transaction(commits.len(), servers.ask_all(ask).await?);
+    let knows_end = |(place, commit): &(usize, &StoredCommit)| {
+        commit.is_marked || histories[*place].coordinators.get(&owner).is_some_and(|known| known.recovered)
+    };
+    let (mut records, mut unfinished, mut aborted) = (Vec::new(), Vec::new(), Vec::new());
+    for ((gid, holders), votes) in commits.into_iter().zip(votes) {
+        if votes.len() < servers.count() {
+            return Err(codec::corrupt(gid, "on one of the log's servers".to_owned()));
+        }
+        let kept = surviving::kept(servers.count(), &votes);
+        let Some((ballot, kept)) = kept.filter(|(_, kept)| kept.record.id.incarnation == owner) else {
+            continue;
+        };
+        let columns = DecisionColumns::of(kept).map_err(|problem| codec::corrupt(gid, problem.to_owned()))?;
+        records.push(StoredCommit { ballot: ballot.cast_signed(), columns, ..*holders[0].1 });
+        if kept.record.decision == Decision::Abort {
+            aborted.push(gid);
+        } else if copying::is_straggler(&holders) || !holders.iter().any(knows_end) {
+            if page.standing(&holders).is_none() {
+                tracing::warn!(%gid, "a commit that survived on a minority of the log's servers becomes the decision");
+            }
+            unfinished.push(gid);
+        }
+    }
+    for (server, history) in servers.all().iter().zip(histories) {
+        let (identity, records, unfinished) = (history.identity.clone(), records.clone(), unfinished.clone());
+        server.ask(|log| async move { log.copy_commits(identity, owner, records, unfinished).await }).await?;
+    }
+    copying::remove_stragglers(servers, aborted).await
+}
+
+/// A commit that was deleted below one server's floor must not be aborted by the others.
+async fn copy_floor(servers: &Servers) -> Result<(), DecisionLogError> {
+    let floor =
+        healing::histories(servers).await?.iter().map(|history| history.floor).max().unwrap_or(Gid::NIL);
+    let raised = servers.ask_all(move |log| async move { healing::raise_floor(&log, floor).await }).await?;
+    if raised.contains(&false) {
+        return Err(refused(
+            "not ready: one has old commits of other coordinators that are not recovered".into(),
+            "start a coordinator, and then release all incarnations at once",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! Commits that *survive*: some servers hold one, and too many have lost their votes to tell whether it was decided.
+//!
+//! Most likely it was, and a database may have carried it out. But the lost servers may also have aborted the transaction
+//! without the others. So it is shown to operators, and waits until one of them releases its owner (`releasing.rs`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pactum_core::id::{Incarnation, TransactionId};
+use pactum_core::majority::{Answer, Choice, Reading, choose, majority, read};
+use pactum_core::outcome::Decision;
+
+use super::server::{Servers, Told};
+use super::{by_transaction, closing, merging};
+use crate::decision_log::postgres::PostgresLog;
+use crate::decision_log::postgres::healing::History;
+use crate::decision_log::postgres::votes::{Asked, Vote};
+use crate::decision_log::{
+    DecisionLog as _, DecisionLogError, Proposal, StoredState, StoredTransaction, UndecidedRecord,
+};
+
+/// The incarnations on which no majority votes.
+pub(super) async fn doubted_of(
+    servers: &Servers,
+    asked: Vec<Incarnation>,
+) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
+    let ask = move |log: Arc<PostgresLog>, _| {
+        let asked = asked.clone();
+        async move { log.doubted_of(&asked).await }
+    };
+    let agree = |told: &[Told<_>]| told.iter().all(|other| other.answer == told[0].answer);
+    let told = servers.ask_until(ask, agree, closing::MORE).await?;
+    let doubted = told.into_iter().map(|told| told.answer.into_iter().collect());
+    Ok(merging::by_too_many(servers.count(), doubted).into_iter().collect())
+}
+
+/// Tells new servers of the owners of surviving commits, so that these are listed as in doubt. A takeover does that only
+/// for an owner that was live.
+pub(super) async fn announce(servers: &Servers, histories: &[History]) -> Result<(), DecisionLogError> {
+    let all: BTreeSet<Incarnation> =
+        histories.iter().flat_map(|history| history.coordinators.keys()).copied().collect();
+    for owner in all {
+        let known = || histories.iter().filter_map(|history| history.coordinators.get(&owner));
+        if known().count() == histories.len()
+            || known().filter(|known| known.votes).count() >= majority(histories.len())
+        {
+            continue;
+        }
+        let first = servers.ask_all(move |log| async move { log.commits_of(owner, 0, 1).await }).await?;
+        // It may have been starting when the histories were read.
+        if first.iter().any(|first| !first.is_empty()) && !doubted_of(servers, vec![owner]).await?.is_empty()
+        {
+            servers.ask_all(move |log| async move { log.end_for_ever(owner).await }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The record that a release keeps, and its ballot. If one of these servers still has the decision, it is this.
+pub(super) fn kept(servers: usize, votes: &[Vote]) -> Option<&(u64, Proposal)> {
+    let held: Vec<_> = votes.iter().map(|vote| &vote.answer.holds).collect();
+    let Choice::Adopt(chosen) = choose(servers, &held) else { return None };
+    held.into_iter().flatten().filter(|(_, record)| record == chosen).max_by_key(|(ballot, _)| *ballot)
+}
+
+/// Those of these transactions whose commits survive.
+pub(super) async fn among(
+    servers: &Servers,
+    ids: &[TransactionId],
+) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+    let owners: BTreeSet<Incarnation> = ids.iter().map(|id| id.incarnation).collect();
+    let doubted =
+        if owners.is_empty() { owners } else { doubted_of(servers, owners.into_iter().collect()).await? };
+    let ids: Vec<TransactionId> =
+        ids.iter().filter(|id| doubted.contains(&id.incarnation)).copied().collect();
+    if ids.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let asked: Vec<Asked> = ids.iter().map(|id| (id.gid, Some(id.incarnation))).collect();
+    let ask = move |log: Arc<PostgresLog>, _| {
+        let asked = asked.clone();
+        async move { log.votes(asked).await }
+    };
+    let told = servers.ask_patiently(ask).await?;
+    let votes = by_transaction(ids.len(), told.into_iter().map(|told| told.answer));
+    let survives = |(id, votes): &(TransactionId, Vec<Vote>)| {
+        let answers: Vec<Answer<Proposal>> = votes.iter().map(|vote| vote.answer.clone()).collect();
+        let kept = kept(servers.count(), votes).map(|(_, kept)| (kept.record.id, kept.record.decision));
+        kept == Some((*id, Decision::Commit))
+            && !matches!(read(servers.count(), &answers), Reading::Stands(_))
+    };
+    Ok(ids.into_iter().zip(votes).filter(survives).map(|(id, _)| id).collect())
+}
+
+/// Shows the surviving commits in the servers' pages as undecided, with their branches. Returns which they are.
+pub(super) async fn in_pages(
+    servers: &Servers,
+    pages: &mut [Vec<StoredTransaction>],
+) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+    let decided = |page: &Vec<StoredTransaction>| -> Vec<TransactionId> {
+        let decided = page.iter().filter(|stored| matches!(stored.state, StoredState::Decided { .. }));
+        decided.map(|stored| stored.id).collect()
+    };
+    let mut rare: BTreeSet<TransactionId> = pages.iter().flat_map(decided).collect();
+    for common in merging::by_too_many(servers.count(), pages.iter().map(decided)) {
+        rare.remove(&common);
+    }
+    let surviving = among(servers, &Vec::from_iter(rare)).await?;
+    for stored in pages.iter_mut().flatten().filter(|stored| surviving.contains(&stored.id)) {
+        if let StoredState::Decided { record, decided_at, .. } = &stored.state {
+            let record = UndecidedRecord {
+                id: stored.id,
+                branches: record.branches.iter().map(|decided| decided.branch.clone()).collect(),
+                details: record.details.as_ref().clone(),
+                age: decided_at.elapsed().unwrap_or_default(),
+            };
+            stored.state = StoredState::Undecided { record };
+        }
+    }
+    Ok(surviving)
+}

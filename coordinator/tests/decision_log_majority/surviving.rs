@@ -1,0 +1,121 @@
+//! Two of three servers have lost their data, and the third one has a commit.
+
+use pactum_coordinator::decision_log::contract::{abort, commit, gid};
+use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, Proposal, Release};
+use pactum_core::id::Incarnation;
+use pactum_core::outcome::{LookUpResult, ProposalResult};
+
+use crate::decision_log_majority::fixture::{Fixture, look_up, settled, write};
+
+/// A log in which every server has these many commits of one coordinator.
+async fn committed(count: u64) -> (Fixture, Incarnation, Vec<Proposal>) {
+    let fixture = Fixture::new().await;
+    let (old, mut writer) = fixture.started().await;
+    fixture.whole(old).await;
+    let commits: Vec<Proposal> = (1..=count).map(|number| commit(old, gid(number), number)).collect();
+    assert_eq!(writer.write(old, &commits).await, vec![ProposalResult::Won; commits.len()]);
+    on_all(&fixture, old, &format!("SELECT count(*) = {count} FROM pactum.decisions")).await;
+    (fixture, old, commits)
+}
+
+async fn on_all(fixture: &Fixture, own: Incarnation, holds: &str) {
+    fixture.beat_until(own, |_| (0..3).all(|place| fixture.sql(place, holds) == "t")).await;
+}
+
+/// Replaces the first two servers, and starts another coordinator.
+async fn lose_two(fixture: Fixture) -> (Fixture, Incarnation) {
+    fixture.replace(0);
+    fixture.replace(1);
+    let fixture = fixture.reopened().await;
+    let own = settled(async || fixture.log.start_incarnation("here").await).await;
+    fixture.whole(own).await;
+    (fixture, own)
+}
+
+fn lost_to(proposal: &Proposal) -> ProposalResult {
+    ProposalResult::Lost(Box::new(proposal.record.clone()))
+}
+
+#[tokio::test]
+async fn a_release_keeps_the_commits_that_survive() {
+    // More than are copied at once. The first one lies below the floor, and only the last one is unfinished.
+    let (fixture, old, commits) = committed(1003).await;
+    let update = FinishUpdate { mark: Some((old, 1002)), ..FinishUpdate::default() };
+    fixture.log.record_finished(&update).await.unwrap();
+    on_all(&fixture, old, "SELECT finished_through = 1002 FROM pactum.progress").await;
+    assert_eq!(fixture.log.raise_floor(gid(1)).await.unwrap(), gid(1));
+    fixture.sql(2, "DELETE FROM pactum.decisions WHERE number = 1");
+    let (fixture, own) = lose_two(fixture).await;
+    let close = async |number| write(&fixture.log, own, &abort(old, gid(number))).await;
+    assert_eq!(close(1003).await, ProposalResult::Doubted);
+
+    assert_eq!(fixture.log.release(Release::One(old), "two were lost").await.unwrap(), 1);
+    fixture.away(2);
+    assert_eq!(close(1003).await, lost_to(&commits[1002]));
+    assert_eq!(close(2).await, lost_to(&commits[1]));
+    assert_eq!(close(1).await, ProposalResult::Forgotten);
+    assert_eq!(close(1004).await, ProposalResult::Won, "no server has a commit of this one");
+    let left = settled(async || fixture.log.unfinished_commits(old, None, 10).await).await;
+    assert_eq!(left.iter().map(|commit| commit.number).collect::<Vec<_>>(), [1003]);
+}
+
+#[tokio::test]
+async fn nothing_is_released_while_a_server_is_away() {
+    let (fixture, old, _) = committed(1).await;
+    let (fixture, own) = lose_two(fixture).await;
+    fixture.away(2);
+    let refused = fixture.log.release(Release::One(old), "two were lost").await.unwrap_err().to_string();
+    assert!(refused.contains("a release needs every server"), "{refused}");
+    assert_eq!(write(&fixture.log, own, &abort(old, gid(1))).await, ProposalResult::Doubted);
+}
+
+/// The new servers never hear of it by a takeover.
+#[tokio::test]
+async fn a_coordinator_that_had_ended_before_the_loss_is_in_doubt_too() {
+    let (fixture, old, commits) = committed(1).await;
+    fixture.log.end_incarnation(old).await.unwrap();
+    let (fixture, own) = lose_two(fixture).await;
+    on_all(&fixture, own, &format!("SELECT count(*) = 1 FROM pactum.incarnations WHERE id = '{old}'")).await;
+    assert_eq!(fixture.log.release(Release::All, "two were lost").await.unwrap(), 1);
+    let found = look_up(&fixture.log, &[commits[0].record.id]).await;
+    assert_eq!(found, [LookUpResult::Stands(Box::new(commits[0].record.clone()))]);
+}
+
+#[tokio::test]
+async fn a_commit_that_lost_against_an_abort_does_not_come_back() {
+    let (fixture, old, _) = committed(1).await;
+    // As if it had reached the third server only.
+    for place in 0..2 {
+        fixture.sql(place, "DELETE FROM pactum.decisions");
+    }
+    fixture.away(2);
+    let closed = abort(old, gid(1));
+    assert_eq!(write(&fixture.log, old, &closed).await, ProposalResult::Won);
+    fixture.back(2);
+    fixture.sql(0, "DELETE FROM pactum.decisions");
+    settled(async || fixture.log.doubt_all("restored").await).await;
+
+    settled(async || fixture.log.release(Release::All, "compared").await).await;
+    fixture.away(1);
+    assert_eq!(write(&fixture.log, old, &closed).await, lost_to(&closed));
+}
+
+/// An earlier version releases without copying. By then the surviving server has promised a ballot in vain.
+#[tokio::test]
+async fn a_closing_does_not_pass_over_a_commit_that_it_sees() {
+    let (fixture, old, commits) = committed(1).await;
+    let (fixture, own) = lose_two(fixture).await;
+    fixture.sql(2, "UPDATE pactum.decisions SET promised = 1");
+    let release = format!(
+        "INSERT INTO pactum.incarnations (id, address, ended_at) VALUES ('{old}', '', now()) \
+         ON CONFLICT (id) DO UPDATE SET doubted = false;
+         CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN new; END';
+         CREATE TRIGGER slowly BEFORE INSERT ON pactum.decisions FOR EACH ROW WHEN (new.reason_kind = 'promise') \
+         EXECUTE FUNCTION slowly()"
+    );
+    // The trigger lets the surviving server answer first.
+    for place in 0..2 {
+        fixture.sql(place, &release);
+    }
+    assert_eq!(write(&fixture.log, own, &abort(old, gid(1))).await, lost_to(&commits[0]));
+}
