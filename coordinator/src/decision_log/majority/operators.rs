@@ -155,7 +155,7 @@ pub(super) async fn audit(
     page: AuditPage,
     limit: u32,
 ) -> Result<Vec<AuditEntry>, DecisionLogError> {
-    let told = servers.ask(move |log, _| async move { log.audit(page, limit).await }).await?;
+    let told = servers.ask_patiently(move |log, _| async move { log.audit(page, limit).await }).await?;
     let mut entries: Vec<AuditEntry> = answers(told).into_iter().flatten().collect();
     match page {
         AuditPage::After(_) => entries.sort_by_key(|entry| entry.number),
@@ -167,7 +167,7 @@ pub(super) async fn audit(
 
 /// Acts without an end on any server.
 pub(super) async fn unended_audits(servers: &Servers) -> Result<Vec<AuditEntry>, DecisionLogError> {
-    let told = servers.ask(|log, _| async move { log.unended_audits().await }).await?;
+    let told = servers.ask_patiently(|log, _| async move { log.unended_audits().await }).await?;
     let mut entries: Vec<AuditEntry> = answers(told).into_iter().flatten().collect();
     let numbers: Vec<u64> = entries.iter().map(|entry| entry.number).collect();
     if !numbers.is_empty() {
@@ -176,7 +176,7 @@ pub(super) async fn unended_audits(servers: &Servers) -> Result<Vec<AuditEntry>,
             let numbers = numbers.clone();
             async move { log.ended_audits(numbers).await }
         };
-        let ended: BTreeSet<u64> = answers(servers.ask(ask).await?).into_iter().flatten().collect();
+        let ended: BTreeSet<u64> = answers(servers.ask_patiently(ask).await?).into_iter().flatten().collect();
         entries.retain(|entry| !ended.contains(&entry.number));
     }
     entries.sort_by_key(|entry| entry.number);
