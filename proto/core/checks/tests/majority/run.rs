@@ -4,6 +4,7 @@ use std::io::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use smallvec::SmallVec;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::guarantees::{self, ABORTED, COMMITTED, FORGOTTEN, RELEASED};
@@ -47,12 +48,13 @@ impl Model for Scope {
         vec![State::new(self)]
     }
 
-    fn actions(&self, _state: &State, actions: &mut Vec<Step>) {
+    fn actions(&self, state: &State, actions: &mut Vec<Step>) {
         steps::add_all(self, actions);
+        actions.retain(|step| state.may_change(*step));
     }
 
     fn next_state(&self, last: &State, step: Step) -> Option<State> {
-        let mut next = last.clone();
+        let mut next = State { servers: SmallVec::from_slice(&last.servers), ..*last };
         next.take(step, self);
         (next != *last).then_some(next)
     }

@@ -137,6 +137,32 @@ pub fn add_all(scope: &Scope, steps: &mut Vec<Step>) {
 }
 
 impl State {
+    /// `false` if the step plainly changes nothing. That holds for most, and to try one costs a copy of the state.
+    pub fn may_change(&self, step: Step) -> bool {
+        let disk = |server: usize| &self.servers[server].disk;
+        match step {
+            Step::Insert { server, .. } => disk(server).holds().is_none(),
+            Step::Promise { closing, heard: true, .. } | Step::Choose { closing } => {
+                self.chosen[closing].is_none()
+            }
+            Step::Accept { closing, .. } => self.chosen[closing].is_some(),
+            Step::End { server } => !disk(server).has_ended(Owner::First),
+            Step::Bind { server, .. } | Step::Heal { server, .. } => disk(server).has_ended(Owner::First),
+            Step::Recover { server } => self.servers[server].recovery.is_none(),
+            Step::MarkRecovered { .. } => self.servers.iter().any(|server| server.recovery.is_some()),
+            Step::MarkFinished { .. } => self.is_settled(),
+            Step::RaiseFloor { server } => !disk(server).is_forgotten(),
+            Step::DeleteBelowFloor { server } => disk(server).is_forgotten(),
+            Step::BackUp { .. } | Step::Restore { .. } | Step::Replace { .. } => self.losses_left > 0,
+            Step::Ask { server } => {
+                self.told.is_some()
+                    && self.servers[server].earlier.is_none()
+                    && disk(server).holds().is_none()
+            }
+            Step::Start { .. } | Step::Promise { .. } | Step::Finish | Step::Release { .. } => true,
+        }
+    }
+
     /// Takes a step. Nothing changes if it is not possible.
     pub fn take(&mut self, step: Step, scope: &Scope) {
         let faults = scope.faults;
