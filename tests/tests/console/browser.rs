@@ -78,10 +78,12 @@ impl WebDriverCompatibleCommand for BrowserLog {
     }
 }
 
-/// Starts a driver, and returns its port. `None` if it ends without one.
-async fn start_driver(directory: &Path) -> Option<(Child, u16)> {
+/// Starts a driver, and returns its port.
+async fn start_driver(directory: &Path) -> (Child, u16) {
+    // With port 0 the driver takes a port that is free for IPv6, and exits if the same one is in use for IPv4.
+    let port = pactum_process::free_port();
     let mut driver = Command::new("chromedriver")
-        .arg("--port=0")
+        .arg(format!("--port={port}"))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -91,30 +93,20 @@ async fn start_driver(directory: &Path) -> Option<(Child, u16)> {
         .spawn()
         .expect("chromedriver is installed (Debian: chromium-driver); tests/run does that");
     let mut lines = BufReader::new(driver.stdout.take().unwrap()).lines();
-    let port = loop {
-        let line = lines.next_line().await.unwrap()?;
-        if let Some((_, port)) = line.rsplit_once("started successfully on port ") {
-            break port.trim_end_matches('.').parse::<u16>().unwrap();
-        }
-    };
+    let mut last = String::new();
+    while !last.contains("started successfully") {
+        last = lines.next_line().await.unwrap().unwrap_or_else(|| panic!("chromedriver has ended: {last}"));
+    }
     // The driver would stop when the pipe is full.
     tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
-    Some((driver, port))
+    (driver, port)
 }
 
 impl Browser {
     /// Opens a browser for pages at this address.
     pub(crate) async fn open(base: impl Into<String>, kind: Kind) -> Self {
         let profile = tempfile::tempdir().unwrap();
-        // It ends at once if another program has just taken the port that it chose.
-        let mut started = None;
-        for _ in 0..5 {
-            started = start_driver(profile.path()).await;
-            if started.is_some() {
-                break;
-            }
-        }
-        let (driver, port) = started.expect("chromedriver says its port");
+        let (driver, port) = start_driver(profile.path()).await;
 
         let mut arguments = vec![
             "--headless=new".to_owned(),
