@@ -127,8 +127,8 @@ async fn heartbeats_do_not_wait_for_listings() {
         })
         .collect();
     fixture.until_waiting(4).await;
-    let beat = tokio::time::timeout(Duration::from_secs(2), fixture.log.heartbeat(own)).await;
-    assert!(beat.expect("a heartbeat waits for listings").unwrap().live);
+    // If it waited for a listing, that one would have ended with a lock timeout.
+    assert!(fixture.log.heartbeat(own).await.unwrap().live);
     execute(&mut slow, "ROLLBACK").await;
     for listing in listings {
         assert!(listing.await.unwrap().unwrap().is_empty());
