@@ -128,14 +128,14 @@ async fn measure(options: &Blip, absence: Absence, place: &Place) -> Result<Samp
     let mut touching = load("the load that uses the absent participant", TOUCHING)?.await?;
     let mut others = load("the other load", OTHERS)?.await?;
     sleep(super::run::warm_up(options.measure)).await;
-    tell(&[&touching, &others], Turn::Phase(Phase::Before))?;
+    begin([&mut touching, &mut others], Phase::Before).await?;
     sleep(options.measure).await;
-    tell(&[&touching, &others], Turn::Phase(Phase::During))?;
+    begin([&mut touching, &mut others], Phase::During).await?;
     let left = Instant::now();
     be_gone(&mut system, absence, options.gone).await?;
     let absent = left.elapsed();
     sleep(CATCH_UP).await;
-    tell(&[&touching, &others], Turn::Phase(Phase::After))?;
+    begin([&mut touching, &mut others], Phase::After).await?;
     sleep(options.measure).await;
     tell(&[&touching, &others], Turn::End)?;
     let sample =
@@ -169,6 +169,16 @@ async fn be_gone(system: &mut System, absence: Absence, gone: Duration) -> Resul
             Ok(())
         }
     }
+}
+
+/// Returns when both loads are in this phase.
+async fn begin([one, other]: [&mut Process; 2], phase: Phase) -> Result<(), Failure> {
+    tell(&[one, other], Turn::Phase(phase))?;
+    for load in [one, other] {
+        let said = load.hear().await?;
+        let Said::Began = said else { return Err(load.unexpected(&said)) };
+    }
+    Ok(())
 }
 
 fn tell(loads: &[&Process], turn: Turn) -> Result<(), Failure> {

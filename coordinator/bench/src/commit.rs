@@ -125,6 +125,12 @@ impl Taken {
         both.find(|(one, _)| **one == kind).map_or(&[], |(_, samples)| samples)
     }
 
+    /// The samples of the best rate at which rows are written.
+    pub(super) fn ceiling(&self) -> &[Sample] {
+        let best = self.kinds.iter().find(|kind| matches!(kind, Kind::Rows { .. }) && **kind != SINGLE_ROW);
+        best.map_or(&[], |kind| self.of(*kind))
+    }
+
     /// Runs everything once through relays, except for rows, where it would show nothing.
     async fn count(&mut self) -> Result<(), Failure> {
         for (kind, counted) in self.kinds.iter().zip(&mut self.counted) {
@@ -193,7 +199,7 @@ impl Bench {
         work: impl FnOnce(SubmitWork) -> Work,
     ) -> Result<Sample, Failure> {
         let mut wires = if counted { Wires::counting() } else { Wires::direct() };
-        let size = Size { participants, in_flight, measure: self.time };
+        let size = Size { participants, in_flight, measure: self.time, done_min: wires.done_min() };
         let sample = measure_life(&self.place, &mut self.load, size, &mut wires, work).await?;
         if self.row.is_none() {
             self.row = self.place.sample().await?;
@@ -209,7 +215,7 @@ impl Bench {
             branches: row.branches,
             details: row.details,
         });
-        let run = Run { work, in_flight: connections, warm_up: warm_up(time), measure: time };
+        let run = Run { work, in_flight: connections, warm_up: warm_up(time), measure: time, done_min: 1 };
         let watched =
             Watched::default().process("load", self.load.pid()).family("log_postgres", self.place.pids());
         measure(&mut self.load, &run, &watched, &Wires::direct()).await

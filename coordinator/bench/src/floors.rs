@@ -1,5 +1,7 @@
 //! `pactum bench floors`: measures and judges all figures that have a required value (a *floor*).
 //!
+//! Each figure has a guard against regression, which decides the exit code, and a goal, which is only reported.
+//!
 //! It uses the measurements of the other commands. If one fails (with an error, or because nothing was done), its
 //! floors are not judged. The others are still measured.
 
@@ -31,6 +33,8 @@ struct Report {
     floors: Vec<Floor>,
     /// Whether all floors are held and no measurement failed.
     held: bool,
+    /// Whether all goals are met and no measurement failed.
+    goals_met: bool,
     /// Measurements that failed, with the error.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     failed: BTreeMap<String, String>,
@@ -67,6 +71,7 @@ async fn measure_all(options: &Floors, output: &Output) -> Report {
         version: env!("CARGO_PKG_VERSION"),
         floors: Vec::new(),
         held: true,
+        goals_met: true,
         failed: BTreeMap::new(),
         reports: BTreeMap::new(),
     };
@@ -79,11 +84,13 @@ async fn measure_all(options: &Floors, output: &Output) -> Report {
             Ok(judged) => {
                 for floor in &judged.floors {
                     output.note(format_args!(
-                        "  {}: {} ({}), {}",
+                        "  {}: {} ({}), {}; goal ({}) {}",
                         floor.name,
                         plain(floor.value.median),
                         floor.bound.text(),
-                        floor.words()
+                        floor.words(),
+                        floor.goal.text(),
+                        floor.goal_words()
                     ));
                 }
                 report.add(part, judged);
@@ -136,12 +143,14 @@ fn unsound(sentence: String, error: Option<&str>) -> Failure {
 impl Report {
     fn add(&mut self, part: Part, judged: Judged) {
         self.held &= judged.floors.iter().all(Floor::held);
+        self.goals_met &= judged.floors.iter().all(Floor::goal_met);
         self.floors.extend(judged.floors);
         self.reports.insert(typed(&part), judged.report);
     }
 
     fn fail(&mut self, part: Part, error: String) {
         self.held = false;
+        self.goals_met = false;
         self.failed.insert(typed(&part), error);
     }
 
@@ -149,25 +158,33 @@ impl Report {
         if !output.for_people() {
             return output.document(self);
         }
-        let mut rows = table(["WHAT", "VALUE", "RANGE", "FLOOR", "AIM", "HELD"]);
-        for floor in &self.floors {
-            rows.add_row([
-                floor.name.clone(),
-                plain(floor.value.median),
-                format!("{} to {}", plain(floor.value.min), plain(floor.value.max)),
-                floor.bound.text(),
-                floor.aim.map_or_else(|| "-".to_owned(), plain),
-                floor.words().to_owned(),
-            ]);
-        }
-        output.text(render(&rows))?;
+        output.text(self.table())?;
         for floor in &self.floors {
             if let Some(note) = &floor.note {
                 output.text(format_args!("\n{}: {note}", floor.name))?;
             }
         }
         let missed = self.floors.iter().filter(|floor| !floor.held()).count();
-        output.text(format_args!("\n{} floors, {missed} missed\n{}", self.floors.len(), self.machine))
+        let goals_missed = self.floors.iter().filter(|floor| !floor.goal_met()).count();
+        let all = self.floors.len();
+        output.text(format_args!("\n{all} floors, {missed} missed"))?;
+        output.text(format_args!("goals: {goals_missed} of {all} missed\n{}", self.machine))
+    }
+
+    fn table(&self) -> String {
+        let mut rows = table(["WHAT", "VALUE", "RANGE", "GOAL", "MET", "GUARD", "HELD"]);
+        for floor in &self.floors {
+            rows.add_row([
+                floor.name.clone(),
+                plain(floor.value.median),
+                format!("{} to {}", plain(floor.value.min), plain(floor.value.max)),
+                floor.goal.text(),
+                floor.goal_words().to_owned(),
+                floor.bound.text(),
+                floor.words().to_owned(),
+            ]);
+        }
+        render(&rows)
     }
 
     /// A missed floor is reported only by the exit code, because it is a result and not an error.
@@ -198,13 +215,14 @@ mod tests {
             version: "0",
             floors: Vec::new(),
             held: true,
+            goals_met: true,
             failed: BTreeMap::new(),
             reports: BTreeMap::new(),
         }
     }
 
     fn judged(value: f64) -> Judged {
-        let floor = Floor::new("a ratio", Spread::of([value]), Bound::AtLeast(0.5));
+        let floor = Floor::new("a ratio", Spread::of([value]), Bound::AtLeast(0.5)).goal(Bound::AtLeast(0.8));
         Judged::new(vec![floor], &()).expect("a null")
     }
 
@@ -219,6 +237,20 @@ mod tests {
         assert!(!report.held);
         assert_eq!(report.exit().expect("nothing failed"), Exit::Failed);
         assert_eq!(report.floors.len(), 3);
+    }
+
+    #[test]
+    fn a_missed_goal_is_shown_and_does_not_change_the_exit_code() {
+        let mut report = report();
+        report.add(Part::Commit, judged(0.8));
+        assert!(report.goals_met);
+        report.add(Part::Transfer, judged(0.6));
+        assert_eq!(report.exit().expect("nothing failed"), Exit::Ok);
+        let json = serde_json::to_value(&report).expect("numbers and texts");
+        assert_eq!([&json["goals_met"], &json["floors"][1]["goal_met"]], [false, false]);
+        let text = report.table().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(text.contains("0.8 to 0.8 at least 0.8 met at least 0.5 held"), "{text}");
+        assert!(text.contains("0.6 to 0.6 at least 0.8 missed at least 0.5 held"), "{text}");
     }
 
     #[test]

@@ -4,15 +4,15 @@ use pactum_process::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
 use super::wire::{Report, Run, UNCLEAR, Work};
-use super::worker::drive;
+use super::worker::{Length, drive};
 use super::{hand_written, one_branch, one_process, rows, submit};
 
 /// Carries out commands until stdin ends.
 pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
     report(&Report::READY);
     while let Some(run) = parent.order::<Run>().await.context(UNCLEAR)? {
-        let Run { work, in_flight, warm_up, measure } = run;
-        let time = (warm_up, measure);
+        let Run { work, in_flight, warm_up, measure, done_min } = run;
+        let time = Length { warm_up, measure, done_min };
         let measured = match work {
             Work::Submit(work) => drive(submit::workers(&work, in_flight).await?, time).await,
             Work::UnarySubmit(work) => drive(submit::unary(&work, in_flight).await?, time).await,

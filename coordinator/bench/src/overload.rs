@@ -132,7 +132,18 @@ async fn measure(options: &Overload, place: &Place) -> Result<Row, Failure> {
     let mut closed = Vec::new();
     for &in_flight in &options.in_flight {
         let amount = Amount::InFlight(usize::try_from(in_flight).unwrap_or(usize::MAX));
-        closed.push((in_flight, flood(&mut load, amount, options.measure).await?));
+        let mut time = options.measure;
+        loop {
+            let measured = flood(&mut load, amount, time).await?;
+            // On a slow machine all commits can fall outside the measured time.
+            let is_too_short =
+                measured.committed == 0 && measured.committed_in_all > 0 && measured.errors == 0;
+            closed.push((in_flight, measured));
+            if !is_too_short {
+                break;
+            }
+            time *= 2;
+        }
     }
     let before = peak(&system)?;
     let best = closed.iter().map(|(_, measured)| rate(measured.committed, measured)).fold(0.0, f64::max);

@@ -34,12 +34,17 @@ pub(super) async fn run(orders: PhasedOrders, parent: &mut Parent) -> Result<(),
     let (mut present, mut since) = (0, Instant::now());
     loop {
         let turn = parent.order::<Turn>().await.context(UNCLEAR)?;
+        // On a slow machine a phase lasts until it has a result. Each transaction has a time limit.
+        while turn.is_some() && shared.tally(present).is_empty() {
+            sleep(Duration::from_millis(10)).await;
+        }
         shared.tally(present).measured.seconds += since.elapsed().as_secs_f64();
         since = Instant::now();
         match turn {
             Some(Turn::Phase(phase)) => {
                 present = phase as usize;
                 shared.phase.store(present, Ordering::SeqCst);
+                report(&Report::Began);
             }
             Some(Turn::End) => break,
             // The parent has ended, so no report is needed.
@@ -78,6 +83,10 @@ struct Tally {
 }
 
 impl Tally {
+    fn is_empty(&self) -> bool {
+        self.measured.committed + self.measured.errors == 0 && self.measured.aborted.is_empty()
+    }
+
     fn add(&mut self, answer: Result<Outcome, pactum::CommitError>, took: Duration) {
         let (measured, took_ms) = (&mut self.measured, took.as_secs_f64() * 1000.0);
         let outcome = match answer {

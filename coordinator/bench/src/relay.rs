@@ -61,6 +61,12 @@ impl Wires {
         Self { counts: Some(Arc::default()), relays: Vec::new() }
     }
 
+    /// The fewest transactions of a measurement. Counting needs more, because those that are open at its begin or end
+    /// are counted in part.
+    pub(super) fn done_min(&self) -> u64 {
+        if self.counts.is_some() { 100 } else { 60 }
+    }
+
     /// The URL at which to reach a log or a database. Only PostgreSQL can have a relay.
     pub(super) async fn sql(&mut self, url: String) -> Result<String, Failure> {
         if !url.starts_with("postgres") {

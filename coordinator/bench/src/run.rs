@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pactum_terminal::Failure;
 
@@ -126,11 +126,13 @@ pub(super) async fn measure(
     watched: &Watched,
     wires: &Wires,
 ) -> Result<Sample, Failure> {
+    let told = Instant::now();
     load.tell(run)?;
     let said = load.hear().await?;
     let Report::Began = said else { return Err(load.unexpected(&said)) };
-    let (before, traffic_before) = (watched.cpu(), wires.traffic()?);
-    tokio::time::sleep(run.measure).await;
+    let (traffic_before, before) = (wires.traffic()?, watched.cpu());
+    let said = load.hear().await?;
+    let Report::Ending = said else { return Err(load.unexpected(&said)) };
     let traffic = match (wires.traffic()?, traffic_before) {
         (Some(after), Some(before)) => Some(after.since(before)),
         _ => None,
@@ -141,7 +143,14 @@ pub(super) async fn measure(
     }
     let said = load.hear().await?;
     let Report::Ended(measured) = said else { return Err(load.unexpected(&said)) };
-    Ok(Sample { measured, log_syncs_per_tx: None, traffic, cpu, memory: watched.memory() })
+    Ok(Sample {
+        measured,
+        lasted: told.elapsed(),
+        log_syncs_per_tx: None,
+        traffic,
+        cpu,
+        memory: watched.memory(),
+    })
 }
 
 /// The size of one measurement.
@@ -153,6 +162,8 @@ pub(super) struct Size {
     pub(super) in_flight: u32,
     /// The duration, after a warm-up.
     pub(super) measure: Duration,
+    /// The measurement goes on until this much is done.
+    pub(super) done_min: u64,
 }
 
 /// Measures with a coordinator of its own. The log's forced writes are counted from its start to its end. `work` is
@@ -173,7 +184,13 @@ pub(super) async fn measure_life(
         operation: NOTHING.to_owned(),
     });
     let in_flight = usize::try_from(size.in_flight).unwrap_or(usize::MAX);
-    let run = Run { work, in_flight, warm_up: warm_up(size.measure), measure: size.measure };
+    let run = Run {
+        work,
+        in_flight,
+        warm_up: warm_up(size.measure),
+        measure: size.measure,
+        done_min: size.done_min,
+    };
     let watched = Watched::default().process("load", load.pid()).system(&system, place);
     let mut sample = measure(load, &run, &watched, wires).await?;
     system.stop().await?;

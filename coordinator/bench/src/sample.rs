@@ -1,6 +1,7 @@
 //! One measurement, and the combination of several of the same kind.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -12,6 +13,8 @@ use super::wire::Measured;
 pub(super) struct Sample {
     /// The results of the load.
     pub(super) measured: Measured,
+    /// How long the load ran, with its start and warm-up.
+    pub(super) lasted: Duration,
     /// Forced writes of the log per transaction.
     pub(super) log_syncs_per_tx: Option<f64>,
     /// The traffic during the measurement, if it was counted.

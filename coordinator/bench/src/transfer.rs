@@ -254,7 +254,13 @@ impl Bench {
             }
         };
         let in_flight = usize::try_from(in_flight).unwrap_or(usize::MAX);
-        let run = Run { work, in_flight, warm_up: warm_up(self.time), measure: self.time };
+        let run = Run {
+            work,
+            in_flight,
+            warm_up: warm_up(self.time),
+            measure: self.time,
+            done_min: wires.done_min(),
+        };
         let mut sample = measure(&mut self.load, &run, &watched, wires).await?;
         audit(&self.banks).await?;
         if let Some(system) = system {

@@ -80,6 +80,8 @@ pub(super) struct Run {
     pub(super) warm_up: Duration,
     /// The measured time.
     pub(super) measure: Duration,
+    /// The measurement goes on after its time until this much is done.
+    pub(super) done_min: u64,
 }
 
 /// Orders for a process that opens transactions.
@@ -296,8 +298,10 @@ pub(super) enum Report {
         /// The address at which it serves operators.
         admin: Option<SocketAddr>,
     },
-    /// The warm-up is over.
+    /// The warm-up is over, or the next phase has begun.
     Began,
+    /// The measured time is over.
+    Ending,
     /// The load has ended, and nothing is in flight.
     Ended(Measured),
     /// The end of a load in phases, with the results in the order of [`Phase::ALL`].

@@ -18,6 +18,8 @@ const PARTS: usize = 16;
 
 /// How much longer than asked the warm-up may last until each worker has done its work once, and has its connections.
 const FIRST_MAX: Duration = Duration::from_secs(30);
+/// A measurement that is past its time ends if nothing was done for this long.
+const STANDSTILL_MAX: Duration = Duration::from_secs(30);
 
 /// A piece of work that is repeated.
 pub(super) trait Worker: Send + 'static {
@@ -42,8 +44,31 @@ const WARMING: u8 = 0;
 const MEASURING: u8 = 1;
 const ENDING: u8 = 2;
 
-/// Runs the workers until the time is over. Reports the end of the warm-up.
-pub(super) async fn drive<W: Worker>(workers: Vec<W>, (warm_up, measure): (Duration, Duration)) -> Measured {
+/// How long a run lasts. The fields are those of [`Run`](super::wire::Run).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Length {
+    pub(super) warm_up: Duration,
+    pub(super) measure: Duration,
+    pub(super) done_min: u64,
+}
+
+impl Tally {
+    /// Waits until this much is done. Ends early after an error, or if the workers hang; the results show both.
+    async fn until_done(&self, done_min: u64) {
+        let (mut done, mut since) = (self.done.load(Ordering::SeqCst), Instant::now());
+        while done < done_min && self.errors.load(Ordering::SeqCst) == 0 && since.elapsed() < STANDSTILL_MAX {
+            sleep(Duration::from_millis(10)).await;
+            let now = self.done.load(Ordering::SeqCst);
+            if now > done {
+                (done, since) = (now, Instant::now());
+            }
+        }
+    }
+}
+
+/// Runs the workers until the time is over and enough is done. Reports the begin and the end of the measured time.
+pub(super) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measured {
+    let Length { warm_up, measure, done_min } = length;
     let tally = Arc::new(Tally {
         phase: AtomicU8::new(WARMING),
         warm: Semaphore::new(0),
@@ -65,9 +90,11 @@ pub(super) async fn drive<W: Worker>(workers: Vec<W>, (warm_up, measure): (Durat
     let began = Instant::now();
     tally.phase.store(MEASURING, Ordering::SeqCst);
     sleep(measure).await;
+    tally.until_done(done_min).await;
     tally.phase.store(ENDING, Ordering::SeqCst);
     let seconds = began.elapsed().as_secs_f64();
     let done = tally.done.load(Ordering::SeqCst);
+    report(&Report::Ending);
     while tasks.join_next().await.is_some() {}
 
     let mut all = Latencies::default();

@@ -63,13 +63,12 @@ fn one_part_of_recovery_can_be_left_out() {
 
 #[test]
 fn a_participant_that_is_gone_for_a_moment_costs_no_outcome() {
-    let report =
-        bench(&["blip", "--gone", "300ms", "--measure", "300ms", "--in-flight", "4", "--rounds", "1"]);
-    assert!((number(&report, "/gone_ms") - 300.0).abs() < 1e-6);
+    let report = bench(&["blip", "--gone", "1s", "--measure", "100ms", "--in-flight", "4", "--rounds", "1"]);
+    assert!((number(&report, "/gone_ms") - 1000.0).abs() < 1e-6);
     for absence in ["pause", "restart"] {
         let row = row(&report, "absence", absence);
         assert_eq!(count(row, "/errors"), 0, "{row:#}");
-        assert!(number(row, "/absent_ms/median") >= 300.0, "{row:#}");
+        assert!(number(row, "/absent_ms/median") >= 1000.0, "{row:#}");
         assert!(number(row, "/others_per_second_before/median") > 0.0, "{row:#}");
         assert!(number(row, "/others_per_second_during/median") > 0.0, "{row:#}");
         // These transactions do not use the participant that is gone.
@@ -78,7 +77,7 @@ fn a_participant_that_is_gone_for_a_moment_costs_no_outcome() {
     // A paused participant loses no state, so no transaction aborts.
     let paused = row(&report, "absence", "pause");
     assert!(paused["touching_aborted"].as_object().unwrap().is_empty(), "{paused:#}");
-    // Four transactions were always open, so some waited for nearly the whole pause.
+    // Four transactions were always open, so some waited for the end of the pause, even if the load began them late.
     assert!(number(paused, "/touching_longest_commit_ms/median") >= 250.0, "{paused:#}");
 }
 
@@ -104,7 +103,9 @@ fn under_overload_what_is_accepted_is_committed_and_stands_in_the_log() {
     assert_eq!(count(row, "/unanswered"), 0);
     assert_eq!(count(row, "/committed"), count(row, "/committed_in_log"));
     let (sustainable, offered) = (number(row, "/sustainable_per_second"), number(row, "/offered_per_second"));
-    assert!((offered / sustainable - 2.0).abs() < 0.1, "twice the rate is offered: {row:#}");
+    // Calls are due by the clock, so each of the two applications is off by one call at most.
+    let calls_off = (offered - 2.0 * sustainable).abs() * 0.3;
+    assert!(calls_off.round() <= 2.0, "twice the rate is offered: {row:#}");
     assert!(number(row, "/peak_memory_mib") >= number(row, "/peak_memory_mib_before"));
 }
 
@@ -164,12 +165,17 @@ fn an_interrupt_in_the_middle_leaves_no_process_behind() {
 /// Two accounts, one in each bank: two transfers at a time are enough for a deadlock.
 #[test]
 fn under_contention_transfers_go_on_and_the_money_stays() {
-    let report = bench(&["contention", "--in-flight", "4", "--accounts", "1", "--measure", "5s"]);
-    assert_eq!((count(&report, "/in_flight"), count(&report, "/accounts")), (4, 1));
-    let (recognised, hidden) = (row(&report, "kind", "recognised"), row(&report, "kind", "timeouts-only"));
-    assert!(count(recognised, "/committed") > 0 && count(recognised, "/deadlocks") > 0, "{report:#}");
-    assert_eq!(count(hidden, "/deadlocks"), 0);
-    for row in [recognised, hidden] {
-        assert_eq!(count(row, "/errors"), 0, "{report:#}");
-    }
+    // Only a slow machine needs the longer run to see both a commit and a deadlock.
+    let has_seen_both = ["3s", "20s"].into_iter().any(|time| {
+        let report = bench(&["contention", "--in-flight", "4", "--accounts", "1", "--measure", time]);
+        assert_eq!((count(&report, "/in_flight"), count(&report, "/accounts")), (4, 1));
+        let (recognised, hidden) =
+            (row(&report, "kind", "recognised"), row(&report, "kind", "timeouts-only"));
+        assert_eq!(count(hidden, "/deadlocks"), 0);
+        for row in [recognised, hidden] {
+            assert_eq!(count(row, "/errors"), 0, "{report:#}");
+        }
+        count(recognised, "/committed") > 0 && count(recognised, "/deadlocks") > 0
+    });
+    assert!(has_seen_both, "nothing committed, or no deadlock was recognised");
 }

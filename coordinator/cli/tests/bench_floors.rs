@@ -5,7 +5,7 @@ use serde_json::Value;
 
 #[test]
 fn transactions_that_force_nothing_are_measured_and_judged() {
-    let options = ["--only", "unforced", "--rounds", "1", "--measure", "1s", "-o", "json"];
+    let options = ["--only", "unforced", "--rounds", "1", "--measure", "100ms", "-o", "json"];
     let output = run(&[&["bench", "floors"], &options[..]].concat());
     let report: Value =
         serde_json::from_str(&stdout(&output)).unwrap_or_else(|_| panic!("{}", stderr(&output)));
@@ -28,9 +28,10 @@ fn transactions_that_force_nothing_are_measured_and_judged() {
         // single unrelated forced write can exceed the floor of 0.01. Therefore this limit is higher.
         assert!(value < 1.0 / 32.0, "something forces: {floor}");
         assert_eq!(floor["held"], value < 0.01, "{floor}");
+        assert_eq!((&floor["goal"], &floor["goal_met"]), (&floor["floor"], &floor["held"]), "{floor}");
     }
     let held = floors.iter().all(|floor| floor["held"] == true);
-    assert_eq!(report["held"], held, "{report:#}");
+    assert_eq!([&report["held"], &report["goals_met"]], [held, held], "{report:#}");
     assert_exit(&output, i32::from(!held));
 
     let runs = report["reports"]["unforced"]["runs"].as_array().unwrap();
@@ -44,7 +45,7 @@ fn transactions_that_force_nothing_are_measured_and_judged() {
 
 #[test]
 fn people_read_what_is_missed_and_a_script_sees_it_by_the_exit_code() {
-    let output = run(&["bench", "floors", "--only", "unforced", "--rounds", "1", "--measure", "1s"]);
+    let output = run(&["bench", "floors", "--only", "unforced", "--rounds", "1", "--measure", "100ms"]);
     let text = stdout(&output);
     let rows = text.lines().filter(|line| line.starts_with("commit: "));
     let missed = rows.filter(|line| line.ends_with(" missed")).count();
@@ -53,6 +54,9 @@ fn people_read_what_is_missed_and_a_script_sees_it_by_the_exit_code() {
         "{text}{}",
         stderr(&output)
     );
+    for said in ["GUARD", "GOAL", &format!("goals: {missed} of 3 missed")] {
+        assert!(text.contains(said), "{text}");
+    }
     assert_exit(&output, i32::from(missed > 0));
 }
 

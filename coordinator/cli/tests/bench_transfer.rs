@@ -11,7 +11,7 @@ fn number(row: &Value, name: &str) -> f64 {
 fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     let folder = tempfile::tempdir().unwrap();
     let chart = folder.path().join("chart.svg");
-    let options = ["--rounds", "1", "--measure", "500ms", "--in-flight", "4", "-o", "json"];
+    let options = ["--rounds", "1", "--measure", "100ms", "--in-flight", "4", "-o", "json"];
     let output = run(&[&["bench", "transfer", "--chart", chart.to_str().unwrap()], &options[..]].concat());
     // Zero also means that after each measurement the total was the same and no branch was still prepared.
     assert_exit(&output, 0);
@@ -52,21 +52,20 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     // in part.
     let trips = |row: &Value| number(row, "sql_round_trips_per_tx");
     let about = |row: &Value, expected: f64| {
-        assert!((trips(row) / expected - 1.0).abs() < 0.25, "about {expected} round trips: {row}");
+        assert!((trips(row) / expected - 1.0).abs() < 0.08, "about {expected} round trips: {row}");
     };
     about(unsafe_, 10.0);
     about(safe, 12.0);
     about(one, 5.0);
     // The decisions share round trips.
-    assert!(trips(grouped) > 8.0 && trips(grouped) < 15.0, "{grouped}");
-    // Each of the two branches needs one for its work and the vote, and one for the commit. Added are a share of a log
-    // write, and of what the coordinator writes in any case, which is a lot if the machine was busy and few transactions
-    // ran.
+    assert!(trips(grouped) > 9.5 && trips(grouped) < 12.5, "{grouped}");
+    // Each of the two branches needs one for its work and the vote, and one for the commit. The decision needs at most one. The
+    // upper bound is the guard of `bench floors`.
     for declared in [own, one_process] {
-        assert!(trips(declared) > 3.0 && trips(declared) < 10.0, "{declared}");
+        assert!(trips(declared) > 3.8 && trips(declared) <= 5.5, "{declared}");
     }
     // Begin, work, a check, prepare, returning the connection, and commit.
-    assert!(trips(with_sqlx) > 10.0 && trips(with_sqlx) < 16.0, "{with_sqlx}");
+    assert!(trips(with_sqlx) > 11.5 && trips(with_sqlx) < 14.0, "{with_sqlx}");
 
     // The request and its answer, and for each of two branches the prepare, the vote, the decision and the
     // acknowledgement. Each is at most one message.

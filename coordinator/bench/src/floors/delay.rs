@@ -58,6 +58,6 @@ pub(super) async fn log_delay(options: &Floors, output: &Output) -> Result<Judge
 
 async fn take(place: &Place, load: &mut Process, measure: Duration) -> Result<Sample, Failure> {
     place.empty().await?;
-    let size = Size { participants: REFERENCE.0, in_flight: REFERENCE.1, measure };
+    let size = Size { participants: REFERENCE.0, in_flight: REFERENCE.1, measure, done_min: 1 };
     measure_life(place, load, size, &mut Wires::direct(), Work::Submit).await
 }

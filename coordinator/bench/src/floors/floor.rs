@@ -1,4 +1,4 @@
-//! A figure, its required value, and whether it is held.
+//! A figure with its guard against regression and its goal.
 
 use serde::{Serialize, Serializer};
 
@@ -18,6 +18,9 @@ pub(super) enum Bound {
 }
 
 impl Bound {
+    /// The guard of a ratio that only has a goal.
+    pub(super) const NONE: Self = Self::AtLeast(0.0);
+
     /// Whether the figure is within the bound. NaN and infinity never are, since they mean a division by zero.
     fn holds(self, figure: f64) -> bool {
         figure.is_finite()
@@ -60,34 +63,36 @@ impl Bound {
     pub(super) fn text(self) -> String {
         match self.upper() {
             Some(upper) => format!("{} to {}", plain(self.floor()), plain(upper)),
+            None if self == Self::NONE => "none".to_owned(),
             None => format!("{} {}", self.words(), plain(self.floor())),
         }
     }
 }
 
-/// A measured figure with its required value.
+/// A measured figure with its guard and its goal.
 #[derive(Clone, Debug)]
 pub(super) struct Floor {
     /// The name, with the unit.
     pub(super) name: String,
     /// The value over the rounds. The median is judged.
     pub(super) value: Spread,
+    /// The guard against regression. Only this decides the exit code.
     pub(super) bound: Bound,
-    /// The value that we aim for.
-    pub(super) aim: Option<f64>,
+    /// What Pactum is meant to reach. It is never lowered to what was measured.
+    pub(super) goal: Bound,
     /// What a reader must know about this figure.
     pub(super) note: Option<String>,
 }
 
 impl Floor {
-    /// A figure without an aim.
+    /// A figure whose guard is also its goal.
     pub(super) fn new(name: impl Into<String>, value: Spread, bound: Bound) -> Self {
-        Self { name: name.into(), value, bound, aim: None, note: None }
+        Self { name: name.into(), value, bound, goal: bound, note: None }
     }
 
-    /// With an aim.
-    pub(super) fn aim(mut self, aim: f64) -> Self {
-        self.aim = Some(aim);
+    /// With a goal beyond the guard.
+    pub(super) fn goal(mut self, goal: Bound) -> Self {
+        self.goal = goal;
         self
     }
 
@@ -97,14 +102,29 @@ impl Floor {
         self
     }
 
-    /// Whether the median is within the bound, and every round gave a number.
+    /// Whether the guard is held.
     pub(super) fn held(&self) -> bool {
-        let Spread { median, min, max } = self.value;
-        // Sorting puts NaN at one of the ends.
-        min.is_finite() && max.is_finite() && self.bound.holds(median)
+        self.is_within(self.bound)
     }
 
-    /// The result in a word.
+    /// Whether the goal is met.
+    pub(super) fn goal_met(&self) -> bool {
+        self.is_within(self.goal)
+    }
+
+    /// Whether the median is within the bound, and every round gave a number.
+    fn is_within(&self, bound: Bound) -> bool {
+        let Spread { median, min, max } = self.value;
+        // Sorting puts NaN at one of the ends.
+        min.is_finite() && max.is_finite() && bound.holds(median)
+    }
+
+    /// The result for the goal, in a word.
+    pub(super) fn goal_words(&self) -> &'static str {
+        if self.goal_met() { "met" } else { "missed" }
+    }
+
+    /// The result for the guard, in a word.
     pub(super) fn words(&self) -> &'static str {
         if self.held() { "held" } else { "missed" }
     }
@@ -127,6 +147,8 @@ impl Serialize for Floor {
             #[serde(skip_serializing_if = "Option::is_none")]
             aim: Option<f64>,
             held: bool,
+            goal: f64,
+            goal_met: bool,
             #[serde(skip_serializing_if = "Option::is_none")]
             note: Option<&'a str>,
         }
@@ -138,8 +160,10 @@ impl Serialize for Floor {
             must_be: self.bound.words(),
             floor: self.bound.floor(),
             upper: self.bound.upper(),
-            aim: self.aim,
+            aim: (self.goal != self.bound).then(|| self.goal.floor()),
             held: self.held(),
+            goal: self.goal.floor(),
+            goal_met: self.goal_met(),
             note: self.note.as_deref(),
         };
         form.serialize(serializer)
@@ -202,9 +226,9 @@ mod tests {
         assert_eq!(
             between,
             serde_json::json!({"name": "a figure", "value": 1.0, "range": [1.0, 1.0], "must_be": "between",
-                "floor": 0.98, "upper": 1.05, "held": true})
+                "floor": 0.98, "upper": 1.05, "held": true, "goal": 0.98, "goal_met": true})
         );
-        let aimed = json(&floor(&[f64::NAN], Bound::AtLeast(0.5)).aim(0.8).note("why"));
+        let aimed = json(&floor(&[f64::NAN], Bound::AtLeast(0.5)).goal(Bound::AtLeast(0.8)).note("why"));
         assert_eq!(aimed["aim"], 0.8);
         assert_eq!(aimed["note"], "why");
         assert_eq!((&aimed["held"], aimed["value"].is_null()), (&false.into(), true));

@@ -30,7 +30,7 @@ pub(super) async fn commit(options: &Floors, output: &Output) -> Result<Judged, 
         Floor::new("commit: forced log writes each, 1 in flight", forced(single), Bound::Between(0.98, 1.05)),
         Floor::new("commit: forced log writes each, 2048 in flight", forced(reference), Bound::Below(0.02)),
         Floor::new("commit: p50, 1 in flight, against the commit of one row", latency, Bound::AtMost(4.0))
-            .aim(3.0),
+            .goal(Bound::AtMost(2.0)),
     ];
     for more in &PARTICIPANTS[1..] {
         let ratio = ratios(submit(*more, REFERENCE.1), reference, rate);
@@ -38,6 +38,12 @@ pub(super) async fn commit(options: &Floors, output: &Output) -> Result<Judged, 
         let times = f64::from(*more) / f64::from(REFERENCE.0);
         floors.push(Floor::new(name, scaled(ratio, times), Bound::AtLeast(0.9)));
     }
+    let name = "commit: rate, 2 participants, 2048 in flight, against the ceiling";
+    let to_ceiling = ratios(reference, taken.ceiling(), rate);
+    floors.push(Floor::new(name, to_ceiling, Bound::NONE).goal(Bound::AtLeast(0.8)));
+    let name = "commit: unary Submit, 256 in flight, against a call of nothing";
+    let unary = ratios(taken.of(Kind::Unary), taken.of(Kind::Nothing), rate);
+    floors.push(Floor::new(name, unary, Bound::NONE).goal(Bound::AtLeast(0.5)));
     let report = taken.end().await?;
     sound(&report)?;
     Judged::new(floors, &report)

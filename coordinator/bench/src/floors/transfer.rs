@@ -23,20 +23,24 @@ pub(super) async fn measure(options: &Floors, output: &Output) -> Result<Judged,
     let trips = compared.round_trips(alone, Kind::OneProcess);
     let against = "in flight, against hand-written, safe";
     let mut floors = Vec::new();
-    for (in_flight, least, aim) in [(some, 0.8, 1.0), (many, 1.0, 1.2)] {
+    for (in_flight, least) in [(some, 0.8), (many, 1.0)] {
         let name = format!("transfer: rate in one process, {in_flight} {against}");
         let ratio = to_safe(in_flight, Kind::OneProcess);
-        floors.push(Floor::new(name, ratio, Bound::AtLeast(least)).aim(aim));
+        floors.push(Floor::new(name, ratio, Bound::AtLeast(least)).goal(Bound::AtLeast(1.2)));
         let name = format!("transfer: the same with sqlx connections, {in_flight} {against}");
         let ratio = to_safe(in_flight, Kind::OneProcessSqlx);
-        floors.push(Floor::new(name, ratio, Bound::AtLeast(0.45)).aim(0.85));
+        floors.push(Floor::new(name, ratio, Bound::AtLeast(0.45)).goal(Bound::AtLeast(1.0)));
     }
     let name = format!("transfer: rate of separate processes, {many} {against}");
-    floors.push(Floor::new(name, to_safe(many, Kind::Pactum), Bound::AtLeast(0.8)).aim(1.0));
+    floors.push(Floor::new(name, to_safe(many, Kind::Pactum), Bound::AtLeast(0.8)).goal(Bound::AtLeast(1.1)));
     let name = format!("transfer: p50 in one process, {alone} {against}");
-    floors.push(Floor::new(name, latency, Bound::AtMost(1.8)).aim(1.2));
+    floors.push(Floor::new(name, latency, Bound::AtMost(1.8)).goal(Bound::AtMost(1.0)));
     // Two for each of two branches, and one of the log.
     let name = "transfer: SQL round trips in one process";
     floors.push(Floor::new(name, Spread::of([trips]), Bound::AtMost(5.5)));
+    let name =
+        format!("transfer: rate of separate processes, {many} in flight, against hand-written, unsafe");
+    let to_unsafe = compared.ratio(many, [Kind::Pactum, Kind::Unsafe], rate);
+    floors.push(Floor::new(name, to_unsafe, Bound::NONE).goal(Bound::AtLeast(0.9)));
     Judged::new(floors, &compared.report)
 }

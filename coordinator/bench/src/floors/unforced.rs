@@ -20,7 +20,7 @@ use crate::place::Place;
 use crate::process::Process;
 use crate::relay::Wires;
 use crate::report::{Report, Row};
-use crate::run::{Size, System, measure_life, warm_up};
+use crate::run::{Size, System, measure_life};
 use crate::sample::{Sample, Spread};
 use crate::wire::{OneBranchWork, Orders, SubmitWork, Work};
 
@@ -29,6 +29,8 @@ const MEASURE: Duration = Duration::from_secs(2);
 const IN_FLIGHT: u32 = 16;
 /// Far below one forced write for every [`IN_FLIGHT`] transactions.
 const NEARLY_NOTHING: f64 = 0.01;
+/// Enough transactions for a few unrelated forced writes to stay below [`NEARLY_NOTHING`].
+const DONE_MIN: u64 = 400;
 
 /// Transactions that need no forced write.
 #[derive(Clone, Copy, Debug)]
@@ -93,16 +95,22 @@ pub(super) async fn unforced(options: &Floors, output: &Output) -> Result<Judged
     // The first coordinator creates the log's tables.
     idle(&place, Duration::ZERO).await?;
     let mut samples: [Vec<Sample>; Kind::ALL.len()] = Default::default();
-    let mut idles = Vec::new();
+    let mut forced: [Vec<f64>; Kind::ALL.len()] = Default::default();
     for round in 1..=rounds {
         output.note(format_args!("round {round} of {rounds}"));
-        place.empty().await?;
-        idles.push(idle(&place, warm_up(time) + time).await?);
-        for (kind, samples) in Kind::ALL.into_iter().zip(&mut samples) {
+        for ((kind, samples), forced) in Kind::ALL.into_iter().zip(&mut samples).zip(&mut forced) {
             place.empty().await?;
-            let size = Size { participants: kind.participants(), in_flight: IN_FLIGHT, measure: time };
+            let size = Size {
+                participants: kind.participants(),
+                in_flight: IN_FLIGHT,
+                measure: time,
+                done_min: DONE_MIN,
+            };
             let work = |work| kind.work(work, &bank);
-            samples.push(measure_life(&place, &mut load, size, &mut Wires::direct(), work).await?);
+            let sample = measure_life(&place, &mut load, size, &mut Wires::direct(), work).await?;
+            place.empty().await?;
+            forced.push(more(&sample, idle(&place, sample.lasted).await?));
+            samples.push(sample);
         }
     }
     load.stop().await?;
@@ -111,10 +119,10 @@ pub(super) async fn unforced(options: &Floors, output: &Output) -> Result<Judged
 
     let mut report = Report::new("unforced", LogKind::Postgres, None, rounds);
     let mut floors = Vec::new();
-    for (kind, samples) in Kind::ALL.into_iter().zip(&samples) {
+    for ((kind, samples), forced) in Kind::ALL.into_iter().zip(&samples).zip(forced) {
         // The one branch also has a participant.
         report.runs.push(Row::new(kind.name(), kind.participants().max(1), IN_FLIGHT, samples));
-        let forced = Spread::of(samples.iter().zip(&idles).map(|(sample, idle)| more(sample, *idle)));
+        let forced = Spread::of(forced);
         let note = "less those of a coordinator that does nothing for as long";
         floors.push(Floor::new(kind.floor(), forced, Bound::Below(NEARLY_NOTHING)).note(note));
     }
