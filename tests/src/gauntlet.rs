@@ -2,8 +2,10 @@
 //! and then compares the books.
 //!
 //! ```text
-//! cargo run -p pactum-tests --bin gauntlet -- --seconds 60 --seed 7 -o json
+//! cargo run -p pactum-tests --bin gauntlet -- --seed 7 -o json
 //! ```
+//!
+//! A run goes on until it has reached its `targets`, so that a slow machine checks as much as a fast one.
 //!
 //! `stage` starts the servers and processes; `attack` injects faults, drawn from a seed; `audit` and `checker` check the
 //! result; `recovery` measures how long the transactions of killed coordinators take. The program starts itself again
@@ -34,6 +36,7 @@ mod rolling;
 mod stage;
 mod status;
 mod tally;
+mod targets;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -46,10 +49,14 @@ use tokio::task::JoinHandle;
 pub use self::outcome::Outcome;
 
 use self::arguments::{Arguments, Format, Mode, Run};
+use self::journal::Follower;
 use self::recovery::{Clock, Recoveries};
-use self::report::{MAJORITY, Report, say};
+use self::report::{Report, say, tell_evidence};
 use self::stage::{ONE, Stage, THREE};
+use self::targets::Targets;
 
+/// How often the counters are compared with their targets.
+const LOOK: Duration = Duration::from_millis(250);
 /// Between two lines of progress.
 const PROGRESS: Duration = Duration::from_secs(5);
 /// Violations that are printed in full. One fault can cause very many.
@@ -69,7 +76,7 @@ pub fn main() -> ExitCode {
         let work = async {
             match mode {
                 None => gauntlet("gauntlet", ONE, &run).await,
-                Some(Mode::Majority { run }) => gauntlet(MAJORITY, THREE, &run).await,
+                Some(Mode::Majority { run }) => gauntlet("majority-gauntlet", THREE, &run).await,
                 Some(Mode::RollingKill { run }) => rolling::run(&run).await,
                 Some(Mode::RecoveryRate { transactions, output }) => rate::run(transactions, output).await,
                 Some(Mode::Role { .. }) => Ok(true),
@@ -115,14 +122,14 @@ fn draw_seed() -> u64 {
 /// A run with all faults.
 async fn gauntlet(mode: &'static str, logs: &[&'static str], run: &Run) -> anyhow::Result<bool> {
     let running = Running::start(mode, logs, run).await?;
-    let (stop, stopped) = watch::channel(false);
-    let attack = attack::run(&running.stage, running.seed, stopped);
-    let enough = async {
-        tokio::time::sleep(Duration::from_secs(run.seconds)).await;
-        stop.send_replace(true);
-    };
-    tokio::join!(attack, enough);
+    attack::run(&running.stage, running.seed, running.enough.clone()).await;
     running.finish(run).await
+}
+
+/// When a run has done enough.
+enum End {
+    After(Duration),
+    At(Targets),
 }
 
 /// A run: the stage with its load, and the tasks that watch it.
@@ -130,7 +137,10 @@ struct Running {
     mode: &'static str,
     seed: u64,
     stage: Arc<Stage>,
-    progress: JoinHandle<()>,
+    began: Instant,
+    /// Set when the faults are to stop.
+    enough: watch::Receiver<bool>,
+    progress: JoinHandle<anyhow::Result<()>>,
     clock: JoinHandle<Recoveries>,
     stop_clock: watch::Sender<bool>,
 }
@@ -146,12 +156,22 @@ impl Drop for Running {
 impl Running {
     async fn start(mode: &'static str, logs: &[&'static str], run: &Run) -> anyhow::Result<Self> {
         let seed = run.seed.unwrap_or_else(draw_seed);
-        say(&format!("gauntlet: seed {seed}; repeat with: {mode} --seconds {} --seed {seed}", run.seconds));
+        say(&format!("{mode}: seed {seed}; repeat with --seed {seed}"));
+        let end = match run.seconds {
+            Some(seconds) => End::After(Duration::from_secs(seconds)),
+            None => End::At(Targets::read(mode)?),
+        };
         let stage = Arc::new(Stage::start(logs, seed, run.keep.as_deref()).await?);
-        let progress = tokio::spawn(tell_progress(Arc::clone(&stage)));
+        let (stop, enough) = watch::channel(false);
+        let (began, followed) = (Instant::now(), Arc::clone(&stage));
+        let progress = tokio::spawn(async move {
+            let result = follow(&followed, end).await;
+            stop.send_replace(true);
+            result
+        });
         let (stop_clock, stopped) = watch::channel(false);
         let clock = tokio::spawn(Clock::new(Arc::clone(&stage)).run(stopped));
-        Ok(Self { mode, seed, stage, progress, clock, stop_clock })
+        Ok(Self { mode, seed, stage, began, enough, progress, clock, stop_clock })
     }
 
     /// Repairs everything, stops the load, checks, and prints the report.
@@ -159,24 +179,26 @@ impl Running {
         let report = self.conclude(run).await;
         self.stage.keep_server_logs();
         let report = report?;
-        report.tell_evidence()?;
+        let counters = self.stage.tally.lock().counters(report.transactions as u64, report.committed as u64);
+        tell_evidence(self.mode, &counters)?;
         report.print(Format::or_default(run.output))?;
+        // A run that has missed its targets is checked too, since that may show the cause.
+        (&mut self.progress).await??;
         Ok(report.is_good())
     }
 
     async fn conclude(&mut self, run: &Run) -> anyhow::Result<Report> {
         let stage = Arc::clone(&self.stage);
+        let seconds = self.began.elapsed().as_secs();
         attack::heal(&stage).await?;
         say("gauntlet: all faults have ended; the applications finish their work");
         let left = audit::quiet(&stage).await;
         self.stop_clock.send_replace(true);
         let recoveries = (&mut self.clock).await?;
-        self.progress.abort();
         let audit = audit::audit(&stage, left).await?;
         let counts = stage.tally.lock().clone();
         let errors = stage.log_lines(" ERROR ");
-        let report =
-            Report::new(self.mode, (self.seed, run.seconds), &audit, &counts, &recoveries, errors.len());
+        let report = Report::new(self.mode, (self.seed, seconds), &audit, &counts, &recoveries, errors.len());
         for violation in audit.violations.iter().take(VIOLATIONS_TOLD_MAX) {
             say(&format!("VIOLATION: {violation}"));
         }
@@ -199,34 +221,30 @@ impl Running {
     }
 }
 
-async fn tell_progress(stage: Arc<Stage>) {
-    let (start, mut before) = (Instant::now(), 0);
-    let mut every = tokio::time::interval(PROGRESS);
-    every.tick().await;
-    // An application that was killed starts again at 0.
-    let mut last: Vec<u64> = vec![0; stage.applications.len()];
-    let mut answered = 0;
+/// Prints the progress, and returns when the run has done enough.
+async fn follow(stage: &Stage, mut end: End) -> anyhow::Result<()> {
+    let (start, mut told) = (Instant::now(), Instant::now());
+    let mut journals = Follower::default();
     loop {
-        every.tick().await;
-        for (known, application) in last.iter_mut().zip(&stage.applications) {
-            let now = application.status().answered;
-            answered += now.checked_sub(*known).unwrap_or(now);
-            *known = now;
+        tokio::time::sleep(LOOK).await;
+        for application in &stage.applications {
+            journals.read_on(&application.directory)?;
         }
-        let rate = (answered - before) / PROGRESS.as_secs();
-        before = answered;
-        let counts = stage.tally.lock().clone();
-        let met: u64 = counts.kills_mid_commit.values().sum();
-        say(&format!(
-            "{:>5} s: {answered} answers ({rate}/s), {} kills ({met} mid-commit), {} of PostgreSQL, {} of MariaDB, {} pauses, {} network faults, {} faults of several log servers, {} violations",
-            start.elapsed().as_secs(),
-            counts.kills,
-            counts.postgres_kills,
-            counts.mariadb_kills,
-            counts.pauses,
-            counts.network_faults,
-            counts.log_faults.len(),
-            counts.violations.len(),
-        ));
+        stage.tally.lock().committed = journals.committed;
+        let counters = stage.tally.lock().counters(journals.begun, journals.committed);
+        if told.elapsed() >= PROGRESS {
+            told = Instant::now();
+            let counted = counters.iter().filter(|(_, count)| **count > 0);
+            let mut parts: Vec<String> = counted.map(|(name, count)| format!("{name} {count}")).collect();
+            parts.push(format!("violations {}", stage.tally.lock().violations.len()));
+            say(&format!("{:>5} s: {}", start.elapsed().as_secs(), parts.join(", ")));
+        }
+        let is_enough = match &mut end {
+            End::After(time) => start.elapsed() >= *time,
+            End::At(targets) => targets.are_reached(&counters, Instant::now())?,
+        };
+        if is_enough {
+            return Ok(());
+        }
     }
 }

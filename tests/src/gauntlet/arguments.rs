@@ -23,9 +23,10 @@ pub(crate) struct Arguments {
 /// How to run.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Run {
-    /// How long faults are injected. Starting and checking take additional time.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub(crate) seconds: u64,
+    /// How long faults are injected. Starting and checking take additional time. Without it the run goes on until it
+    /// has reached the minimums in `tests/gate.txt`; with `PACTUM_SCALE=full`, those of the full run.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub(crate) seconds: Option<u64>,
     /// Determines the faults and the transfers, but not the machine's scheduling. Without it a seed is drawn and
     /// printed.
     #[arg(long)]

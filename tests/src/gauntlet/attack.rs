@@ -3,9 +3,13 @@
 //! A run has phases. Each draws how often processes, servers and links fail: in some phases only processes are killed,
 //! in others everything fails (Groce et al., *Swarm testing*, ISSTA 2012). Crash points at which the fewest
 //! transactions were met so far are preferred, so that kills spread over all of them.
+//!
+//! Faults wait for commits. By the clock alone they would come faster than a slow machine restarts its processes, and
+//! hardly a transaction would get as far as its decision.
 
 mod log_servers;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -54,6 +58,8 @@ const CALM_MILLISECONDS: std::ops::Range<u64> = 15_000..20_000;
 const AFTERMATH: Duration = Duration::from_secs(7);
 /// Processes that wait for their crash point at the same time.
 const TRAPS_MAX: usize = 4;
+/// Over the whole run, at least so many transfers commit for each fault.
+const COMMITS_PER_FAULT: u64 = 6;
 
 /// The mean time between faults of each kind, in milliseconds. `None`: there are none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +104,7 @@ pub(crate) async fn run(stage: &Arc<Stage>, seed: u64, stop: watch::Receiver<boo
     let attack = Arc::new(Attack {
         stage: Arc::clone(stage),
         guard: Mutex::new(Guard::new(stage.coordinators.len())),
+        is_log_late: AtomicBool::new(false),
         phase: phase.subscribe(),
         stop,
     });
@@ -119,7 +126,7 @@ pub(crate) async fn run(stage: &Arc<Stage>, seed: u64, stop: watch::Receiver<boo
             let calm = since.elapsed().saturating_sub(aftermath);
             stage.tally.calm(calm);
         }
-        if !go_on {
+        if !go_on || !attack.until_recovered().await {
             break;
         }
         aftermath = AFTERMATH;
@@ -132,6 +139,8 @@ pub(crate) async fn run(stage: &Arc<Stage>, seed: u64, stop: watch::Receiver<boo
 struct Attack {
     stage: Arc<Stage>,
     guard: Mutex<Guard>,
+    /// Whether a server of the log has been without its votes for long. Each killed coordinator delays it further.
+    is_log_late: AtomicBool,
     phase: watch::Receiver<Phase>,
     stop: watch::Receiver<bool>,
 }
@@ -143,9 +152,25 @@ impl Attack {
         tokio::time::timeout(time, stop.wait_for(|stop| *stop)).await.is_err()
     }
 
+    /// Waits until enough transfers have committed for the faults so far, and no server of the log is late.
+    /// Returns false when the run is to stop.
+    async fn until_recovered(&self) -> bool {
+        let are_behind = || {
+            let counts = self.stage.tally.lock();
+            let kills = counts.kills + counts.postgres_kills + counts.mariadb_kills;
+            counts.committed < (kills + counts.pauses + counts.network_faults) * COMMITS_PER_FAULT
+        };
+        while are_behind() || self.is_log_late.load(Ordering::Relaxed) {
+            if !self.rest(Duration::from_millis(100)).await {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Waits until the next fault of a kind is due. Returns false when the run is to stop.
     async fn pace(&self, dice: &mut Dice, of: impl Fn(Phase) -> Option<u64>) -> bool {
-        loop {
+        while self.until_recovered().await {
             let phase = *self.phase.borrow();
             if let Some(mean) = of(phase) {
                 return self.rest(dice.time(mean / 2..mean * 3 / 2)).await;
@@ -154,6 +179,7 @@ impl Attack {
                 return false;
             }
         }
+        false
     }
 
     fn guard(&self) -> std::sync::MutexGuard<'_, Guard> {
@@ -281,16 +307,17 @@ impl Attack {
         while going_on.join_next().await.is_some() {}
     }
 
-    /// Kills a bank's server while a process of the bank is stopped at this step.
+    /// Kills a bank's server while a process of the bank is stopped at this step. If the process does not get there, the
+    /// server is killed all the same, so that each server has its turn.
     async fn crash_at(&self, server: &Server, process: &Child, step: &'static str, time: Duration) {
         if process.health() != Health::Up {
-            return;
+            return self.crash(server, "random", Duration::ZERO).await;
         }
         let pause = process.order(Deed::PauseAt(step, time));
         tokio::pin!(pause);
         tokio::select! {
             // It has not reached the step.
-            _ = &mut pause => return,
+            _ = &mut pause => return self.crash(server, "random", Duration::ZERO).await,
             () = process.away() => {}
         }
         self.crash(server, step, Duration::ZERO).await;

@@ -13,8 +13,8 @@
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
-use std::io::Write;
-use std::path::Path;
+use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -155,6 +155,40 @@ impl Journal {
 pub(crate) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Counts transfers in journals that are still being written.
+#[derive(Debug, Default)]
+pub(crate) struct Follower {
+    pub(crate) begun: u64,
+    /// Those whose application was told so.
+    pub(crate) committed: u64,
+    /// How many bytes of each journal are counted.
+    positions: HashMap<PathBuf, u64>,
+}
+
+impl Follower {
+    /// Counts the whole lines that are new in a journal.
+    pub(crate) fn read_on(&mut self, directory: &Path) -> std::io::Result<()> {
+        let mut file = match File::open(directory.join(NAME)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            file => file?,
+        };
+        let (position, mut new) = (self.positions.entry(directory.to_owned()).or_default(), Vec::new());
+        file.seek(SeekFrom::Start(*position))?;
+        file.read_to_end(&mut new)?;
+        for line in new.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
+            *position += line.len() as u64;
+            let line = String::from_utf8_lossy(line);
+            let mut words = line.split(' ');
+            match (words.next(), words.nth(1).and_then(Told::read)) {
+                (Some("B"), _) => self.begun += 1,
+                (Some("A"), Some(Told::Committed)) => self.committed += 1,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Reads a journal. If the last line was cut short by a kill, it is left out.

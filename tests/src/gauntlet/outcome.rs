@@ -1,6 +1,5 @@
 //! A run of the gauntlet as a test of its own.
 
-use std::ops::Deref;
 use std::process::Command;
 
 use serde_json::Value;
@@ -13,7 +12,7 @@ impl Outcome {
     /// Runs the program and reads its report, the last line that it prints.
     ///
     /// # Panics
-    /// The run failed, or something was lost, done twice or left in doubt.
+    /// The run failed or missed its minimums in `tests/gate.txt`, or something was lost, done twice or left in doubt.
     #[expect(clippy::print_stdout, reason = "the counts are part of the output of a run")]
     pub fn of(program: &str, arguments: &[&str]) -> Self {
         let output = Command::new(program).args(arguments).args(["-o", "json"]).output();
@@ -38,13 +37,5 @@ impl Outcome {
 impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
-    }
-}
-
-impl Deref for Outcome {
-    type Target = Value;
-
-    fn deref(&self) -> &Value {
-        &self.0
     }
 }

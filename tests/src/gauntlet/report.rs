@@ -9,12 +9,10 @@ use super::arguments::Format;
 use super::audit::Audit;
 use super::recovery::Recoveries;
 use super::tally::Counts;
+use super::targets::{Counters, layer};
 
 /// The variable with the file to which the checking layers append their counters.
 const EVIDENCE: &str = "PACTUM_EVIDENCE";
-
-/// The mode with the log on three servers.
-pub(crate) const MAJORITY: &str = "majority-gauntlet";
 
 /// The result. Scripts read these names.
 #[derive(Clone, Debug, Serialize)]
@@ -22,6 +20,7 @@ pub(crate) struct Report {
     /// `gauntlet`, `rolling-kill` or `majority-gauntlet`.
     pub(crate) mode: &'static str,
     pub(crate) seed: u64,
+    /// How long faults were injected.
     pub(crate) seconds: u64,
     /// Transfers that an application began.
     pub(crate) transactions: usize,
@@ -136,46 +135,14 @@ impl Report {
         }
         Ok(lines.join("\n"))
     }
-
-    /// Prints the counters and appends them to the file in [`EVIDENCE`], if that is set.
-    pub(crate) fn tell_evidence(&self) -> anyhow::Result<()> {
-        if self.mode == MAJORITY {
-            let faults = &self.log_server_faults;
-            let of = |harm: &str| faults.get(harm).copied().unwrap_or(0);
-            return evidence(
-                "majority_gauntlet",
-                &[
-                    ("transactions", self.transactions as u64),
-                    ("committed", self.committed as u64),
-                    ("server_faults", faults.values().sum()),
-                    ("servers_killed", of("killed")),
-                    ("servers_paused", of("paused")),
-                    ("servers_cut_off", of("cut off")),
-                    ("servers_replaced", of("replaced")),
-                    ("kills", self.kills),
-                    ("pauses", self.pauses),
-                ],
-            );
-        }
-        evidence(
-            "gauntlet",
-            &[
-                ("transactions", self.transactions as u64),
-                ("kills", self.kills),
-                ("kills_mid_commit", self.kills_mid_commit.values().sum()),
-                ("postgres_kills", self.postgres_kills),
-                ("mariadb_kills", self.mariadb_kills),
-                ("pauses", self.pauses),
-                ("network_faults", self.network_faults),
-            ],
-        )
-    }
 }
 
-fn evidence(layer: &str, counters: &[(&str, u64)]) -> anyhow::Result<()> {
+/// Prints the counters above zero and appends them to the file in [`EVIDENCE`], if that is set.
+pub(super) fn tell_evidence(mode: &str, counters: &Counters) -> anyhow::Result<()> {
+    let layer = layer(mode);
     let Some(path) = std::env::var_os(EVIDENCE) else { return Ok(()) };
     let mut file = OpenOptions::new().create(true).append(true).open(path)?;
-    for (name, value) in counters {
+    for (name, value) in counters.iter().filter(|(_, value)| **value > 0) {
         let line = format!("{layer} {name} {value}");
         file.write_all(format!("{line}\n").as_bytes())?;
         print(&line)?;

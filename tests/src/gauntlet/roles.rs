@@ -14,6 +14,7 @@ mod application;
 mod bank;
 mod coordinator;
 mod service;
+mod throttle;
 
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;

@@ -40,14 +40,16 @@ pub(crate) const PROCESSES_PER_BANK: usize = 2;
 const APPLICATIONS: u64 = 2;
 const SERVICES: u64 = 2;
 /// Transfers at once in each application, without those that wait for a process that is gone.
-const AT_ONCE: usize = if cfg!(debug_assertions) { 6 } else { 12 };
+const AT_ONCE: usize = if cfg!(debug_assertions) { 3 } else { 12 };
 /// The limit for all processes to start on a busy machine.
-const START_MAX: Duration = Duration::from_mins(1);
+const START_MAX: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) name: &'static str,
     daemon: Arc<Daemon>,
+    /// Held from a kill until the server runs again.
+    crashing: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug)]
@@ -115,7 +117,7 @@ impl Server {
                 let settings: Vec<(&str, &str)> =
                     settings.iter().map(|(name, value)| (&**name, &**value)).collect();
                 let daemon = Arc::new(Daemon::Postgres(PostgresServer::start_with(&settings)?));
-                anyhow::Ok(Self { name, daemon })
+                anyhow::Ok(Self { name, daemon, crashing: Arc::default() })
             })
         });
         let starting: Vec<_> = starting.collect();
@@ -129,7 +131,7 @@ impl Server {
     async fn start_mariadb(name: &'static str) -> anyhow::Result<Self> {
         let start = || MysqlServer::start_with(MysqlKind::MariaDb, &[("max_connections", "600")]);
         let server = tokio::task::spawn_blocking(start).await??;
-        Ok(Self { name, daemon: Arc::new(Daemon::Mariadb(server)) })
+        Ok(Self { name, daemon: Arc::new(Daemon::Mariadb(server)), crashing: Arc::default() })
     }
 
     async fn database(&self, name: &'static str) -> anyhow::Result<String> {
@@ -157,24 +159,17 @@ impl Server {
 
     /// Kills the server and starts it again.
     pub(crate) async fn crash(&self, down: Duration) -> anyhow::Result<()> {
+        let _alone = self.crashing.lock().await;
         let daemon = Arc::clone(&self.daemon);
         tokio::task::spawn_blocking(move || daemon.kill()).await??;
         tokio::time::sleep(down).await;
         self.revive().await
     }
 
-    /// Starts the server if it does not run. Tries again, because another process may use its port for a moment.
+    /// Starts the server if it does not run.
     pub(crate) async fn revive(&self) -> anyhow::Result<()> {
-        let mut tries = 0;
-        loop {
-            let daemon = Arc::clone(&self.daemon);
-            match tokio::task::spawn_blocking(move || daemon.revive()).await? {
-                Ok(()) => return Ok(()),
-                Err(error) if tries == 20 => return Err(error).context(self.name),
-                Err(_busy) => tries += 1,
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        let daemon = Arc::clone(&self.daemon);
+        tokio::task::spawn_blocking(move || daemon.revive()).await?.context(self.name)
     }
 }
 
@@ -334,6 +329,8 @@ impl Stage {
             making_transfers.push(transferring(Kind::Service, name, seed, number, &directory, &given));
         }
         let applications = start(making_transfers)?;
+        let ready = futures::future::join_all(applications.iter().map(|child| child.up()));
+        tokio::time::timeout(START_MAX, ready).await.context("not all applications start in time")?;
         Ok(Self {
             tally,
             outages: Outages::default(),

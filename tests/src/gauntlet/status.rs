@@ -14,8 +14,8 @@ use pactum::Gid;
 
 /// The file's name, inside the process's directory.
 const NAME: &str = "status";
-/// Four numbers of up to ten digits, each followed by a space or a line end.
-const WIDTH: usize = 44;
+/// Three numbers of up to ten digits, each followed by a space or a line end.
+const WIDTH: usize = 33;
 /// A transaction whose end was not seen counts as in flight for this long. Counting too few is better than counting kills
 /// that met no transaction.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(15);
@@ -32,8 +32,6 @@ pub(crate) struct Status {
     pub(crate) open: u64,
     /// Violations of the protocol that the process has noticed.
     pub(crate) violations: u64,
-    /// Answers to an application.
-    pub(crate) answered: u64,
 }
 
 impl Status {
@@ -42,7 +40,7 @@ impl Status {
         let text = fs::read_to_string(directory.join(NAME)).unwrap_or_default();
         let mut numbers = text.split_whitespace().map(|number| number.parse().unwrap_or(0));
         let mut next = || numbers.next().unwrap_or(0);
-        Self { in_flight: next(), open: next(), violations: next(), answered: next() }
+        Self { in_flight: next(), open: next(), violations: next() }
     }
 }
 
@@ -157,8 +155,8 @@ impl Reporter {
     }
 
     fn write(&self, status: &Status) {
-        let Status { in_flight, open, violations, answered } = status;
-        let line = format!("{in_flight:>10} {open:>10} {violations:>10} {answered:>10}\n");
+        let Status { in_flight, open, violations } = status;
+        let line = format!("{in_flight:>10} {open:>10} {violations:>10}\n");
         debug_assert_eq!(line.len(), WIDTH);
         // If the disk is full, the file keeps the previous status.
         drop(self.file.write_all_at(line.as_bytes(), 0));

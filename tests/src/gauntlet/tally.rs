@@ -11,6 +11,7 @@ use pactum::Incarnation;
 
 use super::journal::now;
 use super::stage::Server;
+use super::targets::Counters;
 
 /// The kill of a coordinator, with all incarnations that it had.
 #[derive(Clone, Debug)]
@@ -34,6 +35,8 @@ pub(crate) struct LogFault {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
+    /// Commits that applications were told of.
+    pub(crate) committed: u64,
     /// SIGKILLs of coordinators, banks and applications.
     pub(crate) kills: u64,
     /// The same by crash point. `random`: at no crash point.
@@ -57,6 +60,29 @@ pub(crate) struct Counts {
     pub(crate) deaths: Vec<Death>,
     /// Unexpected events that are no violation.
     pub(crate) notes: Vec<String>,
+}
+
+impl Counts {
+    /// The counters of a run with these faults and so many transfers.
+    pub(super) fn counters(&self, transactions: u64, committed: u64) -> Counters {
+        let servers = |harm: &str| self.log_faults.iter().filter(|fault| fault.harm == harm).count() as u64;
+        Counters::from([
+            ("transactions", transactions),
+            ("committed", committed),
+            ("kills", self.kills),
+            ("kills_mid_commit", self.kills_mid_commit.values().sum()),
+            ("crash_points", self.kills_mid_commit.values().filter(|met| **met > 0).count() as u64),
+            ("postgres_kills", self.postgres_kills),
+            ("mariadb_kills", self.mariadb_kills),
+            ("pauses", self.pauses),
+            ("network_faults", self.network_faults),
+            ("server_faults", self.log_faults.len() as u64),
+            ("servers_killed", servers("killed")),
+            ("servers_paused", servers("paused")),
+            ("servers_cut_off", servers("cut off")),
+            ("servers_replaced", servers("replaced")),
+        ])
+    }
 }
 
 /// The counts, and a file that lists all faults.

@@ -4,6 +4,7 @@
 //! log cannot do without another one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use pactum_postgres_server::PostgresServer;
@@ -21,7 +22,7 @@ const AWAY_MILLISECONDS: std::ops::Range<u64> = 1_000..5_000;
 const BETWEEN_MILLISECONDS: std::ops::Range<u64> = 100..1_500;
 /// How often the votes are read.
 const LOOK: Duration = Duration::from_millis(200);
-/// A server that does not vote again after this time is reported.
+/// A server that does not vote again after this time is reported, and other faults wait for it.
 const RETURN_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,13 +81,12 @@ impl Attack {
     /// Waits until all servers vote on the transactions of all coordinators, or the run is to stop.
     async fn until_whole(&self, votes: &Votes) {
         let since = Instant::now();
-        let mut is_late = false;
         while !votes.are_all().await && self.rest(LOOK).await {
-            if !is_late && since.elapsed() > RETURN_MAX {
-                is_late = true;
+            if since.elapsed() > RETURN_MAX && !self.is_log_late.swap(true, Ordering::Relaxed) {
                 self.stage.tally.note("a server of the log did not get its votes back in time");
             }
         }
+        self.is_log_late.store(false, Ordering::Relaxed);
     }
 
     async fn harm(&self, place: usize, harm: Harm, time: Duration, dice: &mut Dice) -> anyhow::Result<()> {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use pactum::application::Standing;
 use pactum::error::Certainty;
 use pactum::{Branch, CommitError, Context, Outcome, Pactum, TransactionId};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::bank::Bank;
+use super::throttle::Throttle;
 use super::{Shared, ready};
 use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::dice::Dice;
@@ -22,11 +22,11 @@ use crate::process::ask_bank;
 
 /// The time limit of a transaction. Mostly longer than a takeover, so that few abort because a coordinator dies.
 const TIMEOUT_MILLISECONDS: std::ops::Range<u64> = 2_000..9_000;
-/// After this time a transfer probably waits for a process that is gone, and another one begins. Otherwise all transfers
-/// would soon wait for the same coordinator.
-const FRESH_FOR: Duration = Duration::from_millis(400);
+/// The least time between two transfers. Without optimisation the gauntlet runs beside other tests, and its length
+/// depends on the faults, so it leaves processor time to them.
+const GAP: Option<Duration> = if cfg!(debug_assertions) { Some(Duration::from_millis(100)) } else { None };
 /// Transfers at once, including those that wait for a process that is gone.
-const ALL_MAX: usize = if cfg!(debug_assertions) { 60 } else { 400 };
+const ALL_MAX: usize = if cfg!(debug_assertions) { 16 } else { 400 };
 
 /// What all transfers share.
 struct Application {
@@ -89,30 +89,23 @@ pub(super) async fn transfer(
     });
     ready(([127, 0, 0, 1], 0).into());
     let dice = Dice::new(arguments.seed);
-    let (all, fresh) = (Arc::new(Semaphore::new(all_max)), Arc::new(Semaphore::new(arguments.at_once)));
+    let throttle = Throttle::new(arguments.at_once, all_max);
     let mut transfers = JoinSet::new();
     for number in 0_u64.. {
-        let admitted =
-            async { (Arc::clone(&all).acquire_owned().await, Arc::clone(&fresh).acquire_owned().await) };
-        let admitted = tokio::select! {
+        if let Some(gap) = GAP {
+            tokio::time::sleep(gap).await;
+        }
+        let turn = tokio::select! {
             biased;
             () = shared.end.cancelled() => break,
-            admitted = admitted => admitted,
+            turn = throttle.turn() => turn,
         };
         while transfers.try_join_next().is_some() {}
         let application = Arc::clone(&application);
         // Each process has another seed, and so other keys.
         let key = format!("{}-{:x}-{number}", arguments.name, arguments.seed & 0xffff_ffff);
         let dice = dice.fork(number);
-        transfers.spawn(async move {
-            let (_all, fresh) = admitted;
-            let transfer = application.transfer(key, dice);
-            tokio::pin!(transfer);
-            if tokio::time::timeout(FRESH_FOR, &mut transfer).await.is_err() {
-                drop(fresh);
-                transfer.await;
-            }
-        });
+        transfers.spawn(turn.run(async move { application.transfer(key, dice).await }));
     }
     while let Some(ended) = transfers.join_next().await {
         ended?;
@@ -121,21 +114,21 @@ pub(super) async fn transfer(
 }
 
 impl Application {
-    async fn transfer(&self, key: String, mut dice: Dice) {
+    /// Returns whether it has committed.
+    async fn transfer(&self, key: String, mut dice: Dice) -> bool {
         let transfer = draw(key, &mut dice);
-        match transfer.shape {
+        let told = match transfer.shape {
             Shape::OneShot => self.one_shot(&transfer, &mut dice).await,
-            Shape::Interactive => {
-                if let Some(asked) = self.interactive(&transfer, &mut dice).await {
-                    *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some(asked);
-                }
-            }
+            Shape::Interactive => self.interactive(&transfer, &mut dice).await,
+        };
+        if dice.chance(3) {
+            self.ask_again().await;
         }
-        self.shared.reporter.update(|status| status.answered += 1);
-        if !dice.chance(3) {
-            return;
-        }
-        // A later question must have the same answer.
+        told == Told::Committed
+    }
+
+    /// A later question must have the same answer.
+    async fn ask_again(&self) {
         let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some((key, id, branches)) = asked
             && let Ok(Standing::Decided(outcome)) = self.pactum.outcome(id, branches).await
@@ -144,7 +137,7 @@ impl Application {
         }
     }
 
-    async fn one_shot(&self, transfer: &Transfer, dice: &mut Dice) {
+    async fn one_shot(&self, transfer: &Transfer, dice: &mut Dice) -> Told {
         let frozen = dice.chance(3).then(|| dice.place(2));
         let timeout = dice.time(TIMEOUT_MILLISECONDS);
         let mut submit = self.pactum.submit().name("transfer").label("key", &transfer.key).timeout(timeout);
@@ -158,11 +151,10 @@ impl Application {
         self.shared.reporter.began(mark);
         let answer = submit.await;
         self.shared.reporter.ended(mark);
-        self.answered(&transfer.key, None, answer);
+        self.answered(&transfer.key, None, answer)
     }
 
-    /// Returns the transaction if its commit was requested, so that it can be asked about later.
-    async fn interactive(&self, transfer: &Transfer, dice: &mut Dice) -> Option<Asked> {
+    async fn interactive(&self, transfer: &Transfer, dice: &mut Dice) -> Told {
         let key = &transfer.key;
         let timeout = dice.time(TIMEOUT_MILLISECONDS);
         let tx = match self.pactum.begin().name("transfer").label("key", key).timeout(timeout).await {
@@ -170,7 +162,7 @@ impl Application {
             Err(error) => {
                 self.journal.begun(transfer);
                 self.journal.answered(key, Told::Refused, None, &error.to_string());
-                return None;
+                return Told::Refused;
             }
         };
         self.journal.begun(transfer);
@@ -193,23 +185,25 @@ impl Application {
             // Even if the abort fails, the transaction cannot commit, since that was not requested.
             drop(tx.abort().await);
             self.journal.answered(key, Told::Aborted, Some(id), &problem);
-            return None;
+            return Told::Aborted;
         }
         let branches = tx.enlisted();
         self.journal.asked(key, id, &branches);
         self.shared.reporter.began(id.gid);
         let answer = tx.commit().await;
         self.shared.reporter.ended(id.gid);
-        self.answered(key, Some(id), answer);
-        Some((key.clone(), id, branches))
+        let told = self.answered(key, Some(id), answer);
+        *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some((key.clone(), id, branches));
+        told
     }
 
-    fn answered(&self, key: &str, id: Option<TransactionId>, answer: Result<Outcome, CommitError>) {
+    fn answered(&self, key: &str, id: Option<TransactionId>, answer: Result<Outcome, CommitError>) -> Told {
         match answer {
             Ok(outcome) => {
                 let text =
                     outcome.abort_reason().map(|reason| format!("{:?}: {}", reason.kind, reason.message));
                 self.journal.answered(key, told(&outcome), id, &text.unwrap_or_default());
+                told(&outcome)
             }
             Err(error) => {
                 let told = match error.certainty() {
@@ -217,6 +211,7 @@ impl Application {
                     Certainty::MayHaveHappened | Certainty::ContractBroken => Told::Unknown,
                 };
                 self.journal.answered(key, told, id.or(error.id()), &error.to_string());
+                told
             }
         }
     }
