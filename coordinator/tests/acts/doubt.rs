@@ -10,7 +10,7 @@ use uuid::Uuid;
 use v1::BranchPresence as Presence;
 
 use super::Scene;
-use super::common::acts::{self, digits, refusal};
+use crate::common::acts::{self, digits, refusal};
 
 /// A log with one doubted incarnation, which left a prepared branch at `bank-b`.
 async fn doubted() -> (Scene, Incarnation, v1::TransactionId) {

@@ -8,9 +8,9 @@ use pactum_proto::v1;
 use pactum_proto::v1::act::Act;
 use v1::BranchPresence as Presence;
 
-use super::common::acts::{self, code, refusal};
-use super::common::{soon, until};
 use super::{Scene, config};
+use crate::common::acts::{self, code, refusal};
+use crate::common::{soon, until};
 
 #[tokio::test]
 async fn a_retry_has_unfinished_branches_tried_at_once() {

@@ -10,9 +10,9 @@ use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use tonic::Code;
 
-use super::common::database::Database;
-use super::common::{Node, acts, soon};
 use super::{Scene, config};
+use crate::common::database::Database;
+use crate::common::{Node, acts, soon};
 
 #[tokio::test]
 async fn heuristic_outcomes_are_listed_newest_first_page_by_page() {

@@ -12,9 +12,9 @@ use v1::BranchOutcome::{HeuristicAborted, HeuristicCommitted, HeuristicMixed, Un
 use v1::BranchPresence as Presence;
 
 use super::Scene;
-use super::common::acts::{self, code, digits, refusal};
-use super::common::database::Overrules;
-use super::common::{soon, until};
+use crate::common::acts::{self, code, digits, refusal};
+use crate::common::database::Overrules;
+use crate::common::{soon, until};
 
 /// The decision for the prepared branch of `bank-b`.
 #[derive(Clone, Copy, Debug)]

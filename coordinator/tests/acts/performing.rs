@@ -8,9 +8,9 @@ use pactum_proto::v1;
 use v1::BranchPresence as Presence;
 
 use super::Scene;
-use super::common::acts::{self, code, refusal};
-use super::common::database::Overrules;
-use super::common::{soon, until};
+use crate::common::acts::{self, code, refusal};
+use crate::common::database::Overrules;
+use crate::common::{soon, until};
 
 #[tokio::test]
 async fn the_audit_tells_who_did_what_why_and_how_it_was_before_and_after() {

@@ -7,8 +7,8 @@ use tonic::Code;
 use v1::BranchPresence as Presence;
 
 use super::Scene;
-use super::common::acts::{self, code, digits, refusal};
-use super::common::until;
+use crate::common::acts::{self, code, digits, refusal};
+use crate::common::until;
 
 #[tokio::test]
 async fn a_plan_says_what_is_known_what_would_be_done_and_by_which_command() {

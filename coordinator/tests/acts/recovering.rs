@@ -7,9 +7,9 @@ use pactum_proto::v1;
 use v1::BranchPresence as Presence;
 
 use super::Scene;
-use super::common::acts;
-use super::common::database::Overrules;
-use super::common::until;
+use crate::common::acts;
+use crate::common::database::Overrules;
+use crate::common::until;
 
 /// Starts to overrule `bank-b`'s branch, and kills the coordinator while it waits for the answer. Returns the other
 /// coordinator, before that has noticed.

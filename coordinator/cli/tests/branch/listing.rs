@@ -2,7 +2,7 @@
 
 use super::gid;
 use super::scene::Scene;
-use super::support::{assert_exit, stdout, until};
+use crate::support::{assert_exit, stdout, until};
 
 #[test]
 fn the_list_shows_who_waits_and_what_is_locked() {

@@ -4,7 +4,7 @@ use pactum_postgres_server::PostgresServer;
 
 use super::gid;
 use super::scene::Scene;
-use super::support::{Coordinator, assert_exit, run, serve, stderr, stdout};
+use crate::support::{Coordinator, assert_exit, run, serve, stderr, stdout};
 
 #[test]
 fn branches_of_a_former_cluster_are_listed_and_can_be_ended_although_its_log_is_gone() {

@@ -5,7 +5,7 @@ use pactum_core::outcome::{Decision, HeuristicOutcome};
 
 use super::gid;
 use super::scene::Scene;
-use super::support::{assert_exit, stderr, stdout};
+use crate::support::{assert_exit, stderr, stdout};
 
 /// Law 11.
 #[test]

@@ -5,9 +5,9 @@
 //! AC1 and I6 do not apply to a branch that a person ended by hand. D8 does: its outcome is kept
 //! beside the decision and reported.
 
-use pactum_core_checked::id::Branch;
 use pactum_core_checked::outcome::Decision;
 use pactum_core_checked::participant::BranchKey;
+use smallvec::SmallVec;
 
 use super::database::Database;
 use super::{Held, Reported, World};
@@ -18,28 +18,33 @@ pub fn broken(world: &World) -> Option<String> {
         return Some(what.clone());
     }
     (0..world.transactions.len()).find_map(|number| {
-        let held = Ends::of(world, number);
+        let branches = &stored(world, number);
+        let held = Ends::of(branches);
         ended_alike(held)
-            .or_else(|| committed_once(world, number))
-            .or_else(|| refusals_hold(world, number))
+            .or_else(|| committed_once(branches))
+            .or_else(|| refusals_hold(branches))
             .or_else(|| one_outcome_reported(world, number))
             .or_else(|| reported_truly(world, number, held))
             .or_else(|| decided_once(world, number))
             .or_else(|| logged_before_committed(world, number, held))
-            .or_else(|| kept_until_finished(world, number))
-            .or_else(|| heuristics_are_kept(world, number))
+            .or_else(|| kept_until_finished(world, number, branches))
+            .or_else(|| heuristics_are_kept(world, number, branches))
             .map(|what| format!("transaction {number}: {what}"))
     })
 }
 
-/// The database of each of its branches.
-fn databases(world: &World, number: usize) -> impl Iterator<Item = (&Branch, BranchKey, &Database)> {
+/// A branch, its database, and its state there.
+type Stored<'a> = (BranchKey, &'a Database, Option<&'a Held>);
+
+/// Looks up a transaction's branches once for all invariants.
+fn stored(world: &World, number: usize) -> SmallVec<[Stored<'_>; 4]> {
     let transaction = &world.transactions[number];
-    transaction.branches.iter().filter_map(|branch| {
+    let found = transaction.branches.iter().filter_map(|branch| {
         let node = world.participants.iter().find(|node| node.resource() == &branch.resource)?;
         let key = BranchKey { id: transaction.id, branch: branch.id };
-        Some((branch, key, &node.database))
-    })
+        Some((key, &node.database, node.database.branches.get(&key)))
+    });
+    found.collect()
 }
 
 /// How the branches have ended in their databases, without those that a person ended.
@@ -51,10 +56,10 @@ struct Ends {
 }
 
 impl Ends {
-    fn of(world: &World, number: usize) -> Self {
+    fn of(branches: &[Stored<'_>]) -> Self {
         let mut ends = Self::default();
-        for (_, key, database) in databases(world, number) {
-            match database.branches.get(&key) {
+        for &(key, database, held) in branches {
+            match held {
                 Some(Held::Prepared(_)) | None => {}
                 Some(_) if database.by_hand.contains(&key) => {}
                 Some(Held::Committed(_)) => ends.committed = true,
@@ -72,18 +77,18 @@ fn ended_alike(ends: Ends) -> Option<String> {
 }
 
 /// H3, law 1: only one execution of a branch is ever committed.
-fn committed_once(world: &World, number: usize) -> Option<String> {
-    let twice = databases(world, number).any(|(_, key, database)| {
-        let again = matches!(database.branches.get(&key), Some(Held::Committed(_)));
+fn committed_once(branches: &[Stored<'_>]) -> Option<String> {
+    let twice = branches.iter().any(|&(key, database, held)| {
+        let again = matches!(held, Some(Held::Committed(_)));
         again && database.earlier.contains_key(&key) && !database.by_hand.contains(&key)
     });
     twice.then(|| "H3: two executions of one branch are committed".into())
 }
 
 /// AC3, C11: an execution that its resource refused is never committed.
-fn refusals_hold(world: &World, number: usize) -> Option<String> {
-    let committed = databases(world, number).any(|(_, key, database)| {
-        matches!(database.branches.get(&key), Some(Held::Committed(work)) if database.refused.contains(work))
+fn refusals_hold(branches: &[Stored<'_>]) -> Option<String> {
+    let committed = branches.iter().any(|&(key, database, held)| {
+        matches!(held, Some(Held::Committed(work)) if database.refused.contains(work))
             && !database.by_hand.contains(&key)
     });
     committed.then(|| "AC3: a branch that voted no is committed".into())
@@ -134,31 +139,29 @@ fn logged_before_committed(world: &World, number: usize, ends: Ends) -> Option<S
 
 /// I2: a commit that counts as finished, or is forgotten, has no prepared branch, except for branches that
 /// reappeared (D5).
-fn kept_until_finished(world: &World, number: usize) -> Option<String> {
+fn kept_until_finished(world: &World, number: usize, branches: &[Stored<'_>]) -> Option<String> {
     let gid = world.transactions[number].id.gid;
-    let over = world.log.finished.contains(&gid) || gid <= world.log.floor;
-    let prepared = databases(world, number).any(|(_, key, database)| {
+    let over = || world.log.finished.contains(&gid) || gid <= world.log.floor;
+    let prepared = branches.iter().any(|&(key, database, held)| {
         // Only the decided execution counts (H3).
         let decided = !database.earlier.contains_key(&key)
             && !database.reappeared.contains(&key)
             && !database.by_hand.contains(&key);
-        decided && matches!(database.branches.get(&key), Some(Held::Prepared(_)))
+        decided && matches!(held, Some(Held::Prepared(_)))
     });
-    (over && prepared && world.logged_commit(number))
+    (prepared && over() && world.logged_commit(number))
         .then(|| "I2: counted as finished while a branch is prepared".into())
 }
 
 /// D8, law 11: what a person did against a commit is still known when the commit is finished.
-fn heuristics_are_kept(world: &World, number: usize) -> Option<String> {
+fn heuristics_are_kept(world: &World, number: usize, branches: &[Stored<'_>]) -> Option<String> {
     let gid = world.transactions[number].id.gid;
-    if !world.log.finished.contains(&gid) || !world.logged_commit(number) {
-        return None;
-    }
-    let hidden = databases(world, number).any(|(branch, key, database)| {
+    let hidden = branches.iter().any(|&(key, database, held)| {
         database.by_hand.contains(&key)
-            && database.branches.get(&key) == Some(&Held::Aborted)
+            && held == Some(&Held::Aborted)
             && !database.earlier.contains_key(&key)
-            && !world.log.heuristics.contains_key(&(gid, branch.id))
+            && !world.log.heuristics.contains_key(&(gid, key.branch))
     });
-    hidden.then(|| "D8: a branch rolled back by hand is hidden".into())
+    (hidden && world.log.finished.contains(&gid) && world.logged_commit(number))
+        .then(|| "D8: a branch rolled back by hand is hidden".into())
 }
