@@ -1,0 +1,104 @@
+"""Runs the long checks: some hours on two cores. Each layer's run is written to tests/record.json."""
+
+import argparse
+import subprocess
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import counters
+import record
+import workspace
+
+CORE = ("proto/core",)
+ALL = (".", ":!*.md", ":!docs", f":!{record.RECORD}")
+
+TEST = f"cargo test {' '.join(workspace.EVERYTHING)} --test"
+LARGE = "PACTUM_SCALE=full"
+ALOUD = "-- --nocapture --test-threads 1"
+GAUNTLET = f"{LARGE} cargo run --locked --release -p pactum-tests --bin gauntlet --"
+
+
+@dataclass(frozen=True)
+class Layer:
+    """A long check."""
+
+    about: str
+    #: For the shell.
+    command: str
+    #: A recorded run is stale once one of these paths changes.
+    sources: Sequence[str] = ALL
+
+
+LAYERS = {
+    "exhaustive": Layer("the model checker on the protocol", f"{LARGE} {TEST} exhaustive {ALOUD}", CORE),
+    "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}", CORE),
+    "simulation": Layer("the simulator on the protocol", f"{LARGE} {TEST} simulation {ALOUD}", CORE),
+    "full_stack": Layer(
+        "SDK and coordinator in simulated time",
+        f"{LARGE} cargo test --locked --release -p pactum-simulation --test full_stack {ALOUD}",
+    ),
+    "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::"),
+    "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json"),
+    "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),
+    "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
+    "package": Layer("the published crates and the Debian package", "tests/checks/package"),
+    "features": Layer("each crate alone, with each feature", "tests/checks/features"),
+    "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),
+    "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
+    "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),
+    "versions": Layer("released programs together with this version", "tests/checks/versions"),
+    "interface": Layer("breaking changes of the libraries", "tests/checks/interface"),
+}
+
+
+def show_record() -> None:
+    """Prints the last run of each layer."""
+    print(f"\nEarlier runs of tests/full, from {record.RECORD}. They count for nothing here.")
+    for name, layer in LAYERS.items():
+        print(f"{name:<20} {record.describe(name, layer.sources)}")
+
+
+def run(name: str, layer: Layer) -> bool:
+    """Runs and records a layer. Returns whether it has passed."""
+    print(f"\n$ {layer.command}")
+    sources, began = record.digest(layer.sources), time.monotonic()
+    with workspace.scratch(in_memory=False) as environment:
+        status = subprocess.call(layer.command, shell=True, env=environment)
+        sums = counters.executed(Path(environment["PACTUM_EVIDENCE"]).read_text(), name)
+    problems = counters.judge(name, sums, full=True)
+    passed, seconds = not status and not problems, time.monotonic() - began
+    print(*problems, f"{name}: {'ok' if passed else 'FAILED'} after {seconds:.0f} s", sep="\n")
+    if sources and sources == record.digest(layer.sources):
+        record.write(name, sources, passed=passed, seconds=seconds, counters=sums)
+    else:
+        print("The run is not recorded: its sources are not those of a commit.")
+    return passed
+
+
+def main() -> int:
+    """Returns the exit status."""
+    layers = "layers:\n" + "\n".join(f"  {name:<20}{layer.about}" for name, layer in LAYERS.items())
+    parser = argparse.ArgumentParser(
+        "tests/full", description=__doc__, epilog=layers, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("layers", nargs="*", metavar="LAYER", help="default: all")
+    parser.add_argument("--status", action="store_true", help="only show the recorded runs, and which are stale")
+    arguments = parser.parse_args()
+    names = arguments.layers or list(LAYERS)
+    if unknown := [name for name in names if name not in LAYERS]:
+        parser.error(f"there is no layer {unknown[0]}\n\n{layers}")
+    if arguments.status:
+        show_record()
+        return 0
+    if subprocess.call("tests/install"):
+        return 1
+    failed = [name for name in names if not run(name, LAYERS[name])]
+    print("", *(f"FAILED: {name}" for name in failed), sep="\n")
+    print(f"{len(names) - len(failed)} passed, {len(failed)} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    workspace.exit_with(main)

@@ -1,0 +1,117 @@
+"""Runs commands side by side, and judges what they print."""
+
+import contextlib
+import enum
+import os
+import re
+import signal
+import subprocess
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+
+#: After so many seconds a job counts as hanging. One that only computes may be starved, and gets four times as long.
+HANGS_AFTER = 900
+
+
+class Lane(enum.Enum):
+    """What a job asks of the machine. Each lane runs its jobs in order, beside the other lanes."""
+
+    #: Mostly waits for servers and timers.
+    WAITS = enum.auto()
+    #: Puts real processes under load. Two of them would starve each other's leases and deadlines.
+    LOADS = enum.auto()
+    #: Needs no real time, and so gets the processor time that the others leave.
+    COMPUTES = enum.auto()
+
+
+#: How many jobs of each lane run at once.
+WIDTH = {Lane.WAITS: min(CORES + 1, 8), Lane.LOADS: 1, Lane.COMPUTES: 2}
+
+
+@dataclass(frozen=True)
+class Job:
+    """One process."""
+
+    name: str
+    command: Sequence[str]
+    lane: Lane = Lane.COMPUTES
+    directory: Path = Path()
+    #: How many tests it must report at least.
+    tests: int = 0
+
+
+@dataclass(frozen=True)
+class Result:
+    """How a job has ended."""
+
+    job: Job
+    status: int
+    output: str
+    seconds: float = 0.0
+
+    def count(self, what: str) -> int:
+        """The number of tests that Rust's harness reports as `passed`, `failed` or `ignored`."""
+        return sum(map(int, re.findall(rf"^test result: .* (\d+) {what};", self.output, re.MULTILINE)))
+
+    @property
+    def problem(self) -> str | None:
+        """Why the job has failed, if it has."""
+        if self.status:
+            return f"exit status {self.status}"
+        ignored = self.count("ignored")
+        if ignored > len(re.findall(r"ignored, tests/full \w+", self.output)):
+            return 'a test is ignored; only #[ignore = "tests/full LAYER"] is allowed'
+        if (reported := self.count("passed") + ignored) < self.job.tests:
+            return f"only {reported} of {self.job.tests} tests ran"
+        return None
+
+
+class _Running:
+    """A job's process, in a process group of its own."""
+
+    def __init__(self, job: Job, logs: Path, environment: Mapping[str, str]) -> None:
+        self.job, self.began = job, time.monotonic()
+        self.log = logs / f"{job.name.replace('/', '.')}.log"
+        nice = ["nice", "-n", "19" if job.lane is Lane.COMPUTES else "0"]
+        with self.log.open("w") as log:
+            self.process = subprocess.Popen(
+                [*nice, *job.command], cwd=job.directory, env=environment, stdout=log, stderr=log, preexec_fn=os.setpgrp
+            )
+
+    def result(self) -> Result | None:
+        seconds, remark = time.monotonic() - self.began, ""
+        if self.process.poll() is None:
+            if seconds < HANGS_AFTER * (4 if self.job.lane is Lane.COMPUTES else 1):
+                return None
+            self.kill()
+            remark = f"\nkilled, since it had not ended after {seconds:.0f} s\n"
+        return Result(self.job, self.process.returncode, self.log.read_text(errors="replace") + remark, seconds)
+
+    def kill(self) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+
+
+def run(jobs: Sequence[Job], logs: Path, environment: Mapping[str, str]) -> Iterator[Result]:
+    """Runs each job once, and yields the results as they come. The output goes to a file in `logs`."""
+    waiting = list(jobs)
+    running: list[_Running] = []
+    try:
+        while waiting or running:
+            for job in list(waiting):
+                if sum(other.job.lane is job.lane for other in running) < WIDTH[job.lane]:
+                    waiting.remove(job)
+                    running.append(_Running(job, logs, environment))
+            time.sleep(0.1)
+            for one in list(running):
+                if result := one.result():
+                    running.remove(one)
+                    yield result
+    finally:
+        for one in running:
+            one.kill()

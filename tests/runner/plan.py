@@ -1,0 +1,86 @@
+"""The jobs of tests/run, their groups and their lanes.
+
+A job is a check, a test program, or a module of a crate's test program, such as `system/takeover`. Each module runs as
+a process of its own, so that its tests share servers only with each other.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from jobs import Job, Lane
+from workspace import EVERYTHING, Program
+
+#: A job belongs to the first group that has a pattern for it.
+GROUPS = {
+    "lints": ["lints/*"],
+    "docs": ["docs/*"],
+    "models": ["checks/*"],
+    "core": ["core/*", "proto/*", "wire/*"],
+    "simulation": ["simulation/*"],
+    "log": ["coordinator/decision_log_*", "system/log_*", "system/sql_mutants"],
+    "console": ["*/console", "console/*"],
+    "coordinator": ["coordinator/*"],
+    "sdk": ["*sdk/*"],
+    "python": ["system/python_sdk", "system/other_language", "cli/plain_http"],
+    "conformance": ["*/conformance", "conformance/*"],
+    "bench": ["cli/bench_*", "bench/*"],
+    "cli": ["cli/*", "terminal/*"],
+    "gauntlet": ["system/*gauntlet", "system/rolling_kill"],
+    "system": ["system/*"],
+    "examples": ["examples/*"],
+    "tools": ["*"],
+}
+
+#: The tests of two lanes. All others wait.
+COMPUTES = ["checks/*", "simulation/full_stack"]
+LOADS = [*GROUPS["gauntlet"], "cli/bench_*"]
+
+#: The longest jobs. They begin first, so that none of them runs alone at the end.
+FIRST = ["system/conformance", "*/decision_log_majority", "system/python_sdk", "sdk/*_resource"]
+
+
+def matches(name: str, patterns: Iterable[str]) -> bool:
+    """Whether a job's name fits one of the patterns."""
+    return any(fnmatchcase(name, pattern) for pattern in patterns)
+
+
+def group(name: str) -> str:
+    """A job's group."""
+    return next(group for group, patterns in GROUPS.items() if matches(name, patterns))
+
+
+def is_selected(name: str, word: str) -> bool:
+    """Whether a word of the command line asks for this job."""
+    return group(name) != "lints" if word == "tests" else word == group(name) or fnmatchcase(name, word)
+
+
+def checks(python: Path) -> list[Job]:
+    """The jobs that need no test program. `python` is the folder with the programs of the Python environment."""
+    ruff, mypy = str(python / "ruff"), [str(python / "mypy"), "--strict", "--cache-dir", str(python.parent / "mypy")]
+    interpreter = [str(python / "python"), "-B"]
+    return [
+        Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),
+        Job("lints/ruff", [ruff, "check", "--no-cache"]),
+        Job("lints/ruff_format", [ruff, "format", "--check", "--no-cache"]),
+        Job("lints/mypy_sdk", [*mypy, "src"], directory=Path("participant-sdk/python")),
+        Job("lints/mypy_runner", [*mypy, "--exclude", "test_", "."], directory=Path("tests/runner")),
+        Job("lints/references", [*interpreter, "tests/runner/references.py"]),
+        Job("lints/clippy", ["cargo", "clippy", *EVERYTHING, "--all-targets", "--", "-D", "warnings"]),
+        Job("lints/rustdoc", ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", *EVERYTHING, "--no-deps"]),
+        Job("docs/examples", ["cargo", "test", *EVERYTHING, "--doc", "--no-fail-fast"], tests=1),
+        Job("runner/unit", [*interpreter, "-m", "unittest"], directory=Path("tests/runner")),
+    ]
+
+
+def tests(program: Program) -> Iterator[Job]:
+    """The jobs that together run each test of the program once."""
+    parts = defaultdict(list)
+    for test in program.tests():
+        parts[f"{program.name}/{test.split('::')[0]}" if "/" not in program.name else program.name].append(test)
+    for name, names in parts.items():
+        lane = Lane.COMPUTES if matches(name, COMPUTES) else Lane.LOADS if matches(name, LOADS) else Lane.WAITS
+        threads = 3 if lane is Lane.WAITS else 1
+        command = [program.path, f"--test-threads={threads}", "--exact", *names]
+        yield Job(name, command, lane, program.directory, len(names))

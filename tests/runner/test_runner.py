@@ -1,0 +1,77 @@
+"""The runner must fail when something is wrong."""
+
+import os
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+import counters
+import full
+import jobs
+import ordinary
+import record
+import references
+
+
+def ended(passed, ignored=0, before="", status=0):
+    output = f"{before}\ntest result: ok. {passed} passed; 0 failed; {ignored} ignored; 0 measured; 7 filtered out\n"
+    return jobs.Result(jobs.Job("a/b", [], tests=12), status, output)
+
+
+def commit():
+    settings = "-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
+    subprocess.check_call(f"git init -q && git add . && git {settings} commit -q -m test", shell=True)
+
+
+class Runner(unittest.TestCase):
+    def setUp(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.addCleanup(os.chdir, Path.cwd())
+        os.chdir(folder.name)
+        Path("tests").mkdir()
+        counters.GATE.write_text("# minimums\nlayer.kills 2 5\n")
+
+    def test_each_test_must_pass_or_be_left_to_the_full_run(self):
+        for good in ended(12), ended(11, 1, "test a ... ignored, tests/full mysql"):
+            self.assertEqual(ordinary.report([good], []), 0)
+        for bad in ended(11), ended(11, 1, "test a ... ignored"), ended(12, status=-6):
+            self.assertEqual(ordinary.report([ended(12), bad], []), 1)
+        self.assertEqual(ordinary.report([ended(12)], ["too few kills"]), 1)
+
+    def test_jobs_that_hang_or_cannot_start_fail(self):
+        bad = [jobs.Job("hangs", ["sleep", "600"]), jobs.Job("absent", ["./absent"])]
+        with mock.patch("jobs.HANGS_AFTER", 0.1):
+            self.assertEqual([bool(result.problem) for result in jobs.run(bad, Path(), os.environ)], [True, True])
+
+    def test_a_layer_that_counted_nothing_fails_whatever_is_on_record(self):
+        record.write("layer", "", passed=True, seconds=1, counters={"kills": 9})
+        _, problems = ordinary.run([], Path(), is_whole=True)
+        self.assertEqual(problems, ["layer.kills is 0, and tests/gate.txt asks for 2"])
+        self.assertFalse(full.run("layer", full.Layer("", "true")))
+
+    def test_a_recorded_run_is_stale_once_its_sources_change(self):
+        layer = full.Layer("", 'printf "layer kills 2\\nlayer kills 3\\n" >>"$PACTUM_EVIDENCE"', ["source"])
+        Path("source").write_text("one")
+        self.assertTrue(full.run("layer", layer))
+        self.assertEqual(record.describe("layer", layer.sources), "no run", "nothing was committed")
+        commit()
+        self.assertTrue(full.run("layer", layer))
+        commit()
+        self.assertIn("current", record.describe("layer", layer.sources))
+        Path("source").write_text("two")
+        self.assertIn("STALE", record.describe("layer", layer.sources))
+        commit()
+        self.assertIn("STALE", record.describe("layer", layer.sources))
+        self.assertFalse(full.run("layer", full.Layer("", f"{layer.command}; false", layer.sources)))
+        self.assertIn("FAILED", record.describe("layer", layer.sources))
+
+    def test_forgotten_files_and_renamed_tests_are_found(self):
+        Path("Cargo.toml").write_text('[[test]]\nname = "apart"\n')
+        for name, text in {"main": "mod used;\n// mod lost;\n", "used": "fn here()", "apart": "", "lost": ""}.items():
+            Path(f"tests/{name}.rs").write_text(text)
+        self.assertEqual([problem.split()[0] for problem in references.unlisted(Path())], ["tests/lost.rs"])
+        Path("page.md").write_text("[`here`][a] [`gone`][a] [`here`][b]\n\n[a]: tests/used.rs\n")
+        self.assertEqual(len(list(references.missing(Path("page.md")))), 2)
