@@ -119,3 +119,16 @@ async fn a_closing_does_not_pass_over_a_commit_that_it_sees() {
     }
     assert_eq!(write(&fixture.log, own, &abort(old, gid(1))).await, lost_to(&commits[0]));
 }
+
+#[tokio::test]
+async fn a_release_keeps_an_abort_that_survives() {
+    let (fixture, old, _) = committed(1).await;
+    let closed = abort(old, gid(2));
+    assert_eq!(write(&fixture.log, old, &closed).await, ProposalResult::Won);
+    on_all(&fixture, old, "SELECT count(*) = 1 FROM pactum.decisions WHERE ballot > 0").await;
+    let (fixture, _) = lose_two(fixture).await;
+    assert_eq!(fixture.log.release(Release::All, "two were lost").await.unwrap(), 1);
+    fixture.away(2);
+    let found = look_up(&fixture.log, &[closed.record.id]).await;
+    assert_eq!(found, [LookUpResult::Stands(Box::new(closed.record))]);
+}

@@ -3,7 +3,7 @@
 //! Afterwards servers without a record can abort a transaction. So first they get what the others still have:
 //!
 //! 1. Every server ends the incarnation, and binds its vote to the present servers. What lost ones had promised is void.
-//! 2. If any server holds a commit, the record of the highest ballot is copied to all. So is the highest floor.
+//! 2. Of each transaction, the record of the highest ballot is copied to all. So is the highest floor.
 //! 3. Every server votes again.
 //!
 //! It needs all servers, and can be repeated. `proto/core/checks/tests/majority/release.rs` has a model of it.
@@ -65,6 +65,7 @@ pub(super) async fn release(
             server.ask(|log| async move { log.end_all(identity, vec![owner]).await }).await?;
         }
     }
+    copy_aborts(servers, &all, &owners).await?;
     copy_floor(servers).await?;
     for owner in owners.iter().copied() {
         for (server, identity) in each() {
@@ -137,6 +138,31 @@ async fn copy(
         server.ask(|log| async move { log.copy_commits(identity, owner, records, unfinished).await }).await?;
     }
     copying::remove_stragglers(servers, aborted).await
+}
+
+/// An abort may have replaced a commit that a slow closing has read before, and still wants to write. Call this after the
+/// commits were copied, so that an abort which lost against one is gone.
+async fn copy_aborts(
+    servers: &Servers,
+    all: &[String],
+    owners: &BTreeSet<Incarnation>,
+) -> Result<(), DecisionLogError> {
+    for from in servers.all() {
+        let mut next = Some(Gid::NIL);
+        while let Some(after) = next {
+            let owners: Vec<Incarnation> = owners.iter().copied().collect();
+            let (aborts, end) = from.ask(|log| async move { log.aborts_of(owners, after).await }).await?;
+            for (owner, aborts) in aborts {
+                for to in servers.all() {
+                    let (identity, aborts) = (all[to.place()].clone(), aborts.clone());
+                    to.ask(|log| async move { log.copy_commits(identity, owner, aborts, Vec::new()).await })
+                        .await?;
+                }
+            }
+            next = end;
+        }
+    }
+    Ok(())
 }
 
 /// A commit that was deleted below one server's floor must not be aborted by the others.

@@ -71,6 +71,17 @@ SELECT d.gid, d.number, d.decision, d.reason_kind, d.reason_message, d.branches,
        d.number <= coalesce((SELECT p.finished_through FROM pactum.progress p WHERE p.incarnation = $1), 0) AS is_marked
 FROM pactum.decisions d WHERE d.incarnation = $1 AND d.number > 0 AND d.number > $2 ORDER BY d.number LIMIT $3";
 
+/// `$1` after this gid. Aborts have no index, so they are searched in parts of the table. This is the end of the next one.
+const PART_END: &str = "SELECT gid FROM pactum.decisions WHERE gid > $1 ORDER BY gid OFFSET 10000 LIMIT 1";
+
+/// `$1` incarnations, `$2` after this gid, `$3` up to this one.
+const ABORTS: &str = "\
+SELECT gid, incarnation, number, decision, reason_kind, reason_message, branches, details, format,
+       coalesce(ballot, 0) AS ballot, (extract(epoch FROM decided_at) * 1000000)::int8 AS decided_micros,
+       false AS is_straggler, false AS is_marked
+FROM pactum.decisions
+WHERE gid > $2 AND gid <= $3 AND incarnation = ANY ($1::uuid[]) AND number = 0 AND reason_kind <> 'promise'";
+
 /// `$1` incarnation, `$2` gids, `$3` numbers, `$4` branches, `$5` details, `$6` formats, `$7` ballots, `$8` times, `$9`
 /// decisions, `$10` and `$11` reasons. The records stand, so it does not matter what was promised.
 const COPY: &str = "\
@@ -122,7 +133,7 @@ pub(in crate::decision_log) struct History {
     pub(in crate::decision_log) coordinators: BTreeMap<Incarnation, Known>,
 }
 
-/// A commit as a server has it.
+/// A commit as a server has it. A release copies aborts in the same form.
 #[derive(Clone, Debug)]
 pub(in crate::decision_log) struct StoredCommit {
     pub(in crate::decision_log) gid: Gid,
@@ -257,7 +268,35 @@ impl PostgresLog {
             .await
     }
 
-    /// Stores commits that stand, or the aborts that they lost against, and lists some of them as stragglers.
+    /// The aborts of these coordinators in the next part of the log, and the end of that part unless it is the last.
+    pub(in crate::decision_log) async fn aborts_of(
+        &self,
+        which: Vec<Incarnation>,
+        after: Gid,
+    ) -> Result<(BTreeMap<Incarnation, Vec<StoredCommit>>, Option<Gid>), DecisionLogError> {
+        self.listings
+            .run(move |session| {
+                Box::pin(async move {
+                    let statement = sqlx::query_scalar::<_, Uuid>(PART_END).bind(*after.as_uuid());
+                    let statement = statement.fetch_optional(&mut session.connection);
+                    let end = session.notices.watch(session.limit, statement).await?;
+                    let statement = sqlx::query(ABORTS)
+                        .bind(incarnations(&which))
+                        .bind(*after.as_uuid())
+                        .bind(end.unwrap_or(Uuid::max()))
+                        .fetch_all(&mut session.connection);
+                    let mut aborts: BTreeMap<Incarnation, Vec<StoredCommit>> = BTreeMap::new();
+                    for row in &session.notices.watch(session.limit, statement).await? {
+                        let owner = Incarnation::from_uuid(get(row, "incarnation")?);
+                        aborts.entry(owner).or_default().push(StoredCommit::read(row)?);
+                    }
+                    Ok((aborts, end.map(Gid::from_uuid)))
+                })
+            })
+            .await
+    }
+
+    /// Stores records unless a higher ballot is here, and lists some of them as stragglers.
     pub(in crate::decision_log) async fn copy_commits(
         &self,
         server: String,

@@ -51,6 +51,8 @@ pub enum Fault {
     ForgottenByOne,
     /// A release gives the votes back without copying a commit that survives.
     ReleaseCopiesNothing,
+    /// A release copies an abort only if another server holds a commit.
+    ReleaseSkipsAborts,
     /// A release is content with the answers of a majority.
     ReleaseReadsMajority,
     /// A release copies a commit although an abort has a higher ballot.

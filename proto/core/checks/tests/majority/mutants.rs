@@ -2,6 +2,7 @@
 
 use crate::faults::Fault;
 use crate::guarantees::{FOUND, ONE_DECISION, RECOVERED, REMEMBERED};
+use crate::run::full;
 use crate::scope::{Scope, three};
 use crate::server::Owner;
 
@@ -76,4 +77,7 @@ fn faults_of_a_release_are_caught() {
         (Fault::FloorNotCopied, FOUND, Scope { floor: true, ..releases(&[]) }),
         (Fault::CopiedAsFinished, REMEMBERED, Scope { floor: true, ..releases(&[]) }),
     ]);
+    if full() {
+        check([(Fault::ReleaseSkipsAborts, ONE_DECISION, releases(&[1, 2]))]);
+    }
 }

@@ -1,7 +1,7 @@
 //! An operator releases an owner on which too few servers vote.
 //!
 //! 1. Every server ends the owner, and binds its vote to the present servers.
-//! 2. All of them are read. If one holds a commit, the record of the highest ballot is copied to all, and so is the floor.
+//! 2. All of them are read. The record of the highest ballot is copied to all, and so is the floor.
 //! 3. Each server votes again.
 //!
 //! The operator answers for a decision that no server has any more. So that case is left out.
@@ -93,8 +93,9 @@ impl State {
         let held: SmallVec<[_; 5]> = disks().map(|disk| disk.holds().map(wide)).collect();
         let commit = votes().find(|(_, record)| *record != Record::Abort);
         let vote = match choose(self.servers.len(), &held.iter().collect::<SmallVec<[_; 5]>>()) {
-            _ if commit.is_none() || scope.faults.has(Fault::ReleaseCopiesNothing) => None,
-            _ if scope.faults.has(Fault::ReleaseIgnoresBallots) => commit,
+            _ if commit.is_none() && scope.faults.has(Fault::ReleaseSkipsAborts) => None,
+            _ if scope.faults.has(Fault::ReleaseCopiesNothing) => None,
+            _ if scope.faults.has(Fault::ReleaseIgnoresBallots) && commit.is_some() => commit,
             Choice::Adopt(chosen) => votes().filter(|(_, record)| record == chosen).max(),
             Choice::Abort | Choice::Wait => None,
         };
