@@ -1,4 +1,4 @@
-//! No message shows the password of an address, and an address with an escaped password is accepted. Nothing connects.
+//! An address and its errors are shown without the password, and an escaped password is accepted. Nothing connects.
 //!
 //! The input is used as a whole address, and as a password in which each `*` stands for a part that is looked for.
 

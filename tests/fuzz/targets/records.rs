@@ -1,6 +1,7 @@
 //! A record of the decision log is read as it was written.
 //!
-//! The input is a row as in a dump: decision, kind of reason, message, branches and details, separated by tabs.
+//! The input is a row as in a dump: decision, kind of reason, message, branches and details, separated by tabs. Any
+//! text follows after one more tab.
 
 #![no_main]
 
@@ -10,10 +11,19 @@
 mod codec;
 
 use codec::DecisionColumns;
-use pactum_coordinator::decision_log::{DecisionLogError, LogEventKind, Proposal};
+use pactum_coordinator::decision_log::{DecisionLogError, Proposal};
 use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, Details};
 use pactum_core::vote::Evidence;
 use uuid::Uuid;
+
+/// Lets the codec compile: the real `from_name` is private, and decisions do not use it.
+enum LogEventKind {}
+
+impl LogEventKind {
+    fn from_name(_: &str) -> Option<Self> {
+        None
+    }
+}
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let text = String::from_utf8_lossy(bytes);
