@@ -14,4 +14,5 @@ mod participant;
 mod postgres_resource;
 mod proxy;
 mod released_interface;
+mod released_names;
 mod script;
