@@ -88,6 +88,18 @@ impl Application {
         self.submit_these(&numbers).await;
     }
 
+    /// The same while the clock stands still. On a slow machine they would otherwise look like a growing load, and some
+    /// would be shed.
+    async fn submit_at_once(&mut self, node: &Node, count: usize) {
+        let (open, begun) = (node.coordinator.transactions_open() + count, std::time::Instant::now());
+        tokio::time::pause();
+        self.submit(count).await;
+        while node.coordinator.transactions_open() < open && begun.elapsed() < crate::common::DEADLINE {
+            tokio::task::yield_now().await;
+        }
+        tokio::time::resume();
+    }
+
     /// Submits these transactions, for the first time or again.
     async fn submit_these(&self, numbers: &[usize]) {
         for some in numbers.chunks(512) {
@@ -164,7 +176,7 @@ async fn the_excess_is_shed_and_what_was_accepted_commits_when_the_log_goes_on()
     let branch = bank.enlist(&id, 1).await;
 
     node.log.faults().pause();
-    application.submit(FULL_PIPELINE).await;
+    application.submit_at_once(&node, FULL_PIPELINE).await;
     // One stream holds no more than this. Each further call is refused, with the time to wait.
     let excess = 1500;
     application.submit(excess).await;
@@ -262,7 +274,9 @@ async fn an_application_with_many_in_flight_is_not_shed_by_a_log_that_goes_on() 
     let node = start().await;
     let willing = willing(&node).await;
     let mut application = Application::start(&node).await;
-    application.submit(FULL_PIPELINE).await;
+    node.log.faults().pause();
+    application.submit_at_once(&node, FULL_PIPELINE).await;
+    node.log.faults().resume();
     let mut committed = 0;
     while committed < ALL {
         let answers = application.answers().await;
@@ -302,7 +316,8 @@ async fn an_identity_that_asks_for_too_much_does_not_harm_others() {
     node.speak_as(Some(&token("flood")));
     let mut flood = Application::start(&node).await;
     node.log.faults().pause();
-    flood.submit(FULL_PIPELINE + 1500).await;
+    flood.submit_at_once(&node, FULL_PIPELINE).await;
+    flood.submit(1500).await;
     until("the excess to be shed, by all shards", async || value(&node, SHED) == 1500).await;
 
     let begin = async || node.application().begin(v1::BeginRequest::default()).await;
@@ -328,7 +343,7 @@ async fn whoever_is_slow_to_answer_in_an_overload_is_not_told_again_at_once() {
     let id = node.draw().await;
     let branch = bank.enlist(&id, 1).await;
     node.log.faults().pause();
-    application.submit(FULL_PIPELINE).await;
+    application.submit_at_once(&node, FULL_PIPELINE).await;
     let excess = 1500;
     application.submit(excess).await;
     until("the excess to be shed, by all shards", async || value(&node, SHED) == excess as u64).await;

@@ -215,6 +215,9 @@ async fn f5_f6_a_backlog_is_paced_and_delays_neither_others_nor_what_is_new() {
     assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
     // Now it reads, on the same stream, which was never closed.
     let a = Committer::start(unread);
+    for count in (100..=2700).step_by(100) {
+        until("the next hundred commits", async || a.committed().len() >= count).await;
+    }
     until("every commit's end", async || unfinished(&log, dead).await == 0).await;
     assert_eq!(a.committed().len(), 2700);
     assert!(!a.task.is_finished());

@@ -29,7 +29,7 @@ class Lane(enum.Enum):
 
 
 #: How many jobs of each lane run at once.
-WIDTH = {Lane.WAITS: min(CORES + 1, 8), Lane.LOADS: 1, Lane.COMPUTES: 2}
+WIDTH = {Lane.WAITS: min(max(CORES, 2), 8), Lane.LOADS: 1, Lane.COMPUTES: 2}
 
 
 @dataclass(frozen=True)
@@ -71,16 +71,24 @@ class Result:
 
 
 class _Running:
-    """A job's process, in a process group of its own."""
+    """A job's process, in a session of its own.
+
+    Linux often divides processor time by session, and each process of PostgreSQL has one. Jobs in a common session
+    would together get as much as one of these.
+    """
 
     def __init__(self, job: Job, logs: Path, environment: Mapping[str, str]) -> None:
         self.job, self.began = job, time.monotonic()
         self.log = logs / f"{job.name.replace('/', '.')}.log"
-        nice = ["nice", "-n", "19" if job.lane is Lane.COMPUTES else "0"]
+        nice = "10" if job.lane is Lane.COMPUTES else "0"
+        command = ["nice", "-n", nice, *job.command]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
-                [*nice, *job.command], cwd=job.directory, env=environment, stdout=log, stderr=log, preexec_fn=os.setpgrp
+                command, cwd=job.directory, env=environment, stdout=log, stderr=log, start_new_session=True
             )
+        if job.lane is Lane.COMPUTES:
+            with contextlib.suppress(OSError):
+                Path(f"/proc/{self.process.pid}/autogroup").write_text(nice)
 
     def result(self) -> Result | None:
         seconds, remark = time.monotonic() - self.began, ""

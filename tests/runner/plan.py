@@ -35,7 +35,7 @@ GROUPS = {
 
 #: The tests of two lanes. All others wait.
 COMPUTES = ["checks/*", "simulation/full_stack"]
-LOADS = [*GROUPS["gauntlet"], "cli/bench_*"]
+LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = ["system/conformance", "*/decision_log_majority", "system/python_sdk", "sdk/*_resource"]
@@ -70,7 +70,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/clippy", ["cargo", "clippy", *EVERYTHING, "--all-targets", "--", "-D", "warnings"]),
         Job("lints/rustdoc", ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", *EVERYTHING, "--no-deps"]),
         Job("docs/examples", ["cargo", "test", *EVERYTHING, "--doc", "--no-fail-fast"], tests=1),
-        Job("runner/unit", [*interpreter, "-m", "unittest"], directory=Path("tests/runner")),
+        Job("runner/unit", [*interpreter, "-m", "unittest", "--buffer"], directory=Path("tests/runner")),
     ]
 
 

@@ -69,13 +69,15 @@ fn json(output: &Output) -> Value {
     serde_json::from_str(&stdout(output)).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// The findings of `pactum doctor` that are no `ok`: what they are about, and their level.
+/// The findings of `pactum doctor` that are no `ok`: what they are about, and their level. Without those that
+/// measure a time, and so depend on the machine.
 fn problems(doctor: &Output) -> Vec<(String, String)> {
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let document = json(doctor);
     let findings = document["findings"].as_array().unwrap().iter();
     findings
         .filter(|finding| finding["level"] != "ok" && text(&finding["about"]).starts_with("log"))
+        .filter(|finding| !["write latency", "clock"].iter().any(|it| text(&finding["what"]).starts_with(it)))
         .map(|finding| (text(&finding["about"]), text(&finding["level"])))
         .collect()
 }

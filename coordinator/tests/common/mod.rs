@@ -182,6 +182,7 @@ pub struct Participant {
     down: Streaming<Frame>,
     waiting: VecDeque<Down>,
     ended: Mutex<BTreeSet<Vec<u8>>>,
+    voted: Mutex<Vec<v1::Vote>>,
 }
 
 impl Participant {
@@ -225,6 +226,7 @@ impl Participant {
             down,
             waiting: VecDeque::new(),
             ended: Mutex::default(),
+            voted: Mutex::default(),
         };
         match participant.receive().await? {
             Some(Down::Welcome(welcome)) => participant.welcome = welcome,
@@ -270,6 +272,7 @@ impl Participant {
                 // Orders that we acknowledged may be repeated.
                 Some(Down::Commit(v1::Commit { id, .. }) | Down::Abort(v1::Abort { id, .. }))
                     if self.ended.lock().unwrap().contains(&id.as_ref().unwrap().gid) => {}
+                Some(Down::Prepare(prepare)) if self.has_answered(&prepare) => {}
                 Some(message) => return message,
                 None => panic!("the stream ended"),
             }
@@ -307,6 +310,8 @@ impl Participant {
                 }
                 // The order to abort may come before or after the refusal of an enlistment.
                 Down::Abort(_) | Down::Examine(_) => {}
+                // Repeated for an earlier transaction, which the test leaves without a vote.
+                Down::Prepare(prepare) if prepare.id.as_ref() != Some(id) => {}
                 other => panic!("an answer was expected, not {other:?}"),
             }
         }
@@ -331,7 +336,12 @@ impl Participant {
 
     pub async fn vote(&self, prepare: &v1::Prepare, vote: v1::vote::Vote) {
         let vote = v1::Vote { id: prepare.id.clone(), branch: prepare.branch.clone(), vote: Some(vote) };
+        self.voted.lock().unwrap().push(vote.clone());
         self.send(Up::Vote(vote)).await;
+    }
+
+    fn has_answered(&self, prepare: &v1::Prepare) -> bool {
+        self.voted.lock().unwrap().iter().any(|vote| vote.id == prepare.id && vote.branch == prepare.branch)
     }
 
     /// Waits for Prepare, and votes commit.

@@ -35,7 +35,10 @@ class Script:
 
     def _ask(self, kind: str, body: Any) -> Any:
         self._participant.receive(cast(Stream, self), p.CoordinatorMessage(**{kind: body}))
-        return self._answers.get(timeout=PATIENCE)
+        answer = self._answers.get(timeout=PATIENCE)
+        # A repetition is dropped while the first message is being handled, which ends just after the answer.
+        eventually(lambda: not self._participant._handling)
+        return answer
 
     def prepare(self) -> p.Vote:
         vote = self._ask("prepare", p.Prepare(id=self._id, branch=self.branch))

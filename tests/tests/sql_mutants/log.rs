@@ -248,9 +248,15 @@ async fn unsorted_batches_are_caught() {
     caught("unsorted batches", &mutant, async |front: &Front| {
         let log = Log::open(front, &server).await.unwrap();
         let ((own, mut one), (other, mut two)) = (log.started().await, log.started().await);
+        // Without a pause at each row, a busy machine runs one batch after the other.
+        let pause = "CREATE FUNCTION public.pause() RETURNS trigger LANGUAGE plpgsql AS \
+                     $$ BEGIN PERFORM pg_sleep(0.003); RETURN new; END $$; \
+                     CREATE TRIGGER pause BEFORE INSERT ON pactum.decisions \
+                     FOR EACH ROW EXECUTE FUNCTION public.pause()";
+        sqlx::raw_sql(pause).execute(&log.direct).await.unwrap();
         for round in 0..30_u64 {
-            let gids = || (1..=200_u64).map(move |n| gid(round * 200 + n));
-            let up = gids().zip(round * 200..).map(|(gid, n)| commit(own, gid, n + 1)).collect();
+            let gids = || (1..=10_u64).map(move |n| gid(round * 10 + n));
+            let up = gids().zip(round * 10..).map(|(gid, n)| commit(own, gid, n + 1)).collect();
             let down = gids().map(|gid| abort(own, gid)).collect();
             let (first, second) = futures::join!(write(one, own, up), write(two, other, down));
             let ((first_writer, first), (second_writer, second)) = (first.unwrap(), second.unwrap());

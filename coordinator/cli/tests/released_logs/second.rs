@@ -108,7 +108,6 @@ fn a_log_on_three_servers_is_read_and_its_prepared_branch_commits() {
     let servers = Servers::from_dumps();
     assert_is_read_and_commits(&servers);
     if servers.can_open_data_folders() {
-        println!("again, with the data folders");
         servers.switch_to_data_folders();
         assert_is_read_and_commits(&servers);
     }
