@@ -1,0 +1,51 @@
+# Checked with actionlint. It has not run on GitHub yet.
+name: tests
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    # Debian, as on the machines where the tests have run.
+    container: &debian
+      image: rust:1.95-bookworm
+      options: --init --shm-size 6g
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: tests/run
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: output
+          path: target/tests-run
+
+  full:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    container: *debian
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # Two layers build the released commits.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # For Oracle's MySQL.
+      - uses: mamba-org/setup-micromamba@v2
+      - run: tests/full
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: record
+          path: tests/record.json
