@@ -16,6 +16,8 @@ pub(crate) const DEFAULTS: &[(&str, &str)] = &[
     ("max_connections", "100"),
     ("max_prepared_transactions", "100"),
     ("shared_buffers", "16MB"),
+    // In the data directory. A killed server would leave the usual kind in /dev/shm for ever.
+    ("dynamic_shared_memory_type", "mmap"),
     ("max_wal_size", "256MB"),
     // A standby that was cut off for a while finds what it missed.
     ("wal_keep_size", "64MB"),
