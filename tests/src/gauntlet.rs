@@ -202,6 +202,9 @@ impl Running {
         for violation in audit.violations.iter().take(VIOLATIONS_TOLD_MAX) {
             say(&format!("VIOLATION: {violation}"));
         }
+        for error in &audit.errors {
+            say(&format!("an application got an error: {error}"));
+        }
         if !audit.pauses.longest_was.is_empty() {
             say(&format!("the longest pause was {}", audit.pauses.longest_was));
         }

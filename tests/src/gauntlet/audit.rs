@@ -26,6 +26,8 @@ const SETTLE_ALL_MAX: Duration = Duration::from_mins(1);
 const QUESTIONS: usize = 64;
 /// How many definite answers are asked for once more at the end.
 const ASKED_AGAIN_MAX: usize = 2_000;
+/// How many errors of applications are printed. Most runs expect some.
+const ERRORS_TOLD_MAX: usize = 5;
 
 #[derive(Debug)]
 pub(crate) struct Audit {
@@ -38,6 +40,8 @@ pub(crate) struct Audit {
     pub(crate) unheard: usize,
     /// Errors which say that nothing happened.
     pub(crate) refused: usize,
+    /// The texts of the first errors of both kinds.
+    pub(crate) errors: Vec<String>,
     pub(crate) left_in_doubt: usize,
     pub(crate) pauses: Pauses,
     pub(crate) violations: Vec<String>,
@@ -110,10 +114,18 @@ pub(crate) async fn audit(stage: &Stage, left_in_doubt: usize) -> anyhow::Result
         unknown_answers: told(Told::Unknown),
         unheard: history.transfers.iter().filter(|transfer| transfer.told.is_none()).count(),
         refused: told(Told::Refused),
+        errors: errors(&history.transfers),
         left_in_doubt: left_in_doubt + settled(Settled::Open),
         pauses: pauses::find(&history.transfers, &stage.tally.lock()),
         violations,
     })
+}
+
+fn errors(transfers: &[Transfer]) -> Vec<String> {
+    let failed =
+        transfers.iter().filter(|transfer| matches!(transfer.told, Some(Told::Refused | Told::Unknown)));
+    let texts = failed.map(|transfer| format!("{} ({:?}): {}", transfer.key, transfer.shape, transfer.text));
+    texts.take(ERRORS_TOLD_MAX).collect()
 }
 
 async fn read_decisions(stage: &Stage, history: &mut History) -> anyhow::Result<()> {

@@ -27,6 +27,8 @@ const TIMEOUT_MILLISECONDS: std::ops::Range<u64> = 2_000..9_000;
 const GAP: Option<Duration> = if cfg!(debug_assertions) { Some(Duration::from_millis(100)) } else { None };
 /// Transfers at once, including those that wait for a process that is gone.
 const ALL_MAX: usize = if cfg!(debug_assertions) { 16 } else { 400 };
+/// The SDK's text for a commit that was requested after the deadline. If it has tried to send it, the text is another.
+const TOO_LATE: &str = "its deadline has passed";
 
 /// What all transfers share.
 struct Application {
@@ -192,7 +194,14 @@ impl Application {
         self.shared.reporter.began(id.gid);
         let answer = tx.commit().await;
         self.shared.reporter.ended(id.gid);
-        let told = self.answered(key, Some(id), answer);
+        let told = match answer {
+            // The work took all the time, so the SDK sent nothing. A moment earlier the answer would have been an abort.
+            Err(CommitError::NotReached { problem, .. }) if problem == TOO_LATE => {
+                self.journal.answered(key, Told::Aborted, Some(id), &problem);
+                Told::Aborted
+            }
+            answer @ (Ok(_) | Err(_)) => self.answered(key, Some(id), answer),
+        };
         *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some((key.clone(), id, branches));
         told
     }
