@@ -209,3 +209,17 @@ async fn the_branches_of_other_databases_and_programs_are_not_listed() {
         other.resource.abort(&branch, None).await.unwrap();
     }
 }
+
+/// [C11] The call that prepared it may have voted no afterwards.
+#[tokio::test]
+async fn a_branch_that_is_found_prepared_votes_no_and_follows_the_decision() {
+    for kind in MysqlKind::under_test() {
+        let bank = Bank::open(kind).await;
+        let (branch, evidence) = bank.prepared(1).await;
+        for process in [&bank.resource, &bank.restarted()] {
+            process.prepare(&branch, None).await.unwrap_err();
+        }
+        assert_eq!(bank.resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED, "{kind}");
+        assert!(bank.sees(1).await, "{kind}");
+    }
+}
