@@ -131,6 +131,11 @@ pub(crate) async fn settled<T>(mut ask: impl AsyncFnMut() -> Result<T, DecisionL
     tokio::time::timeout(LIMIT, asking).await.unwrap()
 }
 
+/// For [`settled`]: asks again unless the condition holds.
+pub(crate) fn holds(condition: bool) -> Result<(), DecisionLogError> {
+    if condition { Ok(()) } else { Err(DecisionLogError::Database("not yet".into())) }
+}
+
 /// Looks up again while some outcome cannot be told yet.
 pub(crate) async fn look_up(log: &MajorityLog, ids: &[TransactionId]) -> Vec<LookUpResult> {
     let known = async || match log.look_up_owned(ids).await? {

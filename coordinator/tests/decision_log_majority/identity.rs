@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use pactum_coordinator::decision_log::contract::{commit, gid};
+use pactum_coordinator::decision_log::DecisionLog as _;
+use pactum_coordinator::decision_log::contract::{beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::{MajorityLog, found};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
-use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
 use pactum_postgres_server::{PostgresServer, Restored};
 use pactum_process::Relay;
 use tokio::net::TcpStream;
 
-use crate::decision_log_majority::fixture::{new_databases, open, settled, write};
+use crate::decision_log_majority::fixture::{holds, new_databases, open, settled, write};
 
 /// A server with the database `log`. All have the same role, so that one URL fits any of them.
 fn server() -> PostgresServer {
@@ -62,7 +62,7 @@ impl Scene {
     async fn beat_until(&self, is: impl Fn() -> bool) {
         settled(async || {
             self.log.heartbeat(self.own).await?;
-            if is() { Ok(()) } else { Err(DecisionLogError::Database("not yet".into())) }
+            holds(is())
         })
         .await;
     }
@@ -81,7 +81,7 @@ impl Scene {
             assert!(log.open_writer().await.is_err());
             assert_eq!(writer.write(*own, &[commit(*own, gid(1), 1)]).await, [ProposalResult::Unknown]);
             refusals += u32::from(log.servers()[1].problem.contains(why));
-            if refusals < 3 { Err(DecisionLogError::Database("once more".into())) } else { Ok(()) }
+            holds(refusals >= 3)
         })
         .await;
         let command = open(&self.urls).await.unwrap_err().to_string();
@@ -98,6 +98,21 @@ impl Scene {
 async fn a_server_at_two_addresses_votes_once() {
     let scene = Scene::start().await;
     scene.stays_out(&scene.servers[0], "given twice").await;
+}
+
+/// No act of an operator runs without its entry.
+#[tokio::test]
+async fn the_audit_is_written_while_the_first_address_is_refused() {
+    let scene = Scene::start().await;
+    let log = open(&[1, 0, 2].map(|place| scene.urls[place].clone())).await.unwrap();
+    settled(async || log.newest_older_than(std::time::Duration::ZERO).await).await;
+    scene.servers[1].stop().unwrap();
+    scene.second.store(scene.servers[0].port(), Ordering::Relaxed);
+    settled(async || {
+        log.append_audit(&beginning(None, "all")).await.unwrap();
+        holds(log.servers()[0].problem.contains("given twice"))
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -207,6 +207,7 @@ where
     for server in servers.all() {
         match server.ask(&ask).await {
             Err(error @ DecisionLogError::Database(_)) => failure = Some(error),
+            Err(error) if server.is_wrong(&error) => failure = failure.or(Some(error)),
             answer => return answer,
         }
     }

@@ -440,6 +440,11 @@ impl Server {
         }
     }
 
+    /// Whether the error is about the database at this address, and not about the question.
+    pub(super) fn is_wrong(&self, error: &DecisionLogError) -> bool {
+        self.seat.is_refused() || is_replaced(error)
+    }
+
     /// Whether it answered the last question.
     pub(super) fn is_up(&self) -> bool {
         self.state().down.is_none()

@@ -82,7 +82,7 @@ impl Seat {
         {
             let (this, other) = (&self.all.addresses[self.place], &self.all.addresses[*other]);
             let found =
-                format!("given twice, the second time as {this} (the same database as {other}, or a copy)");
+                format!("given twice: {this} and {other} are one database, or either is a copy of the other");
             return Err(refused(found, "give independent servers"));
         }
         places.extend(names.into_iter().map(|name| (name, self.place)));
