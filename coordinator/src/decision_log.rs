@@ -306,6 +306,16 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// After an error it may or may not have been done.
     async fn release(&self, which: Release, reason: &str) -> Result<u64, DecisionLogError>;
 
+    /// The [surviving commits](Self::surviving_commits) that this release would carry out: those that are not known to be
+    /// finished. The default is for a log on one server.
+    ///
+    /// # Errors
+    /// One of the log's servers could not be read.
+    async fn commits_of_release(&self, which: Release) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        let _ = which;
+        Ok(BTreeSet::new())
+    }
+
     /// Deletes the heuristic outcomes of a transaction, after an operator has seen them. Returns how many there were.
     /// Repeatable. Durable on return.
     ///
@@ -509,7 +519,6 @@ pub mod postgres;
 mod schema;
 pub mod sqlite;
 mod status;
-pub mod surviving;
 pub mod writer;
 
 pub use access::Access;
@@ -520,5 +529,5 @@ use listing::{PageFilter, page_filter, whole_gids};
 pub use schema::{schema_version, schema_version_of_several};
 pub use status::{
     DoubtedIncarnation, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,
-    ServerIdentity, ServerState, standbys_required,
+    SURVIVES, ServerIdentity, ServerState, standbys_required,
 };

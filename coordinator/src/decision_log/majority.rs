@@ -362,7 +362,11 @@ impl DecisionLog for MajorityLog {
     }
 
     async fn release(&self, which: Release, reason: &str) -> Result<u64, DecisionLogError> {
-        releasing::release(self, which, reason).await
+        releasing::release(&self.servers, which, reason).await
+    }
+
+    async fn commits_of_release(&self, which: Release) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        releasing::commits(&self.servers, which).await
     }
 
     async fn forget_heuristics(&self, gid: Gid) -> Result<u64, DecisionLogError> {

@@ -5,6 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use pactum_core::id::{Cluster, Gid, Incarnation};
 
+/// What operators are told of a [surviving commit](super::DecisionLog::surviving_commits).
+pub const SURVIVES: &str = "its commit survives on a minority of the log's servers";
+
 /// How a log is replicated, as reported by its server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replication {

@@ -1,11 +1,11 @@
 //! Two of three servers have lost their data, and the third one has a commit.
 
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
-use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, Proposal, Release};
+use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
+use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, HeuristicRecord, Proposal, Release};
 use pactum_core::id::Incarnation;
-use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_core::outcome::{HeuristicOutcome, LookUpResult, ProposalResult};
 
-use crate::decision_log_majority::fixture::{Fixture, look_up, settled, write};
+use crate::decision_log_majority::fixture::{Fixture, holds, look_up, settled, write};
 
 /// A log in which every server has these many commits of one coordinator.
 async fn committed(count: u64) -> (Fixture, Incarnation, Vec<Proposal>) {
@@ -18,8 +18,20 @@ async fn committed(count: u64) -> (Fixture, Incarnation, Vec<Proposal>) {
     (fixture, old, commits)
 }
 
-async fn on_all(fixture: &Fixture, own: Incarnation, holds: &str) {
-    fixture.beat_until(own, |_| (0..3).all(|place| fixture.sql(place, holds) == "t")).await;
+async fn on_all(fixture: &Fixture, own: Incarnation, condition: &str) {
+    fixture.beat_until(own, |_| (0..3).all(|place| fixture.sql(place, condition) == "t")).await;
+}
+
+/// A commit has reached the third server only. That one is away, and the others have aborted the transaction.
+async fn aborted_without_the_third() -> (Fixture, Incarnation, Proposal) {
+    let (fixture, old, _) = committed(1).await;
+    for place in 0..2 {
+        fixture.sql(place, "DELETE FROM pactum.decisions");
+    }
+    fixture.away(2);
+    let closed = abort(old, gid(1));
+    assert_eq!(write(&fixture.log, old, &closed).await, ProposalResult::Won);
+    (fixture, old, closed)
 }
 
 /// Replaces the first two servers, and starts another coordinator.
@@ -83,14 +95,7 @@ async fn a_coordinator_that_had_ended_before_the_loss_is_in_doubt_too() {
 
 #[tokio::test]
 async fn a_commit_that_lost_against_an_abort_does_not_come_back() {
-    let (fixture, old, _) = committed(1).await;
-    // As if it had reached the third server only.
-    for place in 0..2 {
-        fixture.sql(place, "DELETE FROM pactum.decisions");
-    }
-    fixture.away(2);
-    let closed = abort(old, gid(1));
-    assert_eq!(write(&fixture.log, old, &closed).await, ProposalResult::Won);
+    let (fixture, old, closed) = aborted_without_the_third().await;
     fixture.back(2);
     fixture.sql(0, "DELETE FROM pactum.decisions");
     settled(async || fixture.log.doubt_all("restored").await).await;
@@ -131,4 +136,69 @@ async fn a_release_keeps_an_abort_that_survives() {
     fixture.away(2);
     let found = look_up(&fixture.log, &[closed.record.id]).await;
     assert_eq!(found, [LookUpResult::Stands(Box::new(closed.record))]);
+}
+
+/// Otherwise it would count as finished, and a release would make it the decision without naming it.
+#[tokio::test]
+async fn a_commit_that_lost_is_replaced_when_its_coordinator_is_recovered() {
+    for is_back_in_time in [true, false] {
+        let (fixture, old, closed) = aborted_without_the_third().await;
+        if is_back_in_time {
+            fixture.back(2);
+            fixture.whole(old).await;
+        }
+        settled(async || fixture.log.end_incarnation(old).await).await;
+        if is_back_in_time {
+            // A recovery may also go on without a slow server.
+            settled(async || {
+                assert_eq!(fixture.log.unfinished_commits(old, None, 10).await?, []);
+                holds(fixture.sql(2, "SELECT decision FROM pactum.decisions") == "abort")
+            })
+            .await;
+        }
+        settled(async || fixture.log.mark_recovered(old).await).await;
+        fixture.back(2);
+        // As a coordinator does, which sees a heartbeat stand still on that server.
+        settled(async || {
+            fixture.log.end_incarnation(old).await?;
+            holds(fixture.sql(2, "SELECT ended_at IS NOT NULL FROM pactum.incarnations") == "t")
+        })
+        .await;
+        let own = settled(async || fixture.log.start_incarnation("here").await).await;
+        let is_recovered =
+            format!("SELECT recovered_at IS NOT NULL FROM pactum.incarnations WHERE id = '{old}'");
+        on_all(&fixture, own, &is_recovered).await;
+
+        let (fixture, own) = lose_two(fixture).await;
+        fixture.log.release(Release::One(old), "two were lost").await.unwrap();
+        assert_eq!(write(&fixture.log, own, &closed).await, lost_to(&closed), "{is_back_in_time}");
+    }
+}
+
+#[tokio::test]
+async fn a_heuristic_outcome_that_survives_is_shown_before_and_after_a_release() {
+    let (fixture, old, commits) = committed(1).await;
+    let outcome =
+        HeuristicRecord { id: commits[0].record.id, branch: branch(1), outcome: HeuristicOutcome::Aborted };
+    fixture.log.record_heuristics(std::slice::from_ref(&outcome)).await.unwrap();
+    on_all(&fixture, old, "SELECT count(*) = 1 FROM pactum.heuristics").await;
+    let (fixture, _) = lose_two(fixture).await;
+    let listed = async || {
+        let listed = settled(async || fixture.log.list_heuristics(None, 10).await).await;
+        listed.into_iter().map(|stored| stored.record).collect::<Vec<_>>()
+    };
+    assert_eq!(listed().await, std::slice::from_ref(&outcome));
+    fixture.log.release(Release::All, "two were lost").await.unwrap();
+    fixture.away(2);
+    assert_eq!(listed().await, [outcome]);
+}
+
+/// Its branches may be prepared all the same.
+#[tokio::test]
+async fn a_release_of_all_includes_a_coordinator_without_commits() {
+    let (fixture, old, _) = committed(0).await;
+    fixture.log.end_incarnation(old).await.unwrap();
+    let (fixture, own) = lose_two(fixture).await;
+    assert_eq!(fixture.log.release(Release::All, "two were lost").await.unwrap(), 1);
+    assert_eq!(write(&fixture.log, own, &abort(old, gid(1))).await, ProposalResult::Won);
 }

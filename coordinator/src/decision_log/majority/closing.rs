@@ -11,15 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::{Gid, TransactionId};
-use pactum_core::majority::{Answer, Choice, Reading, choose, read, together};
-use pactum_core::outcome::{DecisionRecord, ProposalResult};
+use pactum_core::majority::{Answer, Choice, Reading, choose, majority, read, together};
+use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::by_transaction;
+use super::copying::PAGE;
 use super::server::{Server, Servers, Told};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::includes;
-use crate::decision_log::postgres::votes::{Chosen, Vote, Votes};
+use crate::decision_log::postgres::votes::{Asked, Chosen, Vote, Votes};
 use crate::decision_log::{DecisionLogError, Proposal};
 
 /// How often a higher ballot is tried. More is left to the caller, who asks again.
@@ -80,6 +81,40 @@ pub(super) async fn settle(
     };
     let all = aborts.into_iter().zip(results);
     all.filter_map(|((gid, abort), result)| Some((gid, became((abort, result))?))).collect()
+}
+
+/// Sends the aborts that stand among these transactions again, for a server that missed them and still holds the commit.
+/// After the loss of the others, a release would make that commit the decision.
+pub(super) async fn repeat_aborts(servers: &Servers, ids: &[TransactionId]) -> Result<(), DecisionLogError> {
+    for ids in ids.chunks(PAGE as usize) {
+        let asked: Vec<Asked> = ids.iter().map(|id| (id.gid, Some(id.incarnation))).collect();
+        let read = move |log: Arc<PostgresLog>, _| {
+            let asked = asked.clone();
+            async move { log.votes(asked).await }
+        };
+        let told = servers.ask_patiently(read).await?;
+        let votes = by_transaction(ids.len(), told.into_iter().map(|told| told.answer));
+        let aborts: Vec<Chosen> =
+            votes.iter().filter_map(|votes| standing_abort(servers.count(), votes)).collect();
+        if !aborts.is_empty() {
+            let accept = move |log: Arc<PostgresLog>, _| {
+                let aborts = aborts.clone();
+                async move { log.accept(aborts).await }
+            };
+            servers.ask_patiently(accept).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The message of phase 2 that a majority has accepted, if it is an abort. Who promised its ballot is not known any more,
+/// so a server that has bound its vote refuses it.
+fn standing_abort(servers: usize, votes: &[Vote]) -> Option<Chosen> {
+    let held = || votes.iter().filter_map(|vote| vote.answer.holds.as_ref());
+    let (ballot, proposal) =
+        held().find(|one| held().filter(|other| other == one).count() >= majority(servers))?;
+    let again = Chosen { proposal: proposal.clone(), ballot: *ballot, promisers: "unknown".into() };
+    (proposal.record.decision == Decision::Abort).then_some(again)
 }
 
 /// The transaction of a record that some server holds.

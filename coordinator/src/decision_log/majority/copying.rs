@@ -14,7 +14,7 @@ use crate::decision_log::postgres::healing::StoredCommit;
 use crate::decision_log::{DecisionLogError, FinishUpdate};
 
 /// So many commits are copied at once.
-const PAGE: u32 = 1000;
+pub(super) const PAGE: u32 = 1000;
 
 /// The same commit on several servers, with their places.
 type Votes<'a> = Vec<(usize, &'a StoredCommit)>;

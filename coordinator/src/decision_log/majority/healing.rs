@@ -21,7 +21,7 @@ use pactum_core::majority::{majority, together};
 use tokio::time::Instant;
 
 use super::server::Servers;
-use super::{copying, surviving};
+use super::{closing, copying, recovering, surviving};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::{History, Known, includes};
 use crate::decision_log::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
@@ -183,6 +183,8 @@ async fn mark_recovered(
     place: usize,
     incarnation: Incarnation,
 ) -> Result<(), DecisionLogError> {
+    closing::repeat_aborts(servers, &recovering::unfinished_on(&servers.all()[place], incarnation).await?)
+        .await?;
     let left = servers.ask_all(move |log| async move { log.stragglers_left(incarnation).await }).await?;
     let left: Vec<Gid> = left.into_iter().flatten().collect::<BTreeSet<Gid>>().into_iter().collect();
     let add_stragglers = left.iter().map(|gid| TransactionId { incarnation, gid: *gid }).collect();

@@ -26,11 +26,20 @@ const fn too_many(servers: usize) -> usize {
 
 /// What so many servers name that the others are no majority.
 pub(super) fn by_too_many<T: Ord>(servers: usize, lists: impl IntoIterator<Item = Vec<T>>) -> Vec<T> {
+    counts(lists).filter(|(_, count)| *count >= too_many(servers)).map(|(named, _)| named).collect()
+}
+
+/// What fewer servers name.
+pub(super) fn by_few<T: Ord>(servers: usize, lists: impl IntoIterator<Item = Vec<T>>) -> Vec<T> {
+    counts(lists).filter(|(_, count)| *count < too_many(servers)).map(|(named, _)| named).collect()
+}
+
+fn counts<T: Ord>(lists: impl IntoIterator<Item = Vec<T>>) -> impl Iterator<Item = (T, usize)> {
     let mut counts: BTreeMap<T, usize> = BTreeMap::new();
     for named in lists.into_iter().flatten() {
         *counts.entry(named).or_default() += 1;
     }
-    counts.into_iter().filter(|(_, count)| *count >= too_many(servers)).map(|(named, _)| named).collect()
+    counts.into_iter()
 }
 
 /// An incarnation is live as long as one server says so. If the others have ended it, its heartbeat stands still there,

@@ -108,7 +108,9 @@ pub(super) async fn heuristics(
     };
     let pages = answers(servers.ask(ask).await?);
     let key = |record: &HeuristicRecord| (Reverse(record.id.gid), record.branch.id);
-    let (mut found, _) = merge(servers.count(), u32::MAX, pages, key, |_, _| {}, |_| false);
+    let doubted = surviving::owners_of_rare(servers, &pages, |record| record).await?;
+    let survives = |record: &HeuristicRecord| doubted.contains(&record.id.incarnation);
+    let (mut found, _) = merge(servers.count(), u32::MAX, pages, key, |_, _| {}, survives);
     found.sort_by_key(|record| (record.id.gid, record.branch.id));
     Ok(found)
 }
@@ -120,14 +122,16 @@ pub(super) async fn list_heuristics(
     limit: u32,
 ) -> Result<Vec<StoredHeuristic>, DecisionLogError> {
     loop {
-        let pages =
-            servers.ask(move |log, _| async move { log.list_heuristics(before, limit).await }).await?;
+        let ask = move |log: Arc<PostgresLog>, _| async move { log.list_heuristics(before, limit).await };
+        let pages = answers(servers.ask_patiently(ask).await?);
+        let doubted = surviving::owners_of_rare(servers, &pages, |stored| &stored.record).await?;
+        let survives = |stored: &StoredHeuristic| doubted.contains(&stored.record.id.incarnation);
         let key =
             |stored: &StoredHeuristic| (Reverse(stored.record.id.gid), Reverse(stored.record.branch.id));
         let join = |known: &mut StoredHeuristic, other: StoredHeuristic| {
             known.decision = known.decision.or(other.decision);
         };
-        let (found, end) = merge(servers.count(), limit, answers(pages), key, join, |_| false);
+        let (found, end) = merge(servers.count(), limit, pages, key, join, survives);
         if !found.is_empty() || end.is_none() {
             return Ok(whole_gids(found, limit));
         }

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pactum_core::id::{Gid, Incarnation};
+use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::{Answer, Reading, read};
 use pactum_core::outcome::Decision;
 
-use super::server::{Servers, Told};
+use super::copying::PAGE;
+use super::server::{Server, Servers, Told};
 use super::{closing, finishing, merging};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::member::Left;
@@ -70,6 +71,21 @@ pub(super) async fn commits(
     }
 }
 
+/// All commits of an incarnation that one server lists as unfinished.
+pub(super) async fn unfinished_on(
+    server: &Server,
+    incarnation: Incarnation,
+) -> Result<Vec<TransactionId>, DecisionLogError> {
+    let (mut found, mut after) = (Vec::new(), None);
+    loop {
+        let page =
+            server.ask(|log| async move { log.unfinished_commits(incarnation, after, PAGE).await }).await?;
+        let Some(last) = page.last() else { return Ok(found) };
+        after = Some(last.number);
+        found.extend(page.iter().map(|commit| commit.record.id));
+    }
+}
+
 /// The page of each server, of a majority on which the incarnation has ended and that have lost nothing of it. If there is
 /// no such majority, of those that answer: what they have is carried out, and what they lack stays in doubt.
 async fn pages(
@@ -111,7 +127,7 @@ async fn unfinished(
         async move { log.votes(gids).await }
     };
     let told = servers.ask(ask).await?;
-    let (mut found, mut unclear) = (Vec::new(), Vec::new());
+    let (mut found, mut unclear, mut lost) = (Vec::new(), Vec::new(), Vec::new());
     for (place, Listed { commit, by, is_straggler }) in listed.into_values().enumerate() {
         let ours = Proposal { record: commit.record.clone(), number: commit.number };
         let votes =
@@ -123,7 +139,9 @@ async fn unfinished(
         }
         let answers: Vec<_> = votes().map(|(_, answer)| answer.clone()).collect();
         match read(servers.count(), &answers) {
-            Reading::Stands(stands) if stands.record.decision == Decision::Abort => {}
+            Reading::Stands(stands) if stands.record.decision == Decision::Abort => {
+                lost.push(commit.record.id)
+            }
             Reading::Stands(_) => found.push(commit),
             Reading::NoRecord
             | Reading::Forgotten
@@ -132,6 +150,7 @@ async fn unfinished(
             | Reading::Silent => unclear.push(commit),
         }
     }
+    closing::repeat_aborts(servers, &lost).await?;
     let settled = closing::settle(servers, unclear.iter().map(|commit| commit.record.id)).await;
     let mut doubted = Vec::new();
     for commit in unclear {

@@ -3,7 +3,8 @@
 //! Afterwards servers without a record can abort a transaction. So first they get what the others still have:
 //!
 //! 1. Every server ends the incarnation, and binds its vote to the present servers. What lost ones had promised is void.
-//! 2. Of each transaction, the record of the highest ballot is copied to all. So is the highest floor.
+//! 2. Of each transaction, the record of the highest ballot is copied to all. So are heuristic outcomes, and the highest
+//!    floor.
 //! 3. Every server votes again.
 //!
 //! It needs all servers, and can be repeated. `proto/core/checks/tests/majority/release.rs` has a model of it.
@@ -11,38 +12,28 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pactum_core::id::{Gid, Incarnation};
+use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::Decision;
 
-use super::copying::{self, Page};
+use super::copying::{self, PAGE, Page};
 use super::server::Servers;
-use super::{MajorityLog, by_transaction, founding, healing, merging, surviving};
+use super::{by_transaction, founding, healing, merging, recovering, surviving};
 use crate::decision_log::codec::{self, DecisionColumns};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::{History, StoredCommit};
 use crate::decision_log::postgres::seat::refused;
-use crate::decision_log::postgres::votes::Asked;
+use crate::decision_log::postgres::votes::{Asked, Votes};
 use crate::decision_log::{DecisionLog as _, DecisionLogError, Release};
 
 /// As long as a majority votes on an incarnation, it is not released: a server that has lost votes could contradict the
 /// others.
 pub(super) async fn release(
-    log: &MajorityLog,
+    servers: &Servers,
     which: Release,
     reason: &str,
 ) -> Result<u64, DecisionLogError> {
-    let servers = &*log.servers;
     let histories = histories(servers).await?;
-    surviving::announce(servers, &histories).await?;
-    let owners: BTreeSet<Incarnation> = match which {
-        Release::One(incarnation) => log.doubted_of(&[incarnation]).await?,
-        Release::All => {
-            let doubts = servers.ask_all(|log| async move { log.doubts().await }).await?;
-            let doubts =
-                doubts.iter().map(|doubts| doubts.iter().map(|doubted| doubted.incarnation).collect());
-            merging::by_too_many(servers.count(), doubts).into_iter().collect()
-        }
-    };
+    let owners = owners(servers, &histories, which).await?;
     if owners.is_empty() {
         return Ok(0);
     }
@@ -66,6 +57,7 @@ pub(super) async fn release(
         }
     }
     copy_aborts(servers, &all, &owners).await?;
+    copy_heuristics(servers, &owners).await?;
     copy_floor(servers).await?;
     for owner in owners.iter().copied() {
         for (server, identity) in each() {
@@ -75,6 +67,53 @@ pub(super) async fn release(
     }
     tracing::warn!(released = owners.len(), reason, "an operator lifted doubts");
     Ok(owners.len() as u64)
+}
+
+/// The surviving commits that a release would carry out. Unlike a listing, this hears every server or fails.
+pub(super) async fn commits(
+    servers: &Servers,
+    which: Release,
+) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+    let mut found = BTreeSet::new();
+    for owner in owners(servers, &histories(servers).await?, which).await? {
+        let mut listed = BTreeSet::new();
+        for server in servers.all() {
+            listed.extend(recovering::unfinished_on(server, owner).await?);
+        }
+        let ids = Vec::from_iter(listed);
+        let asked: Vec<Asked> = ids.iter().map(|id| (id.gid, Some(owner))).collect();
+        found.extend(surviving::by_votes(servers.count(), ids, votes(servers, asked).await?));
+    }
+    Ok(found)
+}
+
+/// The incarnations that are meant, and on which no majority votes.
+async fn owners(
+    servers: &Servers,
+    histories: &[History],
+    which: Release,
+) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
+    let meant: Vec<Incarnation> = match which {
+        Release::One(incarnation) => vec![incarnation],
+        Release::All => {
+            let known = histories.iter().flat_map(|history| history.coordinators.keys());
+            known.copied().collect::<BTreeSet<_>>().into_iter().collect()
+        }
+    };
+    let ask = move |log: Arc<PostgresLog>| {
+        let meant = meant.clone();
+        async move { log.doubted_of(&meant).await }
+    };
+    let doubted = servers.ask_all(ask).await?.into_iter().map(Vec::from_iter);
+    Ok(merging::by_too_many(servers.count(), doubted).into_iter().collect())
+}
+
+async fn votes(servers: &Servers, asked: Vec<Asked>) -> Result<Vec<Votes>, DecisionLogError> {
+    let ask = move |log: Arc<PostgresLog>| {
+        let asked = asked.clone();
+        async move { log.votes(asked).await }
+    };
+    servers.ask_all(ask).await
 }
 
 /// What each server knows. It must be admitted, since that changes its identity.
@@ -105,11 +144,7 @@ async fn copy(
 ) -> Result<(), DecisionLogError> {
     let commits = page.commits();
     let asked: Vec<Asked> = commits.keys().map(|gid| (*gid, Some(owner))).collect();
-    let ask = move |log: Arc<PostgresLog>| {
-        let asked = asked.clone();
-        async move { log.votes(asked).await }
-    };
-    let votes = by_transaction(commits.len(), servers.ask_all(ask).await?);
+    let votes = by_transaction(commits.len(), votes(servers, asked).await?);
     let knows_end = |(place, commit): &(usize, &StoredCommit)| {
         commit.is_marked || histories[*place].coordinators.get(&owner).is_some_and(|known| known.recovered)
     };
@@ -160,6 +195,26 @@ async fn copy_aborts(
                 }
             }
             next = end;
+        }
+    }
+    Ok(())
+}
+
+/// Afterwards an outcome on few servers would count as dismissed.
+async fn copy_heuristics(servers: &Servers, owners: &BTreeSet<Incarnation>) -> Result<(), DecisionLogError> {
+    for from in servers.all() {
+        let mut before = None;
+        loop {
+            let page = from.ask(|log| async move { log.list_heuristics(before, PAGE).await }).await?;
+            let Some(last) = page.last() else { break };
+            before = Some(last.record.id.gid);
+            let records = page.into_iter().map(|stored| stored.record);
+            let records: Vec<_> = records.filter(|record| owners.contains(&record.id.incarnation)).collect();
+            let record = move |log: Arc<PostgresLog>| {
+                let records = records.clone();
+                async move { log.record_heuristics(&records).await }
+            };
+            servers.ask_all(record).await?;
         }
     }
     Ok(())

@@ -14,9 +14,10 @@ use super::server::{Servers, Told};
 use super::{by_transaction, closing, merging};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::History;
-use crate::decision_log::postgres::votes::{Asked, Vote};
+use crate::decision_log::postgres::votes::{Asked, Vote, Votes};
 use crate::decision_log::{
-    DecisionLog as _, DecisionLogError, Proposal, StoredState, StoredTransaction, UndecidedRecord,
+    DecisionLog as _, DecisionLogError, HeuristicRecord, Proposal, StoredState, StoredTransaction,
+    UndecidedRecord,
 };
 
 /// The incarnations on which no majority votes.
@@ -24,6 +25,10 @@ pub(super) async fn doubted_of(
     servers: &Servers,
     asked: Vec<Incarnation>,
 ) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
+    if asked.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let asked = Vec::from_iter(BTreeSet::from_iter(asked));
     let ask = move |log: Arc<PostgresLog>, _| {
         let asked = asked.clone();
         async move { log.doubted_of(&asked).await }
@@ -68,9 +73,7 @@ pub(super) async fn among(
     servers: &Servers,
     ids: &[TransactionId],
 ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
-    let owners: BTreeSet<Incarnation> = ids.iter().map(|id| id.incarnation).collect();
-    let doubted =
-        if owners.is_empty() { owners } else { doubted_of(servers, owners.into_iter().collect()).await? };
+    let doubted = doubted_of(servers, ids.iter().map(|id| id.incarnation).collect()).await?;
     let ids: Vec<TransactionId> =
         ids.iter().filter(|id| doubted.contains(&id.incarnation)).copied().collect();
     if ids.is_empty() {
@@ -82,14 +85,34 @@ pub(super) async fn among(
         async move { log.votes(asked).await }
     };
     let told = servers.ask_patiently(ask).await?;
-    let votes = by_transaction(ids.len(), told.into_iter().map(|told| told.answer));
+    Ok(by_votes(servers.count(), ids, told.into_iter().map(|told| told.answer)))
+}
+
+/// The same by the servers' votes on these transactions, whose owners are in doubt.
+pub(super) fn by_votes(
+    servers: usize,
+    ids: Vec<TransactionId>,
+    of_servers: impl IntoIterator<Item = Votes>,
+) -> BTreeSet<TransactionId> {
+    let votes = by_transaction(ids.len(), of_servers);
     let survives = |(id, votes): &(TransactionId, Vec<Vote>)| {
         let answers: Vec<Answer<Proposal>> = votes.iter().map(|vote| vote.answer.clone()).collect();
-        let kept = kept(servers.count(), votes).map(|(_, kept)| (kept.record.id, kept.record.decision));
-        kept == Some((*id, Decision::Commit))
-            && !matches!(read(servers.count(), &answers), Reading::Stands(_))
+        let kept = kept(servers, votes).map(|(_, kept)| (kept.record.id, kept.record.decision));
+        kept == Some((*id, Decision::Commit)) && !matches!(read(servers, &answers), Reading::Stands(_))
     };
-    Ok(ids.into_iter().zip(votes).filter(survives).map(|(id, _)| id).collect())
+    ids.into_iter().zip(votes).filter(survives).map(|(id, _)| id).collect()
+}
+
+/// The owners in doubt among those of heuristic outcomes that few servers have. The other servers have lost such an
+/// outcome, and not dismissed it.
+pub(super) async fn owners_of_rare<T>(
+    servers: &Servers,
+    pages: &[Vec<T>],
+    record: fn(&T) -> &HeuristicRecord,
+) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
+    let keys = |page: &Vec<T>| page.iter().map(record).map(|record| (record.id, record.branch.id)).collect();
+    let rare = merging::by_few(servers.count(), pages.iter().map(keys));
+    doubted_of(servers, rare.into_iter().map(|(id, _)| id.incarnation).collect()).await
 }
 
 /// Shows the surviving commits in the servers' pages as undecided, with their branches. Returns which they are.
@@ -101,11 +124,7 @@ pub(super) async fn in_pages(
         let decided = page.iter().filter(|stored| matches!(stored.state, StoredState::Decided { .. }));
         decided.map(|stored| stored.id).collect()
     };
-    let mut rare: BTreeSet<TransactionId> = pages.iter().flat_map(decided).collect();
-    for common in merging::by_too_many(servers.count(), pages.iter().map(decided)) {
-        rare.remove(&common);
-    }
-    let surviving = among(servers, &Vec::from_iter(rare)).await?;
+    let surviving = among(servers, &merging::by_few(servers.count(), pages.iter().map(decided))).await?;
     for stored in pages.iter_mut().flatten().filter(|stored| surviving.contains(&stored.id)) {
         if let StoredState::Decided { record, decided_at, .. } = &stored.state {
             let record = UndecidedRecord {

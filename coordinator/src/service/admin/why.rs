@@ -14,7 +14,7 @@ use pactum_proto::v1;
 
 use super::find::Found;
 use super::show::Surroundings;
-use crate::decision_log::surviving::SURVIVES;
+use crate::decision_log::SURVIVES;
 use crate::decision_log::{StoredState, StoredTransaction};
 use crate::registry::{LockWaited, Presence};
 

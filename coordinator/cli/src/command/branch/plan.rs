@@ -1,7 +1,7 @@
 //! What will be done with a prepared branch. `pactum_core::verdict` decides it. This file has the texts for people and
 //! the names for JSON.
 
-use pactum_coordinator::decision_log::surviving::SURVIVES;
+use pactum_coordinator::decision_log::SURVIVES;
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 use pactum_core::verdict::{self, Act, Execution, Fate, Wish};
 use pactum_proto::error::ErrorCode;

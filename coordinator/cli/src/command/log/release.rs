@@ -1,7 +1,7 @@
 //! `pactum log release`.
 
 use clap::Args;
-use pactum_coordinator::decision_log::{self, Access, surviving};
+use pactum_coordinator::decision_log::{self, Access};
 use pactum_core::id::Incarnation;
 
 use super::{Opened, URLS, Which, check_reason};
@@ -39,7 +39,7 @@ impl Release {
         };
         let opened = Opened::open(self.which, Access::Change).await?;
         let surviving =
-            surviving::unfinished(&*opened.log, whose).await.map_err(|error| opened.not_read(&error))?;
+            opened.log.commits_of_release(whose).await.map_err(|error| opened.not_read(&error))?;
         let committed: Vec<String> = surviving.iter().map(|id| id.gid.to_string()).collect();
         let released =
             opened.log.release(whose, &self.reason).await.map_err(|error| opened.not_known(&error))?;

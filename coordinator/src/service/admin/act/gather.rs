@@ -19,7 +19,7 @@ use pactum_proto::v1;
 
 use super::super::Admin;
 use super::super::find::Found;
-use crate::decision_log::surviving::SURVIVES;
+use crate::decision_log::SURVIVES;
 use crate::decision_log::{
     DecisionLogError, HeuristicRecord, StoredState, StoredTransaction, UndecidedRecord,
 };

@@ -16,7 +16,7 @@ use super::given::Act;
 use super::state::{State, TransactionState, heuristic_name};
 use super::{Proposal, Refusal, drain, forget, overrule, release, resolve, retry};
 use crate::decision_log::Release;
-use crate::decision_log::surviving::SURVIVES;
+use crate::decision_log::SURVIVES;
 use crate::error::ServiceError;
 
 /// A plan, with what is needed to perform it.

@@ -11,8 +11,7 @@ use super::gather::log_failed;
 use super::plan::{Work, count};
 use super::state::DoubtState;
 use super::{End, Proposal, Refusal};
-use crate::decision_log::surviving::{self, SURVIVES};
-use crate::decision_log::{DecisionLogError, LogStatus, Release};
+use crate::decision_log::{DecisionLogError, LogStatus, Release, SURVIVES};
 use crate::error::ServiceError;
 
 /// The most surviving commits that a plan names.
@@ -55,16 +54,20 @@ pub(super) async fn propose(
         Release::One(one) if steps.is_empty() => steps.push(format!("release {one}, whose row the log lost")),
         Release::One(_) | Release::All => {}
     }
-    let surviving = surviving::unfinished(&*admin.log, which).await.map_err(|error| log_failed(&error))?;
+    let surviving = admin.log.commits_of_release(which).await.map_err(|error| log_failed(&error))?;
     steps.extend(surviving.iter().take(NAMED_MAX).map(|id| format!("commit {}: {SURVIVES}", id.gid)));
     if surviving.len() > NAMED_MAX {
         steps.push(format!("commit {} more of that kind: see `pactum tx list`", surviving.len() - NAMED_MAX));
     }
     steps.push("their transactions without a record are aborted when a participant inquires".to_owned());
-    let risk = "if the log has lost a commit that one database has carried out already, the other branches of that \
-                transaction are rolled back. First compare what the participants have committed";
-    let proposal =
-        Proposal { title, steps, risk: risk.to_owned(), heuristic: None, work: Ok(Work::Release(which)) };
+    let mut risk =
+        "if the log has lost a commit that one database has carried out already, the other branches of that \
+                    transaction are rolled back. First compare what the participants have committed"
+            .to_owned();
+    if !surviving.is_empty() {
+        risk += ". A commit that survives is carried out even if a database has rolled its branch back";
+    }
+    let proposal = Proposal { title, steps, risk, heuristic: None, work: Ok(Work::Release(which)) };
     Ok((state, facts, proposal))
 }
 

@@ -14,7 +14,7 @@ use super::super::Admin;
 use super::gather::{Owner, Subject, Verdict};
 use super::plan::{Work, in_database, named};
 use super::{End, Proposal, Refusal};
-use crate::decision_log::surviving::SURVIVES;
+use crate::decision_log::SURVIVES;
 use crate::error::ServiceError;
 use crate::wire;
 

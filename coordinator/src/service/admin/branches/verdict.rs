@@ -10,7 +10,7 @@ use pactum_core::vote::Evidence;
 use pactum_proto::v1;
 use pactum_proto::v1::BranchVerdict;
 
-use crate::decision_log::surviving::SURVIVES;
+use crate::decision_log::SURVIVES;
 
 /// A branch that is prepared in a database.
 #[derive(Clone, Debug)]
