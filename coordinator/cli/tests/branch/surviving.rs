@@ -74,6 +74,28 @@ fn after_a_release_of_the_log_a_surviving_commit_is_the_decision() {
     assert_eq!(scene.heuristics(&name), []);
 }
 
+/// The server that is away may have the commit too, or an abort.
+#[test]
+fn without_one_of_the_new_servers_the_commands_say_that_they_cannot_tell() {
+    let (scene, name) = survivor();
+    let away = "ALTER DATABASE log_a ALLOW_CONNECTIONS false; \
+                SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'log_a'";
+    scene.server.psql("postgres", away).unwrap();
+    let refused = scene.finish(&[&gid(&name)]);
+    assert!(
+        stderr(&refused).contains("too few of its servers can tell") && scene.is_prepared(&name),
+        "{refused:?}"
+    );
+    let status = run(&["log", "status", "--log", &scene.log_url]);
+    assert!(stdout(&status).contains("not known until every server answers"), "{status:?}");
+    scene.wait(async {
+        let node = Node::over(config(), Arc::clone(&scene.log), MemoryLog::new()).await;
+        let plan = ask(&node, &["quarantine", "release", "--all", "--dry-run"]).await;
+        assert!(!plan.status.success() && stderr(&plan).contains("a release needs every server"), "{plan:?}");
+        node.coordinator.kill();
+    });
+}
+
 #[test]
 fn a_coordinator_shows_a_surviving_commit_and_never_aborts_it() {
     let (scene, name) = survivor();

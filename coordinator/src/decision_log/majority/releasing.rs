@@ -125,11 +125,12 @@ async fn histories(servers: &Servers) -> Result<Vec<History>, DecisionLogError> 
             log.history().await
         };
         histories.push(server.ask(read).await.map_err(|error| {
-            refused(
-                format!("incomplete without {server} ({})", crate::journal::chain(&error)),
-                "a release needs every server, since one may hold the only copy of a commit; start it, or give an empty \
-                 database if its data is lost",
-            )
+            DecisionLogError::Refused {
+                setting: "a server of the log",
+                found: format!("missing, {server} ({})", crate::journal::chain(&error)),
+                remedy: "a release needs every server, since one may hold the only copy of a commit; start it, or give an \
+                         empty database if its data is lost",
+            }
         })?);
     }
     Ok(histories)

@@ -83,7 +83,8 @@ impl Seat {
             let (this, other) = (&self.all.addresses[self.place], &self.all.addresses[*other]);
             let found =
                 format!("given twice: {this} and {other} are one database, or either is a copy of the other");
-            return Err(refused(found, "give independent servers"));
+            let remedy = "give independent servers";
+            return Err(DecisionLogError::Refused { setting: "a server of the log", found, remedy });
         }
         places.extend(names.into_iter().map(|name| (name, self.place)));
         Ok(())

@@ -75,7 +75,7 @@ fn hint<A, B>(rows: &[(A, B, Plan)], log_answers: bool) -> String {
     let count = rows.len();
     let ended = rows.iter().filter(|(_, _, plan)| !matches!(plan, Plan::Leave(_))).count();
     if !log_answers {
-        return format!("{count} prepared. To see what was decided, give the log: --log URL");
+        return format!("{count} prepared. To see what was decided, give a log that answers: --log URL");
     }
     format!(
         "{count} prepared, {ended} of them can be finished. Next: pactum branch finish --all --reason TEXT --dry-run"

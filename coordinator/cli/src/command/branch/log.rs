@@ -185,6 +185,11 @@ impl Log {
         for chunk in gids.chunks(GIDS_MAX) {
             read.results.extend(chunk.iter().copied().zip(log.look_up(chunk).await?));
         }
+        let away = log.servers().into_iter().filter(|server| server.down_since.is_some());
+        let away: Vec<String> =
+            away.map(|server| format!("{}: {}", server.address, server.problem)).collect();
+        read.away =
+            (!away.is_empty()).then(|| format!("too few of its servers can tell ({})", away.join("; ")));
         let undecided = |name: &&PreparedName| match read.results.get(&name.id.gid) {
             Some(LookUpResult::NoRecord) => name.cluster == *log.cluster(),
             Some(_) | None => false,
@@ -246,6 +251,8 @@ struct Read {
     results: BTreeMap<Gid, LookUpResult>,
     doubted: BTreeSet<Incarnation>,
     surviving: BTreeSet<TransactionId>,
+    /// If some of several servers did not answer, that explains an unknown result.
+    away: Option<String>,
     owners: BTreeMap<Incarnation, Owner>,
 }
 
@@ -257,7 +264,9 @@ impl Read {
         match self.results.get(&name.id.gid) {
             Some(LookUpResult::Stands(record)) => answer_of(record, name),
             Some(LookUpResult::Forgotten) => LogAnswer::Forgotten,
-            Some(LookUpResult::Unknown) | None => LogAnswer::Unreadable,
+            Some(LookUpResult::Unknown) | None => {
+                self.away.clone().map_or(LogAnswer::Unreadable, |problem| LogAnswer::Unreachable { problem })
+            }
             Some(LookUpResult::NoRecord) if self.surviving.contains(&name.id) => LogAnswer::Survives,
             Some(LookUpResult::NoRecord) if self.doubted.contains(&name.id.incarnation) => LogAnswer::Doubted,
             Some(LookUpResult::NoRecord) => {

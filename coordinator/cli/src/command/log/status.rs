@@ -154,6 +154,12 @@ impl StatusView {
             false if self.servers.is_empty() => {
                 format!("{times}; incarnations that are not listed were released")
             }
+            false if self.incarnations.iter().any(|seen| seen.doubted) => {
+                format!("{times}, on several servers; decisions may be lost")
+            }
+            false if self.servers.iter().any(|server| !server.answers) => {
+                format!("{times}; whether decisions are lost is not known until every server answers")
+            }
             false => format!("{times}, one server; the others have what it lost"),
         }
     }

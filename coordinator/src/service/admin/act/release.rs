@@ -22,6 +22,8 @@ pub(super) async fn propose(
     admin: &Admin,
     which: Release,
 ) -> Result<(DoubtState, Vec<String>, Proposal), ServiceError> {
+    // First, since it fails unless every server answers. Without one of them, nothing may seem to be in doubt.
+    let surviving = admin.log.commits_of_release(which).await.map_err(|error| log_failed(&error))?;
     let doubts = admin.log.doubts().await.map_err(|error| log_failed(&error))?;
     let status = admin.log.status().await.map_err(|error| log_failed(&error))?;
     let meant: Vec<&(Incarnation, String)>;
@@ -54,7 +56,6 @@ pub(super) async fn propose(
         Release::One(one) if steps.is_empty() => steps.push(format!("release {one}, whose row the log lost")),
         Release::One(_) | Release::All => {}
     }
-    let surviving = admin.log.commits_of_release(which).await.map_err(|error| log_failed(&error))?;
     steps.extend(surviving.iter().take(NAMED_MAX).map(|id| format!("commit {}: {SURVIVES}", id.gid)));
     if surviving.len() > NAMED_MAX {
         steps.push(format!("commit {} more of that kind: see `pactum tx list`", surviving.len() - NAMED_MAX));
