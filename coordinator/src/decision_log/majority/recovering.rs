@@ -140,7 +140,7 @@ async fn unfinished(
         let answers: Vec<_> = votes().map(|(_, answer)| answer.clone()).collect();
         match read(servers.count(), &answers) {
             Reading::Stands(stands) if stands.record.decision == Decision::Abort => {
-                lost.push(commit.record.id)
+                lost.push(commit.record.id);
             }
             Reading::Stands(_) => found.push(commit),
             Reading::NoRecord
