@@ -73,6 +73,34 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
     assert_eq!(settled(async || fixture.log.doubts().await).await, []);
 }
 
+/// A commit that is written again is listed as unfinished for a moment.
+#[tokio::test]
+async fn a_slow_server_does_not_make_a_finished_commit_unfinished() {
+    let fixture = Fixture::new().await;
+    let (old, _) = fixture.started().await;
+    fixture.whole(old).await;
+    let commits = [1, 2].map(|number| commit(old, gid(number), number));
+    for committed in &commits {
+        assert_eq!(write(&fixture.log, old, committed).await, ProposalResult::Won);
+    }
+    let own = recovered(&fixture, old, commits.last()).await;
+    let is_whole =
+        "SELECT (SELECT count(*) FROM pactum.decisions) + max(finished_through) FROM pactum.progress";
+    fixture.beat_until(own, |_| (0..3).all(|place| fixture.sql(place, is_whole) == "4")).await;
+    fixture.sql(1, "DELETE FROM pactum.decisions WHERE number = 1");
+    fixture.sql(
+        2,
+        "CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN old; END';
+         CREATE TRIGGER slowly BEFORE DELETE ON pactum.stragglers FOR EACH ROW EXECUTE FUNCTION slowly()",
+    );
+    fixture.replace(0);
+    fixture.beat_until(own, |view| !view.live).await;
+    let own = recovered(&fixture, own, None).await;
+    fixture.whole(own).await;
+    all_vote_on(&fixture, own, old).await;
+    assert_eq!(fixture.sql(0, "SELECT gid FROM pactum.stragglers"), gid(2).to_string());
+}
+
 /// A coordinator may start while a server is away, and end before it is back.
 #[tokio::test]
 async fn a_server_that_never_heard_of_a_coordinator_votes_on_it_later() {

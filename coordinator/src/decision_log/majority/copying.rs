@@ -7,11 +7,12 @@ use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::majority;
 use pactum_core::outcome::Decision;
 
+use super::closing;
+use super::finishing::remove_stragglers;
 use super::server::Servers;
-use super::{closing, finishing};
+use crate::decision_log::DecisionLogError;
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::StoredCommit;
-use crate::decision_log::{DecisionLogError, FinishUpdate};
 
 /// So many commits are copied at once.
 pub(super) const PAGE: u32 = 1000;
@@ -126,11 +127,11 @@ async fn settled(servers: &Servers, incarnation: Incarnation, after: i64) -> Res
             return Ok(page);
         }
         let found = closing::settle(servers, unclear.iter().copied()).await;
+        // They were listed as stragglers when they were written again.
+        remove_stragglers(servers, finished).await?;
         if found.len() < unclear.len() {
             return Err(unsettled());
         }
-        // They were listed as stragglers when they were written again.
-        remove_stragglers(servers, finished).await?;
         known.extend(found.into_iter().map(|(gid, record)| (gid, record.map(|record| record.decision))));
     }
 }
@@ -150,14 +151,6 @@ pub(super) async fn remove_finished(
     let others: Vec<_> = left.iter().enumerate().filter(|(place, _)| !to.contains(place)).collect();
     listed.retain(|gid| !others.iter().any(|(_, left)| left.contains(gid)));
     remove_stragglers(servers, listed).await
-}
-
-pub(super) async fn remove_stragglers(servers: &Servers, finished: Vec<Gid>) -> Result<(), DecisionLogError> {
-    if finished.is_empty() {
-        return Ok(());
-    }
-    let update = FinishUpdate { remove_stragglers: finished, ..FinishUpdate::default() };
-    finishing::record(servers, &update).await
 }
 
 fn unsettled() -> DecisionLogError {

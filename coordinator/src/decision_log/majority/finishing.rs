@@ -43,6 +43,21 @@ pub(super) async fn record(servers: &Servers, update: &FinishUpdate) -> Result<(
     servers.ask(|log, server| async move { server.backlog.send(&log).await }).await.map(drop)
 }
 
+/// Takes commits off the lists of all servers. A slow one is waited for, or the next copy would list them again.
+pub(super) async fn remove_stragglers(servers: &Servers, finished: Vec<Gid>) -> Result<(), DecisionLogError> {
+    if finished.is_empty() {
+        return Ok(());
+    }
+    let update = FinishUpdate { remove_stragglers: finished, ..FinishUpdate::default() };
+    for server in servers.all() {
+        server.backlog.missed().add(&update);
+    }
+    for server in servers.all() {
+        server.ask(|log| async move { server.backlog.send(&log).await }).await?;
+    }
+    Ok(())
+}
+
 /// Marks an incarnation as recovered, on each server after all stragglers that it has missed.
 pub(super) async fn mark_recovered(
     servers: &Servers,

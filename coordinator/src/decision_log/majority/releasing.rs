@@ -17,7 +17,7 @@ use pactum_core::outcome::Decision;
 
 use super::copying::{self, PAGE, Page};
 use super::server::Servers;
-use super::{by_transaction, founding, healing, merging, recovering, surviving};
+use super::{by_transaction, finishing, founding, healing, merging, recovering, surviving};
 use crate::decision_log::codec::{self, DecisionColumns};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::{History, StoredCommit};
@@ -173,7 +173,7 @@ async fn copy(
         let (identity, records, unfinished) = (history.identity.clone(), records.clone(), unfinished.clone());
         server.ask(|log| async move { log.copy_commits(identity, owner, records, unfinished).await }).await?;
     }
-    copying::remove_stragglers(servers, aborted).await
+    finishing::remove_stragglers(servers, aborted).await
 }
 
 /// An abort may have replaced a commit that a slow closing has read before, and still wants to write. Call this after the
