@@ -290,7 +290,12 @@ impl DecisionLog for MajorityLog {
     }
 
     async fn status(&self) -> Result<LogStatus, DecisionLogError> {
-        let told = self.servers.ask(|server, _| async move { server.status().await }).await?;
+        // If the first answers differ in what is in doubt, the slower servers decide that.
+        let agree = |told: &[server::Told<LogStatus>]| {
+            told.iter().all(|other| merging::doubted(&other.answer) == merging::doubted(&told[0].answer))
+        };
+        let ask = |server: Arc<PostgresLog>, _| async move { server.status().await };
+        let told = self.servers.ask_until(ask, agree, closing::MORE).await?;
         let live = |status: &LogStatus| {
             status.incarnations.iter().filter(|seen| seen.live).map(|seen| seen.incarnation).collect()
         };

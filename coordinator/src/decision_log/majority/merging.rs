@@ -70,6 +70,11 @@ pub(super) fn views(servers: usize, own: Incarnation, told: Vec<Told<LogView>>) 
     }
 }
 
+/// The incarnations that one server has in doubt.
+pub(super) fn doubted(status: &LogStatus) -> BTreeSet<Incarnation> {
+    status.incarnations.iter().filter(|seen| seen.doubted).map(|seen| seen.incarnation).collect()
+}
+
 /// The state of the whole log. An incarnation has ended or is in doubt if too many servers say so.
 pub(super) fn status(servers: &Servers, cluster: Cluster, told: Vec<Told<LogStatus>>) -> LogStatus {
     let count = servers.count();

@@ -42,7 +42,7 @@ pub(super) async fn propose(
     };
     let facts = facts(&doubted, &status);
     let state = state(doubted.iter().map(|(incarnation, _)| *incarnation), status.absent_doubted);
-    if !is_doubted {
+    if !is_doubted && surviving.is_empty() {
         return Ok((state, facts, Proposal::refused(title, ErrorCode::NothingToDo, "it is not in doubt")));
     }
     let mut steps: Vec<String> = meant
