@@ -28,11 +28,13 @@
     return typing || main().querySelector("input[name=gid]:checked") !== null;
   }
 
+  function heldBack() {
+    if (busy()) tell("Changed since you looked; refresh to see it", false);
+    return busy();
+  }
+
   async function renew() {
-    if (busy()) {
-      tell("Changed since you looked; refresh to see it", false);
-      return;
-    }
+    if (heldBack()) return;
     let response;
     try {
       response = await fetch(location.href, { headers: { accept: "text/html" }, redirect: "manual" });
@@ -46,7 +48,8 @@
     }
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     const next = page.getElementById("main");
-    if (!next) return;
+    // Something may have been chosen while the page was fetched.
+    if (!next || heldBack()) return;
     const old = main();
     // Focus, opened details and the place on the page stay where they were.
     const focused = old.contains(document.activeElement) && document.activeElement.getAttribute("href");
