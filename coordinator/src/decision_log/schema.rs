@@ -45,7 +45,6 @@ pub(super) fn postgres(is_member: bool) -> Migrator {
     }
     let mut migrator = Migrator::with_migrations(steps);
     migrator.dangerous_set_table_name(POSTGRES_TABLE);
-    migrator.create_schema("pactum");
     migrator
 }
 

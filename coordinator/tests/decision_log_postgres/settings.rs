@@ -53,6 +53,20 @@ async fn isolation_and_search_path_preset_for_the_database_do_not_reach_the_log(
 }
 
 #[tokio::test]
+async fn the_owner_of_an_empty_schema_needs_no_right_on_the_database() {
+    let url = new_database();
+    let name = url.rsplit('/').next().unwrap();
+    let sql = format!(
+        "CREATE ROLE owner_{name} LOGIN PASSWORD 'x'; CREATE SCHEMA pactum AUTHORIZATION owner_{name}"
+    );
+    server().psql(name, &sql).unwrap();
+    let owner = format!("postgres://owner_{name}:x@127.0.0.1:{}/{name}", server().port());
+    let log = PostgresLog::open(PostgresLogOptions::from_url(&owner).unwrap()).await.unwrap();
+    let (own, mut writer) = Fixture { log: Arc::new(log), url }.started().await;
+    assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
+}
+
+#[tokio::test]
 async fn a_schema_that_the_role_may_not_make_is_not_ready_and_says_what_to_run() {
     let url = new_database();
     let name = url.rsplit('/').next().unwrap();

@@ -171,7 +171,7 @@ async fn run_migrations(options: PgConnectOptions, is_member: bool) -> Result<Mi
 
 async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrated, DecisionLogError> {
     let failed = |error| schema::failed(error, is_denied);
-    let migrator = schema::postgres(is_member);
+    let mut migrator = schema::postgres(is_member);
     // Without a session's other limits, since a step may take long.
     let mut connection = options.connect().await.map_err(SessionError::from)?;
     sqlx::raw_sql(LOCK_LIMIT).execute(&mut connection).await.map_err(SessionError::from)?;
@@ -180,6 +180,11 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
     let found = applied(&mut connection).await.map_err(not_ready_if_denied)?;
     let missing = schema::missing(&migrator, &found)?;
     if !missing.is_empty() {
+        // CREATE SCHEMA IF NOT EXISTS needs the right to create schemas even if this one exists.
+        let is_new = sqlx::query_scalar("SELECT pg_catalog.to_regnamespace('pactum') IS NULL");
+        if is_new.fetch_one(&mut connection).await.map_err(SessionError::from)? {
+            migrator.create_schema("pactum");
+        }
         migrator.run_direct(None, &mut connection, false).await.map_err(failed)?;
     }
     connection.close().await.map_err(SessionError::from)?;

@@ -9,17 +9,23 @@ use crate::resource::{HookError, unsettled};
 /// Only one installation runs at a time: concurrent CREATE … IF NOT EXISTS may fail on a catalogue key.
 const INSTALL_LOCK: i64 = 0x7061_6374_756d_0001;
 
+/// The first of the statements. It needs the right to create schemas even if this one exists.
+const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS pactum_participant;";
+
 /// Runs statements that create what is missing. Can be repeated.
 pub(super) async fn install(pool: &PgPool, statements: &'static str) -> Result<(), HookError> {
-    let sql = Sql::default()
-        .text("BEGIN; SELECT pg_advisory_xact_lock(")
-        .splice(&INSTALL_LOCK.unsigned_abs())
-        .text("); ")
-        .text(statements)
-        .text("COMMIT");
     // Not on a pool connection, since a failure leaves the session inside the transaction.
     let installed = bounded(async {
         let mut session = pool.acquire().await?.detach();
+        let exists =
+            sqlx::query_scalar("SELECT pg_catalog.to_regnamespace('pactum_participant') IS NOT NULL");
+        let exists: bool = exists.fetch_one(&mut session).await?;
+        let sql = Sql::default()
+            .text("BEGIN; SELECT pg_advisory_xact_lock(")
+            .splice(&INSTALL_LOCK.unsigned_abs())
+            .text("); ")
+            .text(if exists { statements.trim_start_matches(CREATE_SCHEMA) } else { statements })
+            .text("COMMIT");
         simple(&mut session, sql).await?;
         session.close().await
     });

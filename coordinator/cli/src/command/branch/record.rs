@@ -139,7 +139,6 @@ fn resource_of(database: &str) -> ResourceName {
 
 /// The table in the participant's database for acts without the log. It is in the same schema as the markers.
 const MAKE_TABLE: &str = "\
-CREATE SCHEMA IF NOT EXISTS pactum_participant;
 CREATE TABLE IF NOT EXISTS pactum_participant.overruled (
     id       bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     -- The branch's name, as it was prepared, and its execution.
@@ -177,10 +176,17 @@ pub(super) async fn begin_here(
     end: Decision,
 ) -> Result<i64, Trouble> {
     // Check first: a role that may write rows need not have the right to create the table.
-    let exists = "SELECT to_regclass('pactum_participant.overruled') IS NOT NULL";
+    let exists = "SELECT to_regnamespace('pactum_participant') IS NOT NULL, \
+                  to_regclass('pactum_participant.overruled') IS NOT NULL";
     database
         .run(async |connection: &mut PgConnection| {
-            if !sqlx::query_scalar::<_, bool>(exists).fetch_one(&mut *connection).await? {
+            let (schema, table): (bool, bool) = sqlx::query_as(exists).fetch_one(&mut *connection).await?;
+            if !schema {
+                sqlx::raw_sql("CREATE SCHEMA IF NOT EXISTS pactum_participant")
+                    .execute(&mut *connection)
+                    .await?;
+            }
+            if !table {
                 sqlx::raw_sql(MAKE_TABLE).execute(&mut *connection).await?;
             }
             let added = sqlx::query(ADD)
