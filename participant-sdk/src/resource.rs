@@ -40,7 +40,7 @@ pub use self::examine::{
 pub use self::mysql::{MysqlBranch, MysqlResource};
 pub use self::operation::{NoVote, OperationFuture};
 pub use self::options::BeginOptions;
-pub use self::postgres::{Lease, LeaseError, PostgresBranch, PostgresResource, Statement};
+pub use self::postgres::{Lease, LeaseError, Parameter, PostgresBranch, PostgresResource, Statement};
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,7 @@
 //! The PostgreSQL resource against a real server. Ids in brackets are rows of the failure matrix.
 
+#[cfg(feature = "embedded")]
+mod at_commit;
 mod bank;
 mod begin;
 mod checks;
@@ -19,4 +21,7 @@ mod roles;
 mod sessions;
 mod standby;
 mod statements;
+mod turns;
+mod values;
 mod votes;
+mod waits;

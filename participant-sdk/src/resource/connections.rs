@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use sqlx::pool::PoolOptions;
-use sqlx::{Connection as _, Database, Pool};
+use sqlx::{ConnectOptions as _, Connection as _, Database, Pool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{timeout, timeout_at};
 
@@ -151,7 +151,8 @@ impl<P: Purpose> Connections<P> {
             .max_connections(connections_max)
             .acquire_timeout(ACQUIRE_TIME_MAX)
             .test_before_acquire(false)
-            .connect_lazy_with((*pool.connect_options()).clone());
+            // The text of declared statements contains their values.
+            .connect_lazy_with((*pool.connect_options()).clone().disable_statement_logging());
         let connections_max = connections_max as usize;
         Self {
             shared: Arc::new(Shared {

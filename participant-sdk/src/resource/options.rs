@@ -63,13 +63,18 @@ impl BeginOptions {
         self
     }
 
-    /// The longest wait for a single lock, at least one millisecond (MySQL and MariaDB: one second). Default and
-    /// upper limit: nine tenths of the time left until the transaction's deadline. No database can detect a deadlock
-    /// between two databases, so this limit ends it.
+    /// The longest wait for a single lock, at least one millisecond (MySQL and MariaDB: one second). The default is
+    /// the session's own limit. The upper limit is nine tenths of the time left until the transaction's deadline. No
+    /// database can detect a deadlock between two databases, so this limit ends it.
     #[must_use]
     pub fn lock_timeout(mut self, longest: Duration) -> Self {
         self.lock_timeout = Some(longest);
         self
+    }
+
+    /// Whether the session's own limit for lock waits is replaced.
+    pub(super) fn has_lock_timeout(self) -> bool {
+        self.lock_timeout.is_some()
     }
 
     /// How long a lock wait may take if this much time is left. Shorter than that, so that a lock timeout is reported

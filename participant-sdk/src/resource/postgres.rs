@@ -47,7 +47,9 @@ mod demand;
 #[doc(hidden)]
 pub mod evidence;
 mod examine;
+mod execute;
 mod finish;
+mod hooked;
 mod install;
 mod lease;
 mod lock;
@@ -55,6 +57,7 @@ mod lookup;
 mod marker;
 mod notices;
 mod order;
+mod plans;
 mod pooler;
 mod prepare;
 mod probe;
@@ -62,6 +65,8 @@ mod recover;
 mod settings;
 mod sql;
 mod statement;
+mod turns;
+mod value;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +90,7 @@ use self::probe::Probe;
 use self::sql::Identifier;
 pub(super) use self::sql::abort_reason;
 pub use self::statement::Statement;
+pub use self::value::Parameter;
 use super::ages::Ages;
 use super::begun::BegunBranches;
 use super::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
@@ -176,8 +182,7 @@ impl Inner {
     /// Connections that run statements. Call this only inside a tokio runtime, as in a hook.
     fn working(&self) -> &Connections {
         self.working.get_or_init(|| {
-            let max = self.settings().statement_connections_max.unwrap_or(declared::CONNECTIONS_DEFAULT);
-            Connections::like(&self.pool, max, Task::Working.into())
+            Connections::like(&self.pool, self.statement_connections_max(), Task::Working.into())
         })
     }
 
@@ -461,7 +466,7 @@ impl Resource for PostgresResource {
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
         if let Some(statements) = self.inner.statements_of(&branch.name, operation) {
-            return declared::prepare(&self.inner, branch, &statements?).await;
+            return execute::prepare(&self.inner, branch, statements?).await;
         }
         match ready(&*self.inner, branch, operation).await? {
             Ready::Left => Ok(Prepared::ReadOnly),
@@ -529,7 +534,7 @@ impl Resource for PostgresResource {
         operation: Option<&Operation>,
     ) -> RegisterAnswer {
         match self.inner.statements_of(&branch.name, operation) {
-            Some(Ok(statements)) => declared::commit(&self.inner, branch, &statements).await,
+            Some(Ok(statements)) => execute::commit(&self.inner, branch, statements).await,
             Some(Err(reason)) => register::aborted_for(&*self.inner, &branch.name, reason).await,
             None => register::commit(&*self.inner, branch, operation).await,
         }

@@ -212,3 +212,20 @@ async fn a_cancelled_nested_begin_makes_the_branch_vote_no() {
     assert!(!bank.sees(1).await);
     assert_eq!(bank.prepared_count().await, 0);
 }
+
+#[tokio::test]
+async fn the_services_time_limits_hold_if_they_are_shorter() {
+    let bank = Bank::open().await;
+    let limits = "-c statement_timeout=5s -c lock_timeout=500ms -c idle_in_transaction_session_timeout=1d";
+    let pool = sqlx::PgPool::connect_lazy(&format!("{}?options={limits}", bank.url)).unwrap();
+    let resource = PostgresResource::new("bank", pool).unwrap();
+    let ask = "SELECT current_setting('statement_timeout'), current_setting('lock_timeout'), \
+                      current_setting('idle_in_transaction_session_timeout')::interval < '2 min'";
+    let (plain, own) = (BeginOptions::new(), BeginOptions::new().lock_timeout(Duration::from_secs(2)));
+    // The last ones are begun without reading the session's limits.
+    for (options, lock) in [(plain, "500ms"), (own, "2s"), (plain, "500ms"), (own, "2s")] {
+        let mut work = testing::begin(&resource, &bank.branch(), options).await.unwrap();
+        let found: (String, String, bool) = sqlx::query_as(ask).fetch_one(&mut *work).await.unwrap();
+        assert_eq!(found, ("5s".into(), lock.into(), true));
+    }
+}

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use pactum::resource::{BeginOptions, NoVote, PostgresResource, Resource};
+use pactum::resource::{BeginOptions, NoVote, PostgresResource, Resource, Statement};
 use pactum::testing;
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::outcome::BranchOutcome;
 use sqlx::AssertSqlSafe;
 
-use crate::postgres_resource::bank::{Bank, resource, server, write, yes};
+use crate::postgres_resource::bank::{Bank, pool, resource, server, write, yes};
 
 /// Creates a role that may use the ledger. Its name needs quotes.
 async fn role(bank: &Bank, kind: &str) -> String {
@@ -21,8 +21,12 @@ async fn role(bank: &Bank, kind: &str) -> String {
 
 /// The resource with another login.
 fn login(bank: &Bank, role: &str) -> PostgresResource {
+    resource(&url_of(bank, role))
+}
+
+fn url_of(bank: &Bank, role: &str) -> String {
     let (_, address) = bank.url.split_once('@').unwrap();
-    resource(&format!("postgres://{}:x@{address}", role.trim_matches('"').replace(' ', "%20")))
+    format!("postgres://{}:x@{address}", role.trim_matches('"').replace(' ', "%20"))
 }
 
 async fn run(bank: &Bank, sql: String) {
@@ -193,4 +197,31 @@ async fn a_branch_of_a_dropped_role_is_left_to_a_superuser_and_said_so() {
     // The resource itself may act as this role.
     let outcome = bank.resource.commit(&branch, &found[0].evidence, None).await;
     assert_eq!(outcome, Ok(BranchOutcome::Committed));
+}
+
+#[tokio::test]
+async fn statements_under_another_role_are_committed() {
+    let bank = Bank::open().await;
+    let (service, tenant) = (role(&bank, "service").await, role(&bank, "tenant").await);
+    run(&bank, format!("GRANT {tenant} TO {service}")).await;
+    let resource = login(&bank, &service).statements("run", move |_| {
+        let set = Statement::new("SELECT set_config('role', $1, true)").bind(tenant.trim_matches('"'));
+        Ok(vec![set, Statement::new("INSERT INTO ledger (key) VALUES (1)")])
+    });
+    let (branch, run) = (bank.branch(), Operation { name: "run".into(), payload: [].into() });
+    let evidence = yes(resource.prepare(&branch, Some(&run)).await);
+    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, Ok(BranchOutcome::Committed));
+    assert!(bank.sees(1).await);
+}
+
+#[tokio::test]
+async fn the_owner_of_the_schema_installs_without_a_right_on_the_database() {
+    let bank = Bank::open().await;
+    let service = role(&bank, "service").await;
+    let pool = pool(&url_of(&bank, &service), 1);
+    PostgresResource::install(&pool).await.unwrap_err();
+    run(&bank, format!("CREATE SCHEMA pactum_participant AUTHORIZATION {service}")).await;
+    PostgresResource::install(&pool).await.unwrap();
+    pactum::Lease::install(&pool).await.unwrap();
+    assert!(login(&bank, &service).check().await.unwrap().marker);
 }

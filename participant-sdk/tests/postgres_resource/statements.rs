@@ -1,6 +1,7 @@
 //! Branches that consist of statements.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pactum::AbortKind;
 use pactum::resource::{
@@ -8,8 +9,11 @@ use pactum::resource::{
 };
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::AbortReason;
+use pactum_postgres_server::PostgresServer;
+use sqlx::{AssertSqlSafe, PgPool};
 
-use crate::postgres_resource::bank::{Bank, yes};
+use crate::postgres_resource::bank::{Bank, pool, until, yes};
+use crate::proxy::Proxy;
 
 /// Runs the statements in a branch of their own, up to the vote.
 async fn vote(
@@ -129,7 +133,7 @@ async fn a_lost_vote_leaves_nothing_prepared() {
         let waiting = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
                        WHERE datname = current_database() AND wait_event_type = 'Lock'";
         while sqlx::query(waiting).fetch_optional(&bank.outside).await.unwrap().is_none() {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         holder.rollback().await.unwrap();
     };
@@ -178,4 +182,89 @@ async fn a_single_branch_of_statements_commits_in_one_phase() {
         assert_eq!(resource.settle(&branch).await == RegisterAnswer::Committed, commits);
     }
     assert!(bank.sees(5).await && !bank.sees(6).await);
+}
+
+/// Runs one statement after the other on a single session.
+fn one_session(pool: PgPool) -> PostgresResource {
+    let resource = PostgresResource::new("bank", pool).unwrap().statement_connections(1);
+    resource.statements("run", |sql| {
+        Ok(vec![Statement::new(AssertSqlSafe(String::from_utf8(sql.to_vec()).unwrap())).rows(1)])
+    })
+}
+
+fn sql(text: &str) -> Operation {
+    Operation { name: "run".into(), payload: text.as_bytes().into() }
+}
+
+async fn commit(bank: &Bank, resource: &PostgresResource, text: &str) -> Result<(), AbortReason> {
+    let branch = bank.branch();
+    let evidence = yes(Ok(resource.prepare(&branch, Some(&sql(text))).await?));
+    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, Ok(BranchOutcome::Committed));
+    Ok(())
+}
+
+/// It has no xid while it waits. One session knows its statement, and the other does not.
+#[tokio::test]
+async fn a_long_wait_for_a_table_is_not_taken_for_a_dead_connection() {
+    let bank = Bank::open().await;
+    let [warm, cold] = [(); 2].map(|()| one_session(pool(&bank.url, 1)));
+    let insert = "INSERT INTO ledger (key) VALUES (txid_current())";
+    commit(&bank, &warm, insert).await.unwrap();
+    let mut holder = bank.outside.begin().await.unwrap();
+    sqlx::raw_sql("LOCK TABLE ledger").execute(&mut *holder).await.unwrap();
+    let release = async {
+        let long = "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid) \
+                     WHERE datname = current_database() AND waitstart < now() - interval '4.5 s'";
+        while sqlx::query_scalar::<_, i64>(long).fetch_one(&bank.outside).await.unwrap() < 2 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        holder.rollback().await.unwrap();
+        Ok(())
+    };
+    tokio::try_join!(commit(&bank, &warm, insert), commit(&bank, &cold, insert), release).unwrap();
+}
+
+#[tokio::test]
+async fn the_services_time_limits_hold_if_they_are_shorter() {
+    let bank = Bank::open().await;
+    let resource =
+        one_session(pool(&format!("{}?options=-c statement_timeout=5s -c lock_timeout=1h", bank.url), 1));
+    let limits = "SELECT WHERE current_setting('statement_timeout') = '5s' \
+                     AND current_setting('lock_timeout')::interval BETWEEN '5 s' AND '1 min'";
+    commit(&bank, &resource, limits).await.unwrap();
+    commit(&bank, &resource, "SELECT 1 / (random() * 0)").await.unwrap_err();
+    commit(&bank, &resource, limits).await.unwrap();
+}
+
+#[tokio::test]
+async fn what_a_statement_sets_does_not_reach_the_next_branch() {
+    let bank = Bank::open_with_marker().await;
+    let resource = one_session(pool(&bank.url, 1));
+    let (set, usual) = ("SELECT set_config('search_path', 'tenant', false)", "SELECT count(*) FROM ledger");
+    let branch = bank.branch();
+    let evidence = yes(resource.prepare(&branch, Some(&sql(set))).await);
+    resource.abort(&branch, Some(&evidence)).await.unwrap();
+    commit(&bank, &resource, usual).await.unwrap();
+    assert_eq!(resource.commit_one_phase(&bank.branch(), Some(&sql(set))).await, RegisterAnswer::Committed);
+    commit(&bank, &resource, usual).await.unwrap();
+}
+
+/// The old primary is read-only now, and its connections stay open.
+#[tokio::test]
+async fn after_a_switchover_statements_go_to_the_new_primary() {
+    let (old, new) = (PostgresServer::start().unwrap(), PostgresServer::start().unwrap());
+    for server in [&old, &new] {
+        server
+            .psql("postgres", "CREATE TABLE ledger (key int); CREATE ROLE bank SUPERUSER LOGIN PASSWORD 'x'")
+            .unwrap();
+    }
+    let (bank, proxy) = (Bank::open().await, Proxy::start(old.port()).await);
+    let url = proxy.url(&format!("postgres://bank:x@127.0.0.1:{}/postgres", old.port()), old.port());
+    let (resource, insert) = (one_session(pool(&url, 1)), "INSERT INTO ledger VALUES (1)");
+    commit(&bank, &resource, insert).await.unwrap();
+    proxy.lead_to(new.port());
+    old.set("default_transaction_read_only", "on").unwrap();
+    until("a refusal", async || commit(&bank, &resource, insert).await.err()).await;
+    yes(resource.prepare(&bank.branch(), Some(&sql(insert))).await);
+    assert_eq!(new.psql("postgres", "SELECT count(*) FROM pg_prepared_xacts").unwrap(), "1");
 }

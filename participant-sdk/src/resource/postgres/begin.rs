@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 use sqlx::pool::PoolConnection;
-use sqlx::postgres::PgTransactionManager;
-use sqlx::{PgConnection, PgPool, Postgres, SqlSafeStr as _};
+use sqlx::postgres::{PgRow, PgTransactionManager};
+use sqlx::{PgConnection, PgPool, Postgres, Row as _, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::Inner;
-use super::settings::{self, Usual};
+use super::settings::{self, Limits, Usual, shorter};
 use super::sql::Sql;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
@@ -35,24 +35,33 @@ const TAKES_WRITES: &str =
     "SELECT NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool)";
 
 /// The statements that begin a branch.
-fn statement(options: BeginOptions, name: &PreparedName, left: Duration) -> Sql {
+fn statement(options: BeginOptions, name: &PreparedName, left: Duration, usual: Limits) -> Sql {
     let sql = Sql::default().text("BEGIN");
     let sql = match options.isolation {
         None => sql,
         Some(isolation) => sql.text(" ISOLATION LEVEL ").text(isolation.sql()),
     };
-    sql.text(if options.read_only { " READ ONLY" } else { "" })
+    let sql = sql
+        .text(if options.read_only { " READ ONLY" } else { "" })
         .text("; SET LOCAL pactum.branch = '")
         .splice(name)
         .text("'; SET LOCAL application_name = '")
         .splice(&SessionName::new(name))
-        .text("'; SET LOCAL lock_timeout = ")
-        .splice(&milliseconds(options.lock_time_max(left)))
-        .text("; SET LOCAL statement_timeout = ")
-        .splice(&milliseconds(left))
-        // The database must end the transaction if this process is paused or disconnected.
-        .text("; SET LOCAL idle_in_transaction_session_timeout = ")
-        .splice(&milliseconds(left.saturating_add(GRACE)))
+        .text("'");
+    let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
+    let sql = limit(sql, "lock_timeout", usual_lock, options.lock_time_max(left));
+    let sql = limit(sql, "statement_timeout", usual.statement, left);
+    // The database must end the transaction if this process is paused or disconnected.
+    limit(sql, "idle_in_transaction_session_timeout", usual.idle, left.saturating_add(GRACE))
+}
+
+/// Sets a time limit, unless the session has a shorter one.
+fn limit(sql: Sql, setting: &'static str, usual: u32, longest: Duration) -> Sql {
+    let longest = milliseconds(longest);
+    if shorter(usual, longest) < longest {
+        return sql;
+    }
+    sql.text("; SET LOCAL ").text(setting).text(" = ").splice(&longest)
 }
 
 /// A time setting for PostgreSQL: never 0, which means unlimited, and at most 31 bits.
@@ -150,7 +159,8 @@ impl Local for LocalTransaction {
     }
 }
 
-async fn begin_on(
+/// Begins a transaction on this connection.
+pub(super) async fn begin_on(
     inner: &Inner,
     connection: PoolConnection<Postgres>,
     name: PreparedName,
@@ -162,11 +172,11 @@ async fn begin_on(
         return Err(BranchError::DeadlinePassed);
     }
     let mut beginning = Doubtful::new(connection);
-    let settings = match inner.usual.known() {
+    let (settings, limits) = match inner.usual.known() {
         Some(settings) => settings,
         None => ask_settings(&inner.usual, beginning.session(), left).await?,
     };
-    let statement = statement(options, &name, left).trusted().into_sql_str();
+    let statement = statement(options, &name, left, limits).trusted().into_sql_str();
     let begun = tokio::time::timeout(
         left.saturating_add(GRACE),
         PgTransactionManager::begin(beginning.session(), Some(statement)),
@@ -193,12 +203,16 @@ async fn begin_on(
 }
 
 /// Runs before the transaction, because the service's own `SET TRANSACTION` must come before any query in it.
-async fn ask_settings(usual: &Usual, session: &mut PgConnection, left: Duration) -> Result<i64, BranchError> {
-    let asked = tokio::time::timeout(left, sqlx::query_scalar(settings::ASK).fetch_one(session)).await;
-    let message = match asked {
-        Ok(Ok(settings)) => {
-            usual.seen(settings);
-            return Ok(settings);
+async fn ask_settings(
+    usual: &Usual,
+    session: &mut PgConnection,
+    left: Duration,
+) -> Result<(i64, Limits), BranchError> {
+    let ask = sqlx::query(settings::ASK).try_map(|row: PgRow| Ok((row.try_get(0)?, Limits::read(&row, 1)?)));
+    let message = match tokio::time::timeout(left, ask.fetch_one(session)).await {
+        Ok(Ok((settings, limits))) => {
+            usual.seen(settings, limits);
+            return Ok((settings, limits));
         }
         Ok(Err(error)) => describe(&error).into(),
         Err(_) => return Err(BranchError::DeadlinePassed),

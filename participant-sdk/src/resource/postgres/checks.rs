@@ -233,6 +233,7 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
         return Ok(Err(HookError::new(format!("resource {name}: {refusal}"))));
     }
 
+    inner.declared.turns.set_room(room.unsigned_abs() as usize);
     let prepared: i64 = facts.try_get("prepared")?;
     let pool = inner.pool.options().get_max_connections();
     if i64::from(room) - prepared < i64::from(pool) {

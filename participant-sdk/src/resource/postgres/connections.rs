@@ -6,7 +6,7 @@ use std::time::Duration;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{PgConnection, Postgres, Row as _};
 
-use super::declared;
+use super::execute;
 use super::notices;
 use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple};
 use crate::resource::{HookError, connections, describe};
@@ -44,7 +44,7 @@ impl From<Task> for Purpose {
 pub(super) struct Known {
     pid: String,
     standby: bool,
-    pub(super) statements: declared::Known,
+    pub(super) statements: execute::Known,
 }
 
 impl Known {
@@ -80,7 +80,7 @@ impl connections::Purpose for Purpose {
     type Known = Known;
 
     async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
-        let mut statements = declared::Known::default();
+        let mut statements = execute::Known::default();
         let sql = match &self.task {
             Task::Ending { owner: None } => Some(Sql::default().text(SET_UP_ENDING)),
             Task::Ending { owner: Some(owner) } => {
@@ -88,8 +88,8 @@ impl connections::Purpose for Purpose {
             }
             Task::Looking => Some(Sql::default().text(SET_UP_LOOKING)),
             Task::Working => {
-                let answers = run(connection, Sql::default().text(declared::SET_UP)).await?;
-                statements = declared::Known::read(&answers)?;
+                let answers = run(connection, Sql::default().text(execute::SET_UP)).await?;
+                statements = execute::Known::read(&answers)?;
                 None
             }
         };

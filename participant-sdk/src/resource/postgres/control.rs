@@ -26,12 +26,12 @@ pub(super) const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 /// Extra time for an answer that was on its way during the check.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Whether a server process is working on a transaction that has written. If it is idle in it, it never got the order
-/// to end it. The server shows this only to members of the process's role. Others see it as working until the server
-/// ends the idle transaction.
-const IS_AT_WORK: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks LEFT JOIN pg_catalog.pg_stat_activity USING (pid) \
-     WHERE pid = $1 AND locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted \
-       AND state IS DISTINCT FROM 'idle in transaction')";
+/// Whether a server process is working on a message, which may wait for a lock or a standby. If it is idle, it never got
+/// the message, or its answer is lost. The server shows this only to members of the process's role. Others see it as working
+/// until the server ends its transaction.
+const IS_AT_WORK: &str = "SELECT CASE coalesce((SELECT state FROM pg_catalog.pg_stat_activity WHERE pid = $1), 'disabled') \
+     WHEN 'disabled' THEN EXISTS (SELECT FROM pg_catalog.pg_locks WHERE pid = $1 AND locktype = 'virtualxid') \
+     WHEN 'active' THEN true ELSE false END";
 
 /// Connections that are not used to end branches. If a standby is down, ending a branch can wait without limit. The
 /// participant still needs to check its database, or it could not attach to a coordinator.
@@ -66,9 +66,9 @@ impl Ending {
         self.connections.acquire().await
     }
 
-    /// Waits for the end of a branch on the service's connection. `pid` is the server process behind it.
+    /// Waits for the answer to a message that prepares or ends a branch. `pid` is the server process behind it.
     ///
-    /// Waits as long as that process is working, for instance for a synchronous standby. Giving up would cost the
+    /// Waits as long as that process is working, for instance for a lock or a standby. Giving up would cost the
     /// server a session for each attempt. If the connection turns out to be dead, this returns an error that
     /// [`is_lost`](super::sql::is_lost) counts as unknown.
     pub(super) async fn hear_out<T>(

@@ -31,7 +31,7 @@ pub(super) async fn demand(local: &mut LocalTransaction, statement: Statement) -
 }
 
 async fn returns_a_row(session: &mut PgConnection, statement: &Statement) -> Result<bool, sqlx::Error> {
-    let query =
-        statement.parameters.iter().fold(sqlx::query(statement.sql.clone()), sqlx::query::Query::bind);
+    let values = statement.parameters.iter().map(|value| value.text.as_deref());
+    let query = values.fold(sqlx::query(statement.sql.clone()), sqlx::query::Query::bind);
     query.fetch_optional(session).await.map(|row| row.is_some())
 }

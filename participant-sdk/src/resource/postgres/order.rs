@@ -48,7 +48,9 @@ pub(super) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> R
     let _turn = inner.ending().turns.acquire().await;
     // In a box, made only now: after an outage thousands of orders wait for their turn, and should need
     // little memory.
-    Box::pin(attempt_now(inner, name, verb)).await
+    let ended = Box::pin(attempt_now(inner, name, verb)).await?;
+    inner.declared.turns.ended(name);
+    Ok(ended)
 }
 
 async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Ended, Failed> {

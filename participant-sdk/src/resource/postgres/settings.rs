@@ -10,8 +10,17 @@
 //! * Only in that case the settings are read again after the transaction. What is left was set for good.
 //! * The usual hash is read before a branch begins, until two connections in a row have the same. If a hook of the
 //!   pool sets something for each user, it is read every time.
+//!
+//! The service's time limits are read with it. A branch shortens them to its deadline, and never extends them.
 
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use sqlx::Row as _;
+use sqlx::postgres::PgRow;
+
+/// The usual settings are read again after this time, since a change of the time limits does not show otherwise.
+const TRUSTED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A hash of the settings that change what statements mean or may do. It leaves out those that only affect
 /// speed or names, and the service's own (`app.tenant`), which the server does not list.
@@ -30,8 +39,39 @@ pub(super) use session_settings;
 /// The same as a constant.
 pub(super) const SESSION_SETTINGS: &str = session_settings!();
 
-/// Reads only the settings.
-pub(super) const ASK: &str = concat!("SELECT ", session_settings!());
+/// The columns of [`Limits`].
+macro_rules! session_limits {
+    () => {
+        "(extract(epoch FROM current_setting('lock_timeout')::interval) * 1000)::int, \
+         (extract(epoch FROM current_setting('statement_timeout')::interval) * 1000)::int, \
+         (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000)::int"
+    };
+}
+pub(super) use session_limits;
+
+/// A session's time limits in milliseconds. 0 is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub(super) lock: u32,
+    pub(super) statement: u32,
+    pub(super) idle: u32,
+}
+
+impl Limits {
+    /// Reads the columns of [`session_limits`], which begin at `first`.
+    pub(super) fn read(row: &PgRow, first: usize) -> Result<Self, sqlx::Error> {
+        let read = |place| row.try_get(first + place).map(i32::unsigned_abs);
+        Ok(Self { lock: read(0)?, statement: read(1)?, idle: read(2)? })
+    }
+}
+
+/// The limit that holds in a branch: the session's, unless it has none or that of the branch is shorter.
+pub(super) fn shorter(of_session: u32, of_branch: u32) -> u32 {
+    if of_session == 0 { of_branch } else { of_session.min(of_branch) }
+}
+
+/// Reads only the settings and the time limits.
+pub(super) const ASK: &str = concat!("SELECT ", session_settings!(), ", ", session_limits!());
 
 /// The usual settings of the pool's connections.
 #[derive(Debug, Default)]
@@ -39,23 +79,28 @@ pub(super) struct Usual(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    hash: Option<i64>,
+    /// What was read last, and when.
+    last: Option<(i64, Limits, Instant)>,
     /// Whether two connections in a row had this hash, and none has returned with another.
     settled: bool,
+    /// Whether connections have had different time limits.
+    limits_vary: bool,
 }
 
 impl Usual {
-    /// The settings that a connection has before its branch. `None` if they must be read.
-    pub(super) fn known(&self) -> Option<i64> {
+    /// The hash and the time limits that a connection has before its branch. `None` if they must be read.
+    pub(super) fn known(&self) -> Option<(i64, Limits)> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.hash.filter(|_| state.settled)
+        let (hash, limits, read) = state.last?;
+        (state.settled && !state.limits_vary && read.elapsed() < TRUSTED_TIME_MAX).then_some((hash, limits))
     }
 
     /// Notes the settings of a connection before its branch.
-    pub(super) fn seen(&self, hash: i64) {
+    pub(super) fn seen(&self, hash: i64, limits: Limits) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.settled = state.hash == Some(hash);
-        state.hash = Some(hash);
+        let before = state.last.replace((hash, limits, Instant::now()));
+        state.settled = before.is_some_and(|before| before.0 == hash);
+        state.limits_vary |= before.is_some_and(|before| before.1 != limits);
     }
 
     /// Call this if a branch ended with other settings than expected. They are then read again.
@@ -70,17 +115,21 @@ mod tests {
 
     #[test]
     fn connections_are_asked_until_two_in_a_row_agree_and_again_after_a_difference() {
-        let usual = Usual::default();
+        let (usual, limits) = (Usual::default(), Limits::default());
         assert_eq!(usual.known(), None);
-        usual.seen(1);
+        usual.seen(1, limits);
         assert_eq!(usual.known(), None);
-        usual.seen(1);
-        assert_eq!(usual.known(), Some(1));
+        usual.seen(1, limits);
+        assert_eq!(usual.known(), Some((1, limits)));
         usual.doubt();
         assert_eq!(usual.known(), None);
-        usual.seen(2);
+        usual.seen(2, limits);
         assert_eq!(usual.known(), None);
-        usual.seen(2);
-        assert_eq!(usual.known(), Some(2));
+        usual.seen(2, limits);
+        assert_eq!(usual.known(), Some((2, limits)));
+        for _ in 0..2 {
+            usual.seen(2, Limits { statement: 500, ..limits });
+            assert_eq!(usual.known(), None);
+        }
     }
 }

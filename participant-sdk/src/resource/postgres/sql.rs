@@ -77,7 +77,7 @@ pub(super) use synchronous;
 pub(super) const SYNCHRONOUS: &str = synchronous!();
 
 /// Whether the lock `held` keeps `waits` waiting, if both are for the same object (PostgreSQL manual, section *Explicit
-/// Locking*, table *Conflicting Lock Modes*).
+/// Locking*, table *Conflicting Lock Modes*). An `SIReadLock` blocks nothing.
 macro_rules! conflicts {
     () => {
         "CASE held.mode \
@@ -88,7 +88,7 @@ macro_rules! conflicts {
         WHEN 'ShareLock' THEN waits.mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareLock') \
         WHEN 'ShareRowExclusiveLock' THEN waits.mode NOT IN ('AccessShareLock', 'RowShareLock') \
         WHEN 'ExclusiveLock' THEN waits.mode <> 'AccessShareLock' \
-        ELSE true END "
+        ELSE held.mode = 'AccessExclusiveLock' END "
     };
 }
 pub(super) use conflicts;

@@ -5,6 +5,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use sqlx::{SqlSafeStr, SqlStr};
 
+use super::value::{Parameter, Value};
+
 /// An `INSERT`, `UPDATE`, `DELETE`, `MERGE` or `SELECT` with parameters, for work that is known before the transaction
 /// commits. See [`PostgresResource::at_commit`](super::PostgresResource::at_commit).
 ///
@@ -14,13 +16,13 @@ use sqlx::{SqlSafeStr, SqlStr};
 /// let debit = Statement::new("UPDATE accounts SET balance = balance - $1 WHERE id = $2").bind(100).bind(7).rows(1);
 /// ```
 ///
-/// Settings must end with the transaction (`set_config(…, true)`), because the next branch uses the same session.
+/// Let settings end with the transaction (`set_config(…, true)`), because the next branch uses the same session. It is
+/// closed if `search_path`, the role or a similar setting has changed for good. Custom settings cannot be checked.
 #[derive(Clone)]
 #[must_use = "it runs only as part of a transaction"]
 pub struct Statement {
     pub(super) sql: SqlStr,
-    /// As text; `None` is NULL.
-    pub(super) parameters: Vec<Option<String>>,
+    pub(super) parameters: Vec<Value>,
     /// How many rows it must change or return.
     pub(super) rows: Option<u64>,
     /// What another number of rows means. Default: a message with the numbers and the statement.
@@ -34,18 +36,38 @@ impl Statement {
         Self { sql: sql.into_sql_str(), parameters: Vec::new(), rows: None, unmet: None }
     }
 
-    /// Sets the next parameter: `$1`, `$2` and so on. It is sent as text, and the database converts it to the
-    /// parameter's type. So numbers, UUIDs, times, JSON and arrays in PostgreSQL's notation can be bound as well.
+    /// Sets the next parameter: `$1`, `$2` and so on.
+    ///
+    /// | Value | Its type in the statement |
+    /// |---|---|
+    /// | an integer, `bool`, `Uuid`, `Decimal`, `BigDecimal` | as in sqlx. An unsigned integer gets the next wider type |
+    /// | `f32`, `f64` | `real`, `double precision` or `numeric`, whichever the statement needs |
+    /// | a string, or any other value that can be printed | what the statement needs: its text is converted. So times and JSON can be bound |
+    /// | bytes: a `Vec`, slice or array of `u8` | `bytea` |
+    /// | a `Vec`, slice or array of integers, floats, `bool`, `Uuid`, strings, bytes, or options of these | an array |
+    /// | an `Option` of any of these | that of its content; `None` is NULL |
+    ///
+    /// If the statement cannot take a value's type, its text is converted as well. If nothing in the statement shows what
+    /// a text must be converted to, it stays text. So compare two times like this: `$1::timestamptz <= $2`.
+    ///
+    /// ```
+    /// use pactum::Statement;
+    ///
+    /// let note: Option<&str> = None;
+    /// let insert = Statement::new("INSERT INTO parcels (weight, note, label, stops) VALUES ($1, $2, $3, $4)");
+    /// let insert = insert.bind(2.5).bind(note).bind(b"%PDF").bind(vec![7, 9]);
+    /// ```
+    ///
+    /// The values are part of the text that the server gets, so they can appear in its log. They are not in sqlx's log.
     #[expect(clippy::needless_pass_by_value, reason = "`bind(5)` reads better than `bind(&5)`")]
-    pub fn bind(mut self, value: impl ToString) -> Self {
-        self.parameters.push(Some(value.to_string()));
+    pub fn bind<How>(mut self, value: impl Parameter<How>) -> Self {
+        self.parameters.push(value.value());
         self
     }
 
     /// Sets the next parameter to NULL.
-    pub fn bind_null(mut self) -> Self {
-        self.parameters.push(None);
-        self
+    pub fn bind_null(self) -> Self {
+        self.bind(None::<&str>)
     }
 
     /// Aborts the transaction unless the statement changes (or returns) exactly this many rows.
@@ -54,11 +76,12 @@ impl Statement {
         self
     }
 
-    /// The name under which sessions have it prepared. Equal texts have the same.
+    /// The name under which sessions have it prepared. Equal texts with equal types of values have the same.
     pub(super) fn name(&self) -> Name {
         let half = |salt: u8| {
             let mut hasher = DefaultHasher::new();
             (salt, self.sql.as_str()).hash(&mut hasher);
+            self.parameters.iter().for_each(|value| (value.kind, value.is_array).hash(&mut hasher));
             u128::from(hasher.finish())
         };
         Name(half(0) << 64 | half(1))

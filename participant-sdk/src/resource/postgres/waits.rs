@@ -22,11 +22,12 @@ use crate::resource::waits::{Edge, SessionName, by_branch};
 macro_rules! branch_of_session {
     () => {
         "coalesce(substring(application_name FROM '^pactum ([0-9a-f]{32} [0-9a-f]{16})$'), \
-                  substring(query FROM '^/\\*pactum ([0-9a-f]{32} [0-9a-f]{16})\\*/'))"
+                  substring(query FROM '^/[*]pactum ([0-9a-f]{32} [0-9a-f]{16})[*]/'))"
     };
 }
 
-/// Waits that have just begun are left out: most end soon.
+/// The server tells which sessions block another: those that hold the lock, and those that wait ahead of it. It does not tell
+/// which prepared transactions do, so these are found by their locks. Waits that have just begun are left out: most end soon.
 const WAITS: &str = concat!(
     "WITH locks AS MATERIALIZED ( \
         SELECT *, concat_ws(' ', locktype, database, relation, page, tuple, transactionid, classid, objid, objsubid) AS object \
@@ -35,11 +36,16 @@ const WAITS: &str = concat!(
         SELECT pid, usename::text, application_name, ",
     branch_of_session!(),
     " AS branch FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
+     blocked AS MATERIALIZED ( \
+        SELECT pid, object, mode, unnest(pg_blocking_pids(pid)) AS by FROM locks \
+         WHERE NOT granted AND waitstart < clock_timestamp() - interval '50 milliseconds' \
+           AND pid IN (SELECT pid FROM sessions)), \
      edges AS ( \
-        SELECT DISTINCT waits.pid, held.pid AS by, CASE WHEN held.pid IS NULL THEN held.virtualtransaction END AS prepared \
-          FROM locks AS waits JOIN locks AS held ON held.object = waits.object \
-         WHERE NOT waits.granted AND waits.waitstart < clock_timestamp() - interval '50 milliseconds' \
-           AND held.granted AND held.pid IS DISTINCT FROM waits.pid AND ",
+        SELECT pid, by, NULL AS prepared FROM blocked WHERE by <> 0 \
+         UNION \
+        SELECT waits.pid, NULL, held.virtualtransaction \
+          FROM blocked AS waits JOIN locks AS held ON held.object = waits.object \
+         WHERE waits.by = 0 AND held.pid IS NULL AND ",
     conflicts!(),
     ") \
      SELECT edges.pid, waiter.branch, edges.by, \
@@ -57,6 +63,11 @@ const WAITS: &str = concat!(
 const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
       WHERE datname = current_database() AND wait_event_type = 'Lock' \
         AND (application_name = $1 OR starts_with(query, '/*' || $1 || '*/'))";
+
+/// Ends a server process whose last message is that of this branch. The number alone proves nothing: after a restart or a
+/// failover, or behind a pooler, it can be another client's.
+const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.pg_stat_activity \
+      WHERE pid = $1 AND starts_with(query, '/*' || $2 || '*/')";
 
 /// The hook `lock_waits`.
 pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
@@ -83,6 +94,19 @@ pub(super) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
     }
 }
 
+/// Ends the server process that was sent the branch's statements on a connection that is lost, and waits for its end.
+pub(super) async fn terminate(inner: &Inner, pid: i32, name: &PreparedName) {
+    let ending = async {
+        let mut control = inner.looking().acquire().await?;
+        let end = sqlx::query(TERMINATE).bind(pid).bind(SessionName::new(name).to_string());
+        let ended = prompt(end.execute(control.session())).await;
+        control.conclude(ended, "ending a lost session").map_err(HookError::from)
+    };
+    if let Err(error) = ending.await {
+        tracing::debug!(branch = %name, %error, "a lost session may still be working");
+    }
+}
+
 /// Reads a row of [`WAITS`].
 fn edge(row: &PgRow) -> Result<Edge<i32>, sqlx::Error> {
     let named =
@@ -98,4 +122,34 @@ fn edge(row: &PgRow) -> Result<Edge<i32>, sqlx::Error> {
         holder: named(3)?,
         holder_text: format!("process {} of user {user}{program}", holder_session.unwrap_or_default()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use pactum_core::id::Cluster;
+    use sqlx::{Connection as _, PgConnection, PgPool};
+
+    use super::super::PostgresResource;
+    use super::super::plans::Message;
+    use super::super::sql::simple;
+    use super::*;
+    use crate::testing::branch_context;
+
+    #[tokio::test]
+    async fn only_the_process_that_got_the_branchs_message_is_terminated() {
+        let server = pactum_postgres_server::PostgresServer::start().unwrap();
+        let url = server.url("postgres");
+        let resource = PostgresResource::new("bank", PgPool::connect_lazy(&url).unwrap()).unwrap();
+        let [lost, other] =
+            [(); 2].map(|()| branch_context(&Cluster::new("test").unwrap(), Duration::ZERO).name);
+        let mut session = PgConnection::connect(&url).await.unwrap();
+        for (sent_by, survives) in [(&other, true), (&lost, false)] {
+            let (sql, _) = Message::new(sent_by).command(|sql| sql.text("SELECT pg_backend_pid()")).finish();
+            let pid = simple(&mut session, sql).await.unwrap()[0].get(0);
+            terminate(&resource.inner, pid, &lost).await;
+            assert_eq!(session.ping().await.is_ok(), survives);
+        }
+    }
 }

@@ -99,7 +99,7 @@ WITH RECURSIVE holder AS (
 ), direct AS (
     SELECT DISTINCT h.xid, w.pid
       FROM holder h
-      JOIN pg_locks l ON l.virtualtransaction = h.vt AND l.pid IS NULL AND l.granted
+      JOIN pg_locks l ON l.virtualtransaction = h.vt AND l.pid IS NULL AND l.granted AND l.mode <> 'SIReadLock'
       JOIN waiting w ON 0 = ANY (w.behind)
        AND (w.locktype, w.database, w.relation, w.page, w.tuple, w.virtualxid, w.transactionid, w.classid, w.objid, w.objsubid)
            IS NOT DISTINCT FROM

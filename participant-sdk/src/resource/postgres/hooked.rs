@@ -1,0 +1,152 @@
+//! Runs declared statements if the hooks of the service's pool send statements of their own.
+//!
+//! Such hooks usually set `search_path`, a role or a custom setting for the task that takes the connection. Custom
+//! settings cannot be listed, so they cannot be copied to another session. So `at_commit` takes a connection in its
+//! caller's task, as `begin` does, and the statements run on that one at the vote.
+//!
+//! sqlx does not tell whether a pool has hooks. But the server numbers a session's transactions, which shows whether
+//! anything ran between two uses of a connection.
+
+use std::time::{Duration, Instant};
+
+use pactum_core::vote::{AbortKind, AbortReason};
+use sqlx::pool::PoolConnection;
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions as _, PgPool, Postgres, Row as _};
+use tokio::sync::OnceCell;
+use tokio::time::timeout_at;
+
+use super::begin::begin_on;
+use super::plans::{Message, Plans};
+use super::sql::{Sql, abort_reason, run, simple};
+use super::statement::Statement;
+use super::{Inner, Open};
+use crate::resource::database::{Database as _, Local as _};
+use crate::resource::limits::limited;
+use crate::resource::pool::{self, Doubtful};
+use crate::resource::{BeginOptions, BranchContext, BranchError, describe};
+
+/// The server process, and the number of its present transaction.
+const MARK: &str = "SELECT pid, split_part(virtualtransaction, '/', 2)::int8 FROM pg_catalog.pg_locks \
+     WHERE pid = pg_backend_pid() LIMIT 1";
+
+/// How often to look, since the server sometimes runs a transaction of its own in an idle session.
+const LOOKS: usize = 3;
+
+/// How long the connection for this may take.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A pool with the service's hooks, if these send statements. Unlike the service's own, it does not log statements, which
+/// contain their values. Known after the first use.
+#[derive(Debug, Default)]
+pub(super) struct Hooked(OnceCell<Option<PgPool>>);
+
+impl Hooked {
+    /// A connection on which the hooks have run in this task. `None` if any session is as good.
+    pub(super) async fn connection(
+        &self,
+        inner: &Inner,
+        deadline: Instant,
+    ) -> Result<Option<PoolConnection<Postgres>>, BranchError> {
+        if matches!(self.0.get(), Some(None)) {
+            return Ok(None);
+        }
+        // In a box, since the future is large.
+        Box::pin(async {
+            let found = timeout_at(deadline.into(), self.0.get_or_try_init(|| pool_if_hooked(inner))).await;
+            let found = found.map_err(|_elapsed| BranchError::DeadlinePassed)?;
+            let found =
+                found.map_err(|error| BranchError::NoConnection { message: describe(&error).into() })?;
+            let Some(hooked) = found else { return Ok(None) };
+            hooked.set_connect_options(connect_options(inner));
+            pool::connection(hooked, deadline).await.map(Some)
+        })
+        .await
+    }
+}
+
+fn connect_options(inner: &Inner) -> PgConnectOptions {
+    (*inner.pool.connect_options()).clone().disable_statement_logging()
+}
+
+async fn pool_if_hooked(inner: &Inner) -> Result<Option<PgPool>, sqlx::Error> {
+    let options = inner.pool.options().clone().min_connections(0).test_before_acquire(true);
+    let single = options.clone().max_connections(1).acquire_timeout(CONNECT_TIME_MAX);
+    let single = single.connect_lazy_with(connect_options(inner));
+    let is_hooked = sends_statements(&single).await?;
+    single.close().await;
+    let options = options.max_connections(inner.statement_connections_max().max(1));
+    Ok(is_hooked.then(|| options.connect_lazy_with(connect_options(inner))))
+}
+
+/// Whether anything runs between two uses of a pool's only connection.
+async fn sends_statements(single: &PgPool) -> Result<bool, sqlx::Error> {
+    let mut before = mark(single).await?;
+    for _ in 0..LOOKS {
+        let now = mark(single).await?;
+        if now == (before.0, before.1 + 1) {
+            return Ok(false);
+        }
+        before = now;
+    }
+    Ok(true)
+}
+
+async fn mark(pool: &PgPool) -> Result<(i32, i64), sqlx::Error> {
+    let rows = simple(&mut *pool.acquire().await?, Sql::default().text(MARK)).await?;
+    let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+    Ok((row.try_get(0)?, row.try_get(1)?))
+}
+
+/// Runs the statements on the connection, in a local transaction that is ready for the vote.
+pub(super) async fn work(
+    inner: &Inner,
+    branch: &BranchContext,
+    connection: PoolConnection<Postgres>,
+    statements: &[Statement],
+) -> Result<Open, AbortReason> {
+    let (connection, mut plans) = learn(inner, branch, connection, statements).await?;
+    let begun = begin_on(inner, connection, branch.name.clone(), branch.deadline, BeginOptions::new()).await;
+    let mut local = begun.map_err(|error| AbortReason::new(AbortKind::LocalFailure, &error.to_string()))?;
+    let (sql, places) = plans.execute(Message::new(&branch.name), statements).finish();
+    // With an xid it does not vote read-only, like any branch of statements.
+    let sql = sql.text("SELECT pg_catalog.pg_current_xact_id()::text");
+    let answers = match limited(local.statement_time_max(), run(local.connection(), sql)).await {
+        Ok(answers) => answers,
+        Err(error) => {
+            // A statement may have stayed prepared.
+            local.close();
+            return Err(abort_reason("the branch failed", &error));
+        }
+    };
+    let checked = match places.wrong_count(&answers, statements) {
+        Some(reason) => Err(reason),
+        None => inner.check(&mut local).await,
+    };
+    match checked {
+        Ok(checked) => Ok(Open { local, checked }),
+        Err(reason) => {
+            local.roll_back().await;
+            Err(reason)
+        }
+    }
+}
+
+/// Chooses the types for each branch, since another caller's names may mean other tables.
+async fn learn(
+    inner: &Inner,
+    branch: &BranchContext,
+    connection: PoolConnection<Postgres>,
+    statements: &[Statement],
+) -> Result<(PoolConnection<Postgres>, Plans), AbortReason> {
+    let (mut session, mut plans, _age) =
+        (Doubtful::new(connection), Plans::for_one_branch(), inner.ages.begin());
+    for statement in statements {
+        if !plans.knows(statement) {
+            let left = branch.deadline.saturating_duration_since(Instant::now());
+            let learnt = limited(left, plans.learn(session.session(), &branch.name, statement)).await;
+            learnt.map_err(|error| abort_reason("a statement cannot be prepared", &error))?;
+        }
+    }
+    Ok((session.answered().expect("taken only here"), plans))
+}

@@ -1,0 +1,144 @@
+//! `at_commit` in a service with an embedded coordinator.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use pactum::{Pactum, PostgresResource, Statement};
+use pactum_postgres_server::PostgresServer;
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{PgConnection, PgPool};
+
+use crate::postgres_resource::bank::{Bank, PATIENCE, pool, until};
+
+tokio::task_local! {
+    static TENANT: &'static str;
+}
+
+async fn set_tenant(session: &mut PgConnection) -> Result<(), sqlx::Error> {
+    let tenant = TENANT.try_with(|tenant| *tenant).unwrap_or("public");
+    let set = "SELECT set_config('search_path', $1, false), set_config('app.tenant', $1, false)";
+    sqlx::query(set).bind(tenant).execute(session).await.map(drop)
+}
+
+fn pool_of_tenants(url: &str) -> PgPool {
+    PgPoolOptions::new()
+        .after_connect(|session, _| Box::pin(set_tenant(session)))
+        .before_acquire(|session, _| Box::pin(async { set_tenant(session).await.map(|()| true) }))
+        .connect_lazy(url)
+        .unwrap()
+}
+
+fn insert(key: i64) -> Statement {
+    Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(key)
+}
+
+async fn keys(bank: &Bank, sql: &'static str) -> Vec<i64> {
+    sqlx::query_scalar(sql).fetch_all(&bank.outside).await.unwrap()
+}
+
+#[tokio::test]
+async fn statements_have_the_settings_that_the_pools_hooks_give_their_caller() {
+    let (bank, other) = (Bank::open_with_marker().await, Bank::open().await);
+    bank.run(
+        "CREATE SCHEMA acme; CREATE TABLE acme.ledger (LIKE ledger INCLUDING ALL); \
+         CREATE SCHEMA zeta; CREATE TABLE zeta.ledger (LIKE ledger INCLUDING ALL)",
+    )
+    .await;
+    let pactum = Pactum::embedded(&other.url).await.unwrap();
+    let tenants = pactum.postgres("tenants", pool_of_tenants(&bank.url)).await.unwrap();
+    let plain = pactum.postgres("plain", pool(&other.url, 2)).await.unwrap();
+    // Tenant, key, in two phases, rows that it demands, commits.
+    for (tenant, key, both, rows, commits) in [
+        ("acme", 1, true, 1, true),
+        ("zeta", 2, true, 1, true),
+        ("acme", 3, false, 1, true),
+        ("zeta", 4, true, 2, false),
+        ("zeta", 5, false, 2, false),
+        ("acme", 1, false, 1, false),
+        ("zeta", 1, false, 1, true),
+    ] {
+        let work = pactum.transaction(async |tx| {
+            let is_mine = Statement::new("SELECT WHERE current_setting('app.tenant') = $1").bind(tenant);
+            tenants.at_commit(&tx, is_mine.rows(1)).await?;
+            tenants.at_commit(&tx, insert(key).rows(rows)).await?;
+            if both {
+                plain.at_commit(&tx, insert(key)).await?;
+            }
+            Ok(())
+        });
+        let done = TENANT.scope(tenant, work).await;
+        assert_eq!(done.is_ok(), commits, "{tenant} {key}: {done:?}");
+    }
+    pactum.shutdown().await;
+    assert_eq!(keys(&bank, "SELECT key FROM acme.ledger ORDER BY key").await, [1, 3]);
+    assert_eq!(keys(&bank, "SELECT key FROM zeta.ledger ORDER BY key").await, [1, 2]);
+    assert_eq!(keys(&bank, "SELECT key FROM public.ledger").await, [0; 0]);
+    assert_eq!(keys(&other, "SELECT key FROM ledger ORDER BY key").await, [1, 2]);
+    assert_eq!(bank.prepared_count().await, 0);
+}
+
+/// Otherwise the second transaction would wait for the only connection.
+#[tokio::test]
+async fn without_such_hooks_no_connection_is_used_before_the_commit() {
+    let bank = Bank::open().await;
+    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let resource = PostgresResource::new("bank", pool(&bank.url, 1)).unwrap().statement_connections(1);
+    pactum.attach(resource.clone()).await.unwrap();
+    let (first, second) = (pactum.begin().await.unwrap(), pactum.begin().await.unwrap());
+    resource.at_commit(first.context(), insert(1)).await.unwrap();
+    resource.at_commit(second.context(), insert(2)).await.unwrap();
+    assert!(second.commit().await.unwrap().is_committed() && first.commit().await.unwrap().is_committed());
+    pactum.shutdown().await;
+}
+
+/// Both databases share the room of one server.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_transactions_than_can_be_prepared_wait_their_turn() {
+    let server = PostgresServer::start_with(&[("max_prepared_transactions", "100")]).unwrap();
+    let (a, b) = (Bank::open_on(&server).await, Bank::open_on(&server).await);
+    let pactum = Pactum::embedded(&a.url).await.unwrap();
+    let one = pactum.postgres("a", pool(&a.url, 4)).await.unwrap();
+    let two = pactum.postgres("b", pool(&b.url, 4)).await.unwrap();
+    // One database falls behind, so that the branches of the other could take all the room.
+    let mut holder = b.outside.begin().await.unwrap();
+    sqlx::raw_sql("LOCK TABLE ledger").execute(&mut *holder).await.unwrap();
+    let transfer = async |key| {
+        let work = async |tx| {
+            one.at_commit(&tx, insert(key)).await?;
+            two.at_commit(&tx, insert(key)).await?;
+            Ok(())
+        };
+        pactum.begin().timeout(PATIENCE).run(work).await
+    };
+    let catch_up = async {
+        until("the first database is ahead", async || (a.prepared_count().await > 40).then_some(())).await;
+        holder.rollback().await.unwrap();
+    };
+    let (done, ()) = tokio::join!(join_all((0..300).map(transfer)), catch_up);
+    let failed: Vec<_> = done.into_iter().filter_map(Result::err).collect();
+    assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.first());
+    pactum.shutdown().await;
+    for bank in [a, b] {
+        assert_eq!(keys(&bank, "SELECT count(*) FROM ledger").await, [300]);
+    }
+}
+
+#[tokio::test]
+async fn values_are_not_in_the_services_log() {
+    let bank = Bank::open().await;
+    let (log, read) = crate::logged::log(tracing::Level::TRACE);
+    let _log = tracing::subscriber::set_default(log);
+    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let other = Bank::open().await;
+    for (name, pool) in [("plain", pool(&bank.url, 2)), ("tenants", pool_of_tenants(&other.url))] {
+        let resource = pactum.postgres(name, pool).await.unwrap();
+        for (sql, commits) in [("SELECT length($1)", true), ("SELECT 1 / (length($1) - 6)", false)] {
+            let work = async |tx| Ok(resource.at_commit(&tx, Statement::new(sql).bind("canary")).await?);
+            assert_eq!(pactum.begin().timeout(Duration::from_mins(1)).run(work).await.is_ok(), commits);
+        }
+    }
+    pactum.shutdown().await;
+    let told = read();
+    assert!(told.contains("division by zero"), "the log has the hooks' events");
+    assert_eq!(told.lines().find(|line| line.contains("canary")), None);
+}

@@ -1,0 +1,43 @@
+//! Branches of statements wait for room among the prepared transactions.
+
+use pactum::resource::{BranchContext, Evidence, Operation, PostgresResource, Resource as _, Statement};
+use pactum_postgres_server::PostgresServer;
+
+use crate::postgres_resource::bank::{Bank, until, yes};
+
+async fn checked(bank: &Bank) -> PostgresResource {
+    let resource = bank.restarted().statements("run", |_| Ok(vec![Statement::new("SELECT 1")]));
+    resource.check().await.unwrap();
+    resource
+}
+
+async fn vote(resource: &PostgresResource, branch: &BranchContext) -> Evidence {
+    yes(resource.prepare(branch, Some(&Operation { name: "run".into(), payload: [].into() })).await)
+}
+
+/// Each transaction has the only turn at one resource, and needs that at the other.
+#[tokio::test]
+async fn turns_at_two_resources_cause_no_deadlock() {
+    let server = PostgresServer::start_with(&[("max_prepared_transactions", "4")]).unwrap();
+    let (a, b) = (Bank::open_on(&server).await, Bank::open_on(&server).await);
+    let (one, two) = (checked(&a).await, checked(&b).await);
+    let branches = [(); 4].map(|()| a.branch());
+    vote(&one, &branches[0]).await;
+    vote(&two, &branches[1]).await;
+    tokio::join!(vote(&two, &branches[2]), vote(&one, &branches[3]));
+}
+
+#[tokio::test]
+async fn a_branch_waits_while_others_use_all_the_room() {
+    let server = PostgresServer::start_with(&[("max_prepared_transactions", "1")]).unwrap();
+    let bank = Bank::open_on(&server).await;
+    let (resource, branch) = (checked(&bank).await, bank.branch());
+    let (other, _) = bank.prepared(1).await;
+    let make_room = async {
+        let log = || std::fs::read_to_string(server.log_path()).unwrap();
+        until("a refusal", async || log().contains("maximum number of prepared").then_some(())).await;
+        bank.by_hand("ROLLBACK", &other).await;
+    };
+    tokio::join!(vote(&resource, &branch), make_room);
+    assert_eq!(bank.prepared_count().await, 1);
+}
