@@ -2,6 +2,8 @@
 
 mod bank;
 mod checks;
+#[cfg(feature = "embedded")]
+mod closure;
 mod contract;
 mod examine;
 mod finish;

@@ -54,7 +54,7 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::id::{Cluster, Gid, NameError, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
-use sqlx::{MySqlConnection, MySqlPool};
+use sqlx::{Connection as _, MySqlConnection, MySqlPool};
 use tokio::sync::Semaphore;
 
 use self::begin::LocalTransaction;
@@ -67,7 +67,8 @@ pub(super) use self::sql::{abort_reason, message, number};
 use self::waits::OwnSessions;
 use super::begun::BegunBranches;
 use super::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
-use super::database::{self, Database, Ready, give_up, nothing_open, ready};
+use super::database::{self, Database, Local as _, Ready, give_up, nothing_open, ready};
+use super::limits::bounded;
 use super::register::Register as _;
 use super::waits::Cancelling;
 use super::{
@@ -193,8 +194,10 @@ impl Database for Inner {
     }
 
     /// The server checks the branch when it is prepared. A failed statement does not matter.
-    async fn check(&self, _local: &mut LocalTransaction) -> Result<(), AbortReason> {
-        Ok(())
+    /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
+    async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {
+        let read = bounded(local.connection().flush()).await;
+        read.map_err(|error| abort_reason("the last statement failed", &error))
     }
 }
 

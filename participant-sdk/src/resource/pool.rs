@@ -36,7 +36,7 @@ where
 }
 
 /// Takes a connection of the service's pool before the deadline. Nothing was sent if this is dropped while waiting.
-async fn connection<D: Database>(
+pub(super) async fn connection<D: Database>(
     pool: &Pool<D>,
     deadline: Instant,
 ) -> Result<PoolConnection<D>, BranchError> {
@@ -83,7 +83,8 @@ pub(super) fn drop_idle<D: Database>(pool: &Pool<D>) {
     }
 }
 
-/// Whether a statement's answer was not read to its end, or is an error that nobody has seen.
+/// Whether a statement's answer was not read to its end, or is an error that nobody has seen. Only for PostgreSQL: at
+/// MySQL, `fetch_one` leaves the rest of its answer unread.
 pub(super) fn is_interrupted(connection: &mut impl Connection) -> bool {
     // Unsent data is the rollback of a nested transaction, which also undoes the interrupted statement.
     !connection.should_flush() && !matches!(connection.flush().now_or_never(), Some(Ok(())))

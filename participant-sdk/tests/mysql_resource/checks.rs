@@ -2,7 +2,9 @@
 
 use pactum::resource::{MysqlResource, Resource as _};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
+use tracing::instrument::WithSubscriber as _;
 
+use crate::logged::log;
 use crate::mysql_resource::bank::{Bank, pool, resource, run};
 
 /// [M3, M5, M7] Those that can be changed on a running server. `checks.rs` in the source has tests for all.
@@ -46,7 +48,26 @@ async fn a_filter_of_the_binary_log_is_refused() {
     for kind in MysqlKind::under_test() {
         let server =
             MysqlServer::start_with(kind, &[("log_bin", "binlog"), ("binlog_do_db", "shop")]).unwrap();
-        let refused = Bank::open_on(&server).await.resource.check().await.unwrap_err().to_string();
+        let bank = Bank::open_on(&server).await;
+        let refused = bank.resource.check().await.unwrap_err().to_string();
+        assert!(refused.contains("binlog-do-db"), "{kind}: {refused}");
+
+        // A user with only the necessary rights cannot see it, and is told so.
+        let (database, (_, place)) =
+            (bank.url.rsplit('/').next().unwrap(), bank.url.split_once('@').unwrap());
+        let right = if kind == MysqlKind::MySql { "XA_RECOVER_ADMIN" } else { "PROCESS" };
+        bank.run("CREATE USER me IDENTIFIED BY 'secret'").await;
+        bank.run(&format!("GRANT ALL ON {database}.* TO me; GRANT {right} ON *.* TO me")).await;
+        let (url, (log, read)) = (format!("mysql://me:secret@{place}"), log(tracing::Level::WARN));
+        let registration = resource(&url).check().with_subscriber(log).await.unwrap();
+        let not_checked = &registration.settings["not_checked"];
+        assert!(
+            not_checked.contains("binary log") && not_checked.contains("replica"),
+            "{kind}: {not_checked}"
+        );
+        assert!(read().contains(not_checked), "{kind}: {}", read());
+        bank.run(not_checked.split_once("run ").unwrap().1).await;
+        let refused = resource(&url).check().await.unwrap_err().to_string();
         assert!(refused.contains("binlog-do-db"), "{kind}: {refused}");
     }
 }
@@ -98,34 +119,14 @@ async fn a_pool_without_a_database_is_told_what_to_name() {
 /// Changes of such tables are visible at once and survive a rollback.
 #[tokio::test]
 async fn tables_that_cannot_be_rolled_back_are_warned_of() {
-    use tracing::instrument::WithSubscriber as _;
     for kind in MysqlKind::under_test() {
         let bank = Bank::open(kind).await;
         bank.run("CREATE TABLE visits (id INT) ENGINE = MyISAM").await;
-        let (log, read) = log();
+        let (log, read) = log(tracing::Level::INFO);
         bank.resource.check().with_subscriber(log).await.unwrap();
-        let told = String::from_utf8(read.lock().unwrap().clone()).unwrap();
+        let told = read();
         assert!(told.contains("visits") && told.contains("ENGINE = InnoDB"), "{kind}: {told}");
     }
-}
-
-type Written = std::sync::Arc<std::sync::Mutex<Vec<u8>>>;
-
-fn log() -> (impl tracing::Subscriber + Send + Sync, Written) {
-    struct Writer(Written);
-    impl std::io::Write for Writer {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().unwrap().extend_from_slice(bytes);
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> std::io::Result<()> {
-            Ok(())
-        }
-    }
-    let written = Written::default();
-    let writer = std::sync::Arc::clone(&written);
-    let log = tracing_subscriber::fmt().with_writer(move || Writer(std::sync::Arc::clone(&writer))).finish();
-    (log, written)
 }
 
 #[tokio::test]

@@ -317,3 +317,28 @@ async fn a_prepare_that_a_backup_holds_up_votes_no_and_leaves_nothing() {
     assert!(bank.resource.recover(&bank.cluster).await.unwrap().is_empty());
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
 }
+
+#[tokio::test]
+async fn the_services_time_limits_hold_if_they_are_shorter() {
+    for kind in MysqlKind::under_test() {
+        let bank = Bank::open(kind).await;
+        let (set, ask) = match kind {
+            MysqlKind::MariaDb => {
+                ("SET max_statement_time = 4.5", "SELECT CONCAT(ROUND(@@max_statement_time * 1000))")
+            }
+            MysqlKind::MySql => ("SET max_execution_time = 4500", "SELECT CONCAT(@@max_execution_time)"),
+        };
+        let locks =
+            "SELECT CONCAT_WS(' ', @@innodb_lock_wait_timeout, @@lock_wait_timeout < 60, @@wait_timeout)";
+        let own = BeginOptions::new().lock_timeout(Duration::from_secs(7));
+        for (options, expected) in [(BeginOptions::new(), "3 1 40"), (own, "7 1 40")] {
+            let pool = pool(&bank.url, 1);
+            let set = format!("{set}, innodb_lock_wait_timeout = 3, wait_timeout = 40");
+            sqlx::raw_sql(sqlx::AssertSqlSafe(set)).execute(&pool).await.unwrap();
+            let resource = pactum::resource::MysqlResource::new("bank", pool).unwrap();
+            let mut work = testing::begin_mysql(&resource, &bank.branch(), options).await.unwrap();
+            assert_eq!(self::ask(&mut work, ask).await, "4500", "{kind}");
+            assert_eq!(self::ask(&mut work, locks).await, expected, "{kind}");
+        }
+    }
+}

@@ -25,7 +25,7 @@ use super::waits::{self, HasSession};
 use super::{Inner, marker};
 use crate::resource::database::Local;
 use crate::resource::limits::limited;
-use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, drop_idle, is_interrupted, let_go};
+use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, drop_idle, let_go};
 use crate::resource::waits::Cancelling;
 use crate::resource::{BeginOptions, BranchError, describe};
 
@@ -81,21 +81,25 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
         )
         .text(statement_time);
     let sql = waits::take_name(sql.text(", @pactum_named = "), name);
-    let sql = marker::anchor(sql.text(", @pactum_database = "), server)
-        // The database must end the transaction if this process is paused or disconnected.
-        .text("; SET SESSION wait_timeout = ")
-        .splice(&seconds(left.saturating_add(GRACE)))
-        .text(", innodb_lock_wait_timeout = ")
-        .splice(&seconds(options.lock_time_max(left)))
-        .text(", lock_wait_timeout = ")
-        .splice(&seconds(options.lock_time_max(left)))
-        .text(", ")
-        .text(statement_time)
-        .text(" = ")
-        .splice(&match server.kind {
-            Kind::MariaDb => seconds(left),
-            Kind::Mysql => seconds(left).saturating_mul(1000),
-        });
+    let sql = marker::anchor(sql.text(", @pactum_database = "), server);
+    // The database must end the transaction if this process is paused or disconnected.
+    let sql = shorter(
+        sql.text("; SET SESSION wait_timeout = "),
+        "@pactum_idle",
+        seconds(left.saturating_add(GRACE)),
+    );
+    let lock = seconds(options.lock_time_max(left));
+    let (rows, tables) =
+        if options.has_lock_timeout() { ("~0", "~0") } else { ("@pactum_lock", "@pactum_tables") };
+    let sql = shorter(sql.text(", innodb_lock_wait_timeout = "), rows, lock);
+    let sql = shorter(sql.text(", lock_wait_timeout = "), tables, lock);
+    let sql = sql.text(", ").text(statement_time).text(" = ");
+    // 0 is no limit. MariaDB counts seconds with a fraction, and MySQL milliseconds.
+    let usual = "IF(@pactum_statement > 0, @pactum_statement, ~0)";
+    let sql = match server.kind {
+        Kind::MariaDb => sql.text("LEAST(").text(usual).text(", ").splice(&seconds(left)).text(")"),
+        Kind::Mysql => shorter(sql, usual, seconds(left).saturating_mul(1000)),
+    };
     let sql = match options.isolation {
         None => sql,
         Some(isolation) => sql.text("; SET TRANSACTION ISOLATION LEVEL ").text(isolation.sql()),
@@ -104,6 +108,11 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
         return sql.text("; START TRANSACTION READ ONLY");
     }
     sql.text("; XA START ").splice(xid).text("; SET SESSION TRANSACTION READ ONLY")
+}
+
+/// The session's time limit, or that of the branch if it is shorter. `~0` is the greatest number.
+fn shorter(sql: Sql, of_session: &'static str, of_branch: u32) -> Sql {
+    sql.text("CAST(LEAST(").text(of_session).text(", ").splice(&of_branch).text(") AS UNSIGNED)")
 }
 
 /// A time setting in whole seconds: never 0, and at most a day.
@@ -165,8 +174,9 @@ impl Local for LocalTransaction {
         self.read_only
     }
 
+    /// This cannot be known: `fetch_one` also leaves the rest of its answer unread. The check reads it.
     fn is_interrupted(&mut self) -> bool {
-        !self.read_only && is_interrupted(self.connection())
+        false
     }
 
     fn connection(&mut self) -> &mut MySqlConnection {

@@ -58,7 +58,7 @@ impl MysqlResource {
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
 /// [`read_only`](BeginOptions::read_only) branch can simply be dropped. Inside
 /// [`Pactum::transaction`](crate::Pactum::transaction) dropped branches are enlisted when the closure returns
-/// `Ok`, unless they were dropped in the middle of a statement.
+/// `Ok`. As in a local transaction, a statement that is still running then is part of the work.
 ///
 /// For a savepoint, use a nested transaction (`branch.begin()`). The server refuses `COMMIT`, `ROLLBACK` and changes of
 /// tables (DDL) in a branch.

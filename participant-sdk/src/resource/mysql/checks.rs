@@ -6,7 +6,7 @@ use sqlx::MySqlConnection;
 
 use super::server::{Kind, Server};
 use super::sessions::{anchor, is_denied};
-use super::sql::{NO_SUCH_TABLE, Sql, column, number, send};
+use super::sql::{NO_SUCH_TABLE, SYNTAX, Sql, column, number, send};
 use super::{Inner, marker};
 use crate::resource::limits::bounded;
 use crate::resource::{HookError, Registration, describe, unsettled};
@@ -47,7 +47,8 @@ async fn ask(
     if let Some(why) = judge(server.kind, &variables) {
         return refuse(why);
     }
-    if let Some(why) = replication(session, &variables).await? {
+    let mut denied = Vec::new();
+    if let Some(why) = replication(session, server.kind, &variables, &mut denied).await? {
         return refuse(why);
     }
     if let Some(why) = rights(session, server.kind).await? {
@@ -81,6 +82,11 @@ async fn ask(
     registration.replaces =
         inner.settings().replaced.iter().map(|anchor| identity(&anchor.identity)).collect();
     registration.settings = variables;
+    if !denied.is_empty() {
+        let not_checked = not_checked(session, &denied).await?;
+        tracing::warn!(resource = %inner.name, "not checked: {not_checked}");
+        registration.settings.insert("not_checked".to_owned(), not_checked);
+    }
     registration
         .settings
         .insert("pool_connections".to_owned(), inner.pool.options().get_max_connections().to_string());
@@ -179,14 +185,26 @@ fn version(text: &str) -> [u32; 3] {
     [(); 3].map(|()| parts.next().unwrap_or(0))
 }
 
-/// Looks for a replica that takes writes, and for filters of the binary log. What this user may not see is not checked.
+/// A check that this user may not make: what it would find out, and the right that it needs.
+type Denied = (&'static str, &'static str);
+
+/// Looks for a replica that takes writes, and for filters of the binary log. Adds what this user may not see to `denied`.
 async fn replication(
     session: &mut MySqlConnection,
+    kind: Kind,
     variables: &Variables,
+    denied: &mut Vec<Denied>,
 ) -> Result<Option<String>, sqlx::Error> {
+    let (for_replica, for_log) = match kind {
+        Kind::MariaDb => ("SLAVE MONITOR", "BINLOG MONITOR"),
+        Kind::Mysql => ("REPLICATION CLIENT", "REPLICATION CLIENT"),
+    };
     let replica = match send(session, Sql::default().text("SHOW REPLICA STATUS")).await {
         Ok(rows) => !rows.is_empty(),
-        Err(error) if is_denied(&error) => false,
+        Err(error) if is_denied(&error) => {
+            denied.push(("whether this server is a replica", for_replica));
+            false
+        }
         Err(error) => return Err(error),
     };
     if replica {
@@ -198,16 +216,34 @@ async fn replication(
     if variables.get("log_bin").is_none_or(|log_bin| log_bin != "ON") {
         return Ok(None);
     }
-    // The statement has another name since MySQL 8.2.
-    for ask in ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS"] {
-        if let Ok(rows) = send(session, Sql::default().text(ask)).await {
-            let Some(row) = rows.first() else { break };
+    let status = match send(session, Sql::default().text("SHOW MASTER STATUS")).await {
+        // The statement has another name since MySQL 8.2.
+        Err(error) if number(&error) == Some(SYNTAX) => {
+            send(session, Sql::default().text("SHOW BINARY LOG STATUS")).await
+        }
+        status => status,
+    };
+    match status {
+        Ok(rows) => {
+            let Some(row) = rows.first() else { return Ok(None) };
             let is_filtered =
                 |index| column(row, index).map(|text| text.is_some_and(|text| !text.is_empty()));
-            return Ok((is_filtered(2)? || is_filtered(3)?).then(|| FILTERS.to_owned()));
+            Ok((is_filtered(2)? || is_filtered(3)?).then(|| FILTERS.to_owned()))
         }
+        Err(error) if is_denied(&error) => {
+            denied.push(("whether the binary log filters databases", for_log));
+            Ok(None)
+        }
+        Err(error) => Err(error),
     }
-    Ok(None)
+}
+
+/// What was not checked, and how to allow it.
+async fn not_checked(session: &mut MySqlConnection, denied: &[Denied]) -> Result<String, sqlx::Error> {
+    let (questions, mut rights): (Vec<&str>, Vec<&str>) = denied.iter().copied().unzip();
+    rights.dedup();
+    let grant = grant(session, &rights.join(", ")).await?;
+    Ok(format!("{}. To allow this, run {grant}", questions.join(", and ")))
 }
 
 /// The rights without which branches could not be found or ended.
@@ -219,21 +255,18 @@ async fn rights(session: &mut MySqlConnection, kind: Kind) -> Result<Option<Stri
     match send(session, Sql::default().text(ask)).await {
         Ok(_) => Ok(None),
         Err(error) if is_denied(&error) => {
-            let user = send(session, Sql::default().text("SELECT CURRENT_USER()")).await?;
-            let user = user.first().map(|row| column(row, 0)).transpose()?.flatten().unwrap_or_default();
-            Ok(Some(format!(
-                "its user may not find prepared branches: run GRANT {right} ON *.* TO {}",
-                quoted(&user)
-            )))
+            Ok(Some(format!("its user may not find prepared branches: run {}", grant(session, right).await?)))
         }
         Err(error) => Err(error),
     }
 }
 
-/// `bank@%` as GRANT takes it.
-fn quoted(user: &str) -> String {
-    let (name, host) = user.rsplit_once('@').unwrap_or((user, "%"));
-    format!("'{name}'@'{host}'")
+/// The statement that gives rights to the session's user.
+async fn grant(session: &mut MySqlConnection, rights: &str) -> Result<String, sqlx::Error> {
+    let user = send(session, Sql::default().text("SELECT CURRENT_USER()")).await?;
+    let user = user.first().map(|row| column(row, 0)).transpose()?.flatten().unwrap_or_default();
+    let (name, host) = user.rsplit_once('@').unwrap_or((&user, "%"));
+    Ok(format!("GRANT {rights} ON *.* TO '{name}'@'{host}'"))
 }
 
 async fn warn_of_tables(inner: &Inner, session: &mut MySqlConnection) {

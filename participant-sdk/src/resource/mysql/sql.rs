@@ -93,6 +93,8 @@ fn database_error(error: &sqlx::Error) -> Option<&MySqlDatabaseError> {
 
 /// `ER_DUP_ENTRY`
 pub(super) const EXISTS: u16 = 1062;
+/// `ER_PARSE_ERROR`
+pub(super) const SYNTAX: u16 = 1064;
 /// `ER_NO_SUCH_TABLE`
 pub(super) const NO_SUCH_TABLE: u16 = 1146;
 /// `ER_LOCK_WAIT_TIMEOUT`

@@ -129,6 +129,24 @@ fn of_settings(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding>
             Finding::warn(about, "autovacuum", autovacuum).next("turn it on").unless(autovacuum == "on"),
         );
     }
+    findings.extend(of_mysql(about, settings));
+    if let Some(version) = text("server_version") {
+        let major =
+            version.split(|c: char| !c.is_ascii_digit()).next().and_then(|major| major.parse::<u32>().ok());
+        findings.push(
+            Finding::warn(about, "server version", version)
+                .next("use PostgreSQL 14 or later")
+                .unless(major.is_none_or(|major| major >= 14)),
+        );
+    }
+    findings
+}
+
+/// The same for the settings that only MySQL and MariaDB have.
+fn of_mysql(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding> {
+    let text = |name: &str| settings.get(name).map(String::as_str);
+    let number = |name: &str| text(name).and_then(|value| value.parse::<u64>().ok());
+    let mut findings = Vec::new();
     if let Some(flush) = text("innodb_flush_log_at_trx_commit") {
         findings.push(
             Finding::bad(about, "innodb_flush_log_at_trx_commit", flush)
@@ -143,6 +161,12 @@ fn of_settings(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding>
                 .unless(sync == "1"),
         );
     }
+    if let Some(not_checked) = text("not_checked") {
+        findings.push(
+            Finding::warn(about, "not checked", not_checked)
+                .next("grant the right, and restart the participant"),
+        );
+    }
     if let (Some(own), Some(all)) = (number("pool_connections"), number("max_connections"))
         && text("innodb_doublewrite").is_some()
     {
@@ -151,15 +175,6 @@ fn of_settings(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding>
             Finding::warn(about, "connections", told)
                 .next("raise max_connections: each process of the service opens as many, and some of the resource's own")
                 .unless(own * 2 <= all),
-        );
-    }
-    if let Some(version) = text("server_version") {
-        let major =
-            version.split(|c: char| !c.is_ascii_digit()).next().and_then(|major| major.parse::<u32>().ok());
-        findings.push(
-            Finding::warn(about, "server version", version)
-                .next("use PostgreSQL 14 or later")
-                .unless(major.is_none_or(|major| major >= 14)),
         );
     }
     findings
@@ -231,6 +246,7 @@ mod tests {
             ("innodb_flush_log_at_trx_commit", "2", "innodb_flush_log_at_trx_commit"),
             ("sync_binlog", "0", "sync_binlog"),
             ("max_connections", "15", "connections"),
+            ("not_checked", "whether this server is a replica", "not checked"),
         ] {
             let mut changed = settings(&well);
             changed.insert(name.to_owned(), value.to_owned());

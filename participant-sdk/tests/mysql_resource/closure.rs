@@ -1,0 +1,41 @@
+//! Branches that the closure of a transaction drops.
+
+use pactum::Pactum;
+use pactum_postgres_server::{MysqlKind, PostgresServer};
+
+use crate::mysql_resource::bank::{Bank, pool, write};
+
+/// `fetch_one` returns at the first row. The rest of the answer comes later, and may be an error.
+#[tokio::test]
+async fn the_last_statement_need_not_be_read_to_its_end() {
+    let log = PostgresServer::start().unwrap();
+    let pactum = Pactum::embedded(log.url("postgres")).await.unwrap();
+    for (number, kind) in MysqlKind::under_test().into_iter().enumerate() {
+        let bank = Bank::open(kind).await;
+        bank.run(
+            "CREATE PROCEDURE late(entry BIGINT) BEGIN \
+                 SELECT REPEAT('x', 200000); DO SLEEP(0.1); INSERT INTO ledger (entry) VALUES (entry); END",
+        )
+        .await;
+        let resource = pactum.mysql(&format!("bank-{number}"), pool(&bank.url, 1)).await.unwrap();
+        for (entry, last, commits) in [
+            (1, "CALL late(100)", true),
+            (2, "CALL late(100)", false),
+            (3, "SELECT REPEAT('x', 200000) FROM ledger", true),
+        ] {
+            let done = pactum.transaction(async |tx| {
+                let mut work = resource.begin(&tx).await?;
+                write(&mut work, entry).await;
+                sqlx::query(last).fetch_one(&mut *work).await?;
+                Ok(())
+            });
+            match done.await {
+                Ok(()) => assert!(commits, "{kind}: {entry}"),
+                Err(error) => assert!(!commits && error.to_string().contains("Duplicate"), "{kind}: {error}"),
+            }
+            assert_eq!(bank.sees(entry).await, commits, "{kind}: {entry}");
+        }
+        assert!(bank.sees(100).await, "{kind}");
+    }
+    pactum.shutdown().await;
+}
