@@ -77,6 +77,25 @@ async fn statements_have_the_settings_that_the_pools_hooks_give_their_caller() {
     assert_eq!(bank.prepared_count().await, 0);
 }
 
+#[tokio::test]
+async fn a_transaction_that_does_not_commit_returns_its_connection() {
+    let bank = Bank::open().await;
+    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let resource =
+        PostgresResource::new("bank", pool_of_tenants(&bank.url)).unwrap().statement_connections(1);
+    pactum.attach(resource.clone()).await.unwrap();
+    let begin = async |key| {
+        let tx = pactum.begin().timeout(10 * PATIENCE).await.unwrap();
+        resource.at_commit(tx.context(), insert(key)).await.unwrap();
+        tx
+    };
+    begin(1).await.abort().await.unwrap();
+    drop(begin(2).await);
+    assert!(begin(3).await.commit().await.unwrap().is_committed());
+    pactum.shutdown().await;
+    assert_eq!(keys(&bank, "SELECT key FROM ledger").await, [3]);
+}
+
 /// Otherwise the second transaction would wait for the only connection.
 #[tokio::test]
 async fn without_such_hooks_no_connection_is_used_before_the_commit() {

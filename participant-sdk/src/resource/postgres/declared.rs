@@ -177,12 +177,15 @@ impl PostgresResource {
         }
         let branch = self.inner.declared.branch(context);
         let enlist = || async {
-            if let Some(connection) =
-                self.inner.declared.hooked.connection(&self.inner, context.deadline()).await?
-            {
-                self.inner.declared.hold(&branch.key, connection);
-            }
-            enlister.declare(context, &self.inner.name, branch.key.1).await.map_err(BranchError::NotEnlisted)
+            let (declared, name, id) = (&self.inner.declared, &self.inner.name, branch.key.1);
+            let Some(connection) = declared.hooked.connection(&self.inner, context.deadline()).await? else {
+                return enlister.declare(context, name, id).await.map_err(BranchError::NotEnlisted);
+            };
+            declared.hold(&branch.key, connection);
+            // The coordinator must know this branch, so that an abort frees the connection before the deadline.
+            let added = enlister.add(context, name, id).await.map_err(BranchError::NotEnlisted)?;
+            let ended = || BranchError::NotEnlisted(EnlistError::Refused(Refusal::transaction_ended()));
+            context.record_declared(added).then_some(()).ok_or_else(ended)
         };
         branch.enlisted.get_or_try_init(enlist).await?;
         if self.inner.declared.add(&branch.key, statements) {
