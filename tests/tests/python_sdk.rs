@@ -2,15 +2,20 @@
 
 use std::process::Command;
 
+use pactum_postgres_server::{PgBouncer, PoolMode};
 use pactum_tests::postgres;
 use pactum_tests::python::{installed, package, run};
 
 /// The least number of tests that must run.
-const TESTS: usize = 40;
+const TESTS: usize = 100;
 
 #[test]
 fn the_python_sdk_passes_its_tests() {
     let (package, programs) = (package(), installed());
+    let server = postgres::own(&[]);
+    let standby = server.standby("python").unwrap();
+    let [session, transaction] =
+        [PoolMode::Session, PoolMode::Transaction].map(|mode| PgBouncer::start(&server, mode, &[]).unwrap());
     // pytest itself leaves its directories behind.
     let temporary = tempfile::tempdir().unwrap();
     let output = run(Command::new(programs.join("pytest"))
@@ -20,7 +25,8 @@ fn the_python_sdk_passes_its_tests() {
         // Nothing is written into the source tree.
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("PACTUM_TEST_ROLE", env!("CARGO_BIN_EXE_pactum-tests-role"))
-        .env("PACTUM_TEST_POSTGRES", postgres::database(postgres::shared(), "python")));
+        .env("PACTUM_TEST_PORTS", format!("{} {} {}", standby.port(), session.port(), transaction.port()))
+        .env("PACTUM_TEST_POSTGRES", postgres::database(&server, "python")));
     let passed = output.lines().rev().find_map(|line| line.split_once(" passed")?.0.parse::<usize>().ok());
     assert!(passed.is_some_and(|passed| passed >= TESTS), "{output}");
 }

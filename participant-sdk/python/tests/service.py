@@ -1,4 +1,6 @@
-"""A service with a database: `service.py KIND LISTEN COORDINATOR NAME DATABASE [TRAP]`. KIND is flask or fastapi.
+"""A service with a database: `service.py KIND LISTEN COORDINATOR NAME DATABASE [TRAP]`.
+
+KIND is flask, fastapi or fastapi-with-middleware.
 
 It kills itself at TRAP: `prepared` (before the vote), `decided` (before the commit) or `committed` (before it is
 acknowledged).
@@ -64,6 +66,14 @@ if kind == "flask":
                 raise KeyError(key)
         return "done"
 
+    @app.post("/after/<key>")
+    def fail_after_the_block(key: str) -> str:
+        with database.begin() as connection:
+            add(connection, key)
+        if key == "bad":
+            raise KeyError(key)
+        return "done"
+
     @app.post("/crash")
     def crash() -> str:
         """Flask lets the server answer in debug mode."""
@@ -80,6 +90,13 @@ else:
     from fastapi import BackgroundTasks, Depends, FastAPI
 
     api = FastAPI(on_startup=[ready])
+    if kind == "fastapi-with-middleware":
+
+        @api.middleware("http")
+        async def inner(request: Any, call_next: Any) -> Any:
+            """It sends the body in parts, and then an empty one."""
+            return await call_next(request)
+
     api.add_middleware(pactum.AsgiMiddleware)
 
     @api.post("/{key}")
@@ -105,6 +122,17 @@ else:
     @api.post("/dependency/{key}")
     def work_with_a_dependency(key: str, connection: psycopg.Connection[Any] = Depends(connected)) -> str:  # noqa: B008
         add(connection, key)
+        return "done"
+
+    @api.post("/empty/{key}", status_code=204)
+    def work_without_a_body(key: str, connection: psycopg.Connection[Any] = Depends(connected)) -> None:  # noqa: B008
+        add(connection, key)
+
+    @api.post("/after/{key}")
+    def fail_after_its_block(key: str) -> str:
+        work_in_a_thread(key)
+        if key == "bad":
+            raise KeyError(key)
         return "done"
 
     @api.post("/late/{key}")

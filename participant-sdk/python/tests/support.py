@@ -5,23 +5,31 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import random
+import signal
 import socket
 import subprocess
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 import psycopg
+from psycopg.conninfo import make_conninfo
+
+import pactum
 
 #: A program with the roles `coordinator` and `bank`, a participant that uses the Rust SDK.
 ROLE = os.environ["PACTUM_TEST_ROLE"]
 #: A database of a superuser, beside which databases are created.
 POSTGRES = os.environ["PACTUM_TEST_POSTGRES"]
+#: The ports of a standby of that server, and of two PgBouncers before it.
+STANDBY, SESSION_POOLER, TRANSACTION_POOLER = map(int, os.environ["PACTUM_TEST_PORTS"].split())
 
 SERVICE = str(Path(__file__).with_name("service.py"))
 
@@ -67,6 +75,10 @@ class Process:
             if pipe is not None:
                 pipe.close()
 
+    def freeze(self) -> None:
+        """Its connections stay open, and it answers no more."""
+        self._child.send_signal(signal.SIGSTOP)
+
     def __enter__(self) -> Process:
         return self
 
@@ -111,6 +123,54 @@ class Coordinator:
         self._process.kill()
 
 
+class Relay:
+    """An address that can begin to lead to another server, and whose connections can go silent."""
+
+    def __init__(self, port: int) -> None:
+        #: Where new connections go.
+        self.target = port
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.port: int = self._listener.getsockname()[1]
+        self._sockets: list[socket.socket] = []
+        self._silent: set[socket.socket] = set()
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                ends = self._listener.accept()[0], socket.create_connection(("127.0.0.1", self.target))
+                self._sockets += ends
+                for source, sink in (ends, ends[::-1]):
+                    sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    threading.Thread(target=self._copy, args=[source, sink], daemon=True).start()
+
+    def _copy(self, source: socket.socket, sink: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                if source not in self._silent:
+                    sink.sendall(data)
+            sink.shutdown(socket.SHUT_RDWR)
+
+    def silence(self) -> None:
+        """Drops what is sent on the connections that are open now."""
+        self._silent.update(self._sockets)
+
+    def cut(self) -> None:
+        """Ends the connections that are open now."""
+        for end in list(self._sockets):
+            with contextlib.suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)
+
+    def __enter__(self) -> Relay:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._sockets.append(self._listener)
+        self.cut()
+        for end in self._sockets:
+            end.close()
+
+
 class Database:
     """A database with accounts."""
 
@@ -120,6 +180,11 @@ class Database:
             connection.execute(f"create database {name}".encode())
         self.url = urlsplit(POSTGRES)._replace(path=f"/{name}").geturl()
         self.run(SCHEMA)
+        self.port = urlsplit(POSTGRES).port or 5432
+
+    def at(self, port: int) -> str:
+        """Its address through another port."""
+        return make_conninfo(self.url, port=port)
 
     def clear(self) -> Database:
         """Removes what earlier tests left."""
@@ -145,6 +210,20 @@ def add(connection: psycopg.Connection[Any], key: str, amount: int = 1) -> None:
     """Work that leaves a trace each time that it is done."""
     connection.execute("update accounts set balance = balance + %s", [amount])
     connection.execute("insert into ledger values (%s, '0', %s)", [key, amount])
+
+
+def unguarded(connection: psycopg.Connection[Any], query: str) -> None:
+    """Runs a statement that the guard does not see."""
+    connection.pgconn.exec_(query.encode())
+
+
+@contextlib.contextmanager
+def call(tx: pactum.Context, *, answered: bool = True) -> Iterator[pactum.Context]:
+    """The context of a service that is called in this transaction."""
+    called = pactum.Context.parse(tx.header())
+    yield called
+    if answered:
+        tx.record(filter(None, [called.enlisted_header()]))
 
 
 def eventually(holds: Callable[[], bool]) -> None:

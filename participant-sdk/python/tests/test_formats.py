@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pickle
 import subprocess
 import sys
+import traceback
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -67,6 +70,40 @@ def test_files_for_tls_that_are_not_complete_are_refused(tmp_path: Path) -> None
         pactum.transaction(timeout=0.1),
     ):
         pass
+
+
+def test_tls_is_refused_with_a_plain_address() -> None:
+    with pytest.raises(pactum.Refused, match="without TLS"):
+        pactum.connect("https://127.0.0.1:1", "http://127.0.0.1:1", tls=pactum.Tls())
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "postgresql+psycopg://me:SECRET@host/a?sslmode=require",
+        " postgresql://me:SECRET@host/a?sslmode=require",
+        "postgresql://me:SECRET%@host/a",
+        "postgresql://me:SECRET%ff@host/a",
+        "postgresql://me:my@SECRET@host/a",
+        "postgresql://me:SECRET/x@host/a",
+        "postgresql://me:12/SECRET@host/a",
+        "host=a password=my SECRET",
+        "http://me:SECRET@host:7600",
+        "http://me:SECRET/@host",
+    ],
+)
+def test_no_error_has_a_password(address: str) -> None:
+    for use in (partial(pactum.Postgres, "a"), partial(pactum.Postgres, conninfo=""), pactum.connect):
+        with pytest.raises(pactum.Refused) as refused:
+            use(address)
+        assert "SECRET" not in "".join(traceback.format_exception(refused.value))
+        assert refused.value.__context__ is None
+
+
+def test_errors_can_be_sent_to_another_process() -> None:
+    for error in (pactum.OutcomeUnknown("7", "lost"), pactum.Aborted("no", can_retry=True)):
+        copy = pickle.loads(pickle.dumps(error))
+        assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
 
 
 def test_the_generated_code_belongs_to_the_proto_files(tmp_path: Path) -> None:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import contextlib
 import queue
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, cast
 
 import pytest
 from conftest import Shop
-from support import PATIENCE, Database, add, eventually
+from support import PATIENCE, Database, add, call, eventually
 
 import pactum
-from pactum._participant import Stream
+from pactum._stream import Stream
 from pactum.v1 import participants_pb2 as p
 from pactum.v1 import types_pb2 as types
 
@@ -51,6 +52,9 @@ class Script:
     def abort(self) -> Any:
         return self._ask("abort", p.Abort(id=self._id, branch=self.branch))
 
+    def examine(self) -> Any:
+        return self._ask("examine", p.Examine(resource="orders", limit=10))
+
     def forget(self) -> None:
         """As after a restart."""
         for branch in self._participant._branches.values():
@@ -66,6 +70,23 @@ def script(shop: Shop, orders: Database) -> Iterator[Script]:
             add(order, "a")
         yield Script(shop, tx)
         raise InterruptedError
+
+
+def test_operators_see_the_locks_of_a_branch(script: Script, orders: Database) -> None:
+    script.prepare()
+    other = f"pactum:other:{'1' * 32}:{'2' * 32}:{'3' * 16}"
+    orders.run(f"begin; prepare transaction '{other}'")
+    with ThreadPoolExecutor() as threads:
+        threads.submit(orders.run, "set application_name = 'report'; update accounts set balance = 7")
+        try:
+            eventually(lambda: bool(script.examine().findings[0].blocked))
+            examined = script.examine()
+        finally:
+            script.abort()
+            orders.run(f"rollback prepared '{other}'")
+    (finding,) = examined.findings
+    assert finding.locks >= 3 and [session.application for session in finding.blocked] == ["report"]
+    assert [(found.cluster, found.count) for found in examined.others] == [("other", 1)]
 
 
 def test_repeated_messages_get_the_same_answer(script: Script, orders: Database) -> None:
@@ -107,8 +128,8 @@ def test_prepare_for_lost_work_is_a_no(script: Script) -> None:
 def test_the_reason_of_a_no_fits_into_its_message(shop: Shop) -> None:
     """The coordinator takes 512 bytes. It would refuse a longer vote, and wait for one that cannot be sent at all."""
     for problem in ("é" * 600, "\udcff"):
-        with pytest.raises(pactum.Aborted, match=f"ValueError: [{problem[0]}?]"), pactum.transaction():
-            with pytest.raises(ValueError), shop.orders.begin():
+        with pytest.raises(pactum.Aborted, match=f"ValueError: [{problem[0]}?]"), pactum.transaction() as tx:
+            with call(tx) as called, pytest.raises(ValueError), shop.orders.begin(called):
                 raise ValueError(problem)
 
 

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import httpx
 import pytest
 import requests
-from support import PATIENCE, ROLE, SERVICE, Coordinator, Database, Process, agree, free_address
+from conftest import Shop
+from support import PATIENCE, ROLE, SERVICE, Coordinator, Database, Process, add, agree, call, free_address
 
 import pactum
 
@@ -70,6 +73,52 @@ def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Dat
 
         for address in (flask.address, fastapi.address):
             assert requests.post(f"http://{address}/a", headers={"pactum-context": "x"}).status_code == 400
+
+
+@pytest.mark.usefixtures("application")
+@pytest.mark.parametrize("kind", ["fastapi", "fastapi-with-middleware"])
+def test_the_response_waits_for_a_dependency(kind: str, coordinator: Coordinator, stock: Database) -> None:
+    with (
+        Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service,
+        pactum.carry(httpx.Client(timeout=PATIENCE)) as client,
+    ):
+        for path in ("dependency", "empty"):
+            with pactum.transaction():
+                client.post(f"http://{service.address}/{path}/{path}").raise_for_status()
+        agree(stock, stock, ["dependency", "empty"])
+
+
+@pytest.mark.usefixtures("application")
+@pytest.mark.parametrize("kind", ["flask", "fastapi"])
+def test_a_request_that_fails_takes_its_work_along(kind: str, coordinator: Coordinator, stock: Database) -> None:
+    with (
+        Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service,
+        pactum.carry(requests.Session()) as session,
+    ):
+        with pytest.raises(pactum.Aborted, match="the request failed"), pactum.transaction():
+            assert session.post(f"http://{service.address}/after/bad").status_code == 500
+            session.post(f"http://{service.address}/after/again")
+        # Both calls change the same row.
+        with pactum.transaction():
+            for key in "ab":
+                session.post(f"http://{service.address}/after/{key}").raise_for_status()
+        agree(stock, stock, ["a", "b"])
+
+
+@pytest.mark.parametrize("status", ["404 Not Found", "503 Service Unavailable"])
+def test_a_request_that_fails_takes_the_work_of_its_calls_along(status: str, shop: Shop, orders: Database) -> None:
+    """A status below 500 is an answer like any other."""
+
+    def service(_: object, start_response: Any) -> list[bytes]:
+        with call(pactum.current()) as called, shop.orders.begin(called) as order:
+            add(order, "a")
+        start_response(status, [])
+        return []
+
+    with contextlib.suppress(pactum.Aborted), pactum.transaction() as tx:
+        environ = {"HTTP_PACTUM_CONTEXT": tx.header()}
+        pactum.WsgiMiddleware(service)(environ, lambda _, headers: tx.record(value for _, value in headers))
+    agree(orders, orders, ["a"] * (status < "500"))
 
 
 def add_in_rust(bank: Process, context: pactum.Context, key: str) -> None:

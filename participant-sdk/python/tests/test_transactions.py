@@ -18,7 +18,7 @@ import pytest
 from conftest import Shop
 from psycopg.rows import dict_row
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import PATIENCE, Coordinator, Database, add, agree, eventually
+from support import PATIENCE, Coordinator, Database, add, agree, eventually, free_address, unguarded
 
 import pactum
 
@@ -116,24 +116,29 @@ def test_a_blocking_transaction_refuses_asyncio(shop: Shop) -> None:
         asyncio.run(run())
 
 
-def test_a_cancelled_commit_is_no_abort(shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a timeout would make the application run the work again."""
+def test_a_cancelled_commit_stays_cancelled(shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The cause says that the work must not be run again."""
 
     async def run() -> None:
-        loop, prepare = asyncio.get_running_loop(), shop.orders.prepare
+        loop, prepare, causes = asyncio.get_running_loop(), shop.orders.prepare, []
 
         async def work() -> None:
-            async with pactum.transaction(), shop.orders.begin() as order:
-                await order.execute("insert into ledger values ('a', '0', 0)")
+            try:
+                async with pactum.transaction(), shop.orders.begin() as order:
+                    await order.execute("insert into ledger values ('a', '0', 0)")
+            except BaseException as error:
+                causes.append(error.__cause__)
+                raise
 
         def cancel(*arguments: Any) -> Any:
             loop.call_soon_threadsafe(task.cancel)
+            eventually(task.done)
             return prepare(*arguments)
 
         monkeypatch.setattr(shop.orders, "prepare", cancel)
         task = asyncio.create_task(work())
-        with pytest.raises(pactum.OutcomeUnknown, match="cancelled"):
-            await task
+        await asyncio.wait([task])
+        assert task.cancelled() and isinstance(causes[0], pactum.OutcomeUnknown)
         await asyncio.to_thread(eventually, lambda: orders.keys() == ["a"])
 
     asyncio.run(run())
@@ -264,16 +269,8 @@ def test_a_commit_inside_the_block_is_noticed(shop: Shop, orders: Database) -> N
     with pytest.raises(pactum.PactumError, match="do not call commit"), pactum.transaction():
         with shop.orders.begin() as order:
             add(order, "a")
-            order.commit()
+            unguarded(order, "close all; commit; begin")
             add(order, "b")
-    assert orders.keys() == ["a"]
-
-
-def test_a_connection_that_was_closed_is_no_lost_one(shop: Shop, orders: Database) -> None:
-    """psycopg commits and closes it at the end of its own `with`."""
-    with pytest.raises(pactum.PactumError, match="do not use `with` on the connection"), pactum.transaction():
-        with shop.orders.begin() as order, order:
-            add(order, "a")
     assert orders.keys() == ["a"]
 
 
@@ -281,7 +278,7 @@ def test_a_commit_after_the_block_is_noticed(shop: Shop, orders: Database) -> No
     with pytest.raises(pactum.Aborted, match="ended after the block"), pactum.transaction():
         with shop.orders.begin() as order:
             add(order, "a")
-        order.rollback()
+        unguarded(order, "rollback")
         add(order, "b")
     assert orders.keys() == []
 
@@ -290,7 +287,7 @@ def test_a_database_that_cannot_be_reached_aborts(shop: Shop, orders: Database, 
     """Also if the application ignores that."""
     with pactum.transaction(), shop.stock.begin():
         pass
-    shop.stock._conninfo = "host=127.0.0.1 port=1 connect_timeout=3"
+    shop.stock.own._given = lambda: stock.at(int(free_address().split(":")[1]))
     with pytest.raises(pactum.Aborted, match="stock: its work failed with OperationalError"), pactum.transaction():
         with shop.orders.begin() as order:
             add(order, "a")

@@ -1,200 +1,191 @@
-"""One database's part of a transaction, from its begin until the coordinator asks for the vote."""
+"""One block of `begin()`: a service's turn at the local transaction of a database."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
-import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, wait
+from contextvars import ContextVar
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, cast
 
 import psycopg
-from psycopg import sql
 
-from ._context import Context
-from ._session import AsyncPool, LoopSession, Pool, Session, ThreadSession
+from ._context import Context, Failure
+from ._local import Turn
+from ._session import AsyncPool, LoopSession, Pool, ThreadSession
 from ._threads import result_of
-from .errors import Aborted, PactumError
+from .errors import PactumError
 
 if TYPE_CHECKING:
-    from typing_extensions import LiteralString
-
     from ._participant import Participant
     from ._postgres import Postgres
 
-log = logging.getLogger("pactum")
+#: How long a block waits for another one that runs no statement. That one may be waiting for this one.
+TURN_WAIT = 5.0
+#: How long the first connection of a pool may be silent before another one is tried, and each further one.
+_FIRST_WAIT, _FURTHER_WAIT = 2.0, 0.5
 
-_BEGIN: LiteralString = (
-    "SET LOCAL pactum.branch = {}; SET LOCAL application_name = {}; SET LOCAL lock_timeout = {}; "
-    "SET LOCAL statement_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {}"
-)
-
-#: How long after the deadline the server ends an abandoned session. This leaves time for an Abort on its way.
-_GRACE = 5
+#: The blocks that the current thread or task has begun, or inside which it was started.
+_around: ContextVar[frozenset[Turn]] = ContextVar("pactum blocks", default=frozenset())
 
 
 class BranchWork:
     """Made by :meth:`pactum.Postgres.begin`, for use with ``with`` or ``async with``."""
 
-    def __init__(self, database: Postgres, participant: Participant, context: Context) -> None:
+    def __init__(self, database: Postgres, participant: Participant, context: Context, independent: bool) -> None:
         self.database, self.context = database, context
-        self._participant = participant
-        self._lock = threading.Lock()
-        self._session: Session | None = None
-        #: The name under which the branch is prepared.
-        self.name = ""
-        #: Whether the block has ended, and its work can be prepared.
-        self._finished = False
-        #: Why the work cannot be part of the transaction.
-        self._problem: str | None = None
+        self._participant, self._independent = participant, independent
+        self._work = participant.work(database, context)
+        self._turn: Turn | None = None
+        #: The last step that was given to a thread.
+        self._step: Future[Any] | None = None
         #: The exception of the block.
         self.failure: BaseException | None = None
 
-    # ---- for services --------------------------------------------------------------------------
+    @property
+    def name(self) -> str:
+        """The name under which the work is prepared."""
+        return self._work.name
 
     def __enter__(self) -> psycopg.Connection[Any]:
-        self._enlist()
-        pool = cast("Pool | None", self.database._pool)
+        turn, work = self._ask(), self._work
         try:
-            connection = pool.getconn() if pool else psycopg.connect(self.database._conninfo)
+            for _ in self._waiting(turn):
+                wait([turn.come], TURN_WAIT)
+            self._enlist()
+            pool = cast("Pool | None", self.database._pool)
+            for patience in self._attempts():
+                connection = pool.getconn() if pool else psycopg.connect(self.database.own.conninfo())
+                work.begin(ThreadSession(connection, pool), patience)
+            assert work.session is not None
+            if work.session.loop is not None:
+                work.replace(ThreadSession(psycopg.Connection(work.session.connection.pgconn), None))
+            return cast("psycopg.Connection[Any]", self._connection())
         except BaseException as error:
             self._end(error)
             raise
-        self._begin(ThreadSession(connection, pool))
-        return connection
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._finish(error)
+        self._end(error)
 
     async def __aenter__(self) -> psycopg.AsyncConnection[Any]:
-        if self.context._blocks:
-            # Its commit would block the event loop, which has to prepare this branch.
-            raise PactumError("use `async with pactum.transaction()` for a branch with `async with`")
-        await self._in_thread(self._enlist)
-        pool = cast("AsyncPool | None", self.database._pool)
+        turn, work = self._ask(), self._work
         try:
-            connection = await (pool.getconn() if pool else psycopg.AsyncConnection.connect(self.database._conninfo))
+            if self.context._blocks:
+                # Its commit would block the event loop, which has to prepare this branch.
+                raise PactumError("use `async with pactum.transaction()` for a branch with `async with`")
+            for _ in self._waiting(turn):
+                # Not in a thread: the block that has the turn needs one to end.
+                await asyncio.wait([asyncio.wrap_future(turn.come)], timeout=TURN_WAIT)
+            await self._in_thread(self._enlist)
+            pool = cast("AsyncPool | None", self.database._pool)
+            for patience in self._attempts():
+                connecting = pool.getconn() if pool else psycopg.AsyncConnection.connect(self.database.own.conninfo())
+                await self._in_thread(work.begin, LoopSession(await connecting, pool), patience)
+            assert work.session is not None
+            if work.session.loop is not asyncio.get_running_loop():
+                work.replace(LoopSession(psycopg.AsyncConnection(work.session.connection.pgconn), None))
+            return cast("psycopg.AsyncConnection[Any]", self._connection())
         except BaseException as error:
-            self._end(error)
+            self._fail(error)
+            if self._step is None:
+                self._participant.threads.submit(self._end, error)
+            else:
+                # If the task was cancelled, a thread may still use the connection.
+                self._step.add_done_callback(lambda _: self._participant.threads.submit(self._end, self.failure))
             raise
-        await self._in_thread(self._begin, LoopSession(connection, pool))
-        return connection
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self._in_thread(self._finish, error)
+        if error is not None:
+            self._fail(error)
+        try:
+            await self._in_thread(self._end, error)
+        except BaseException as failure:
+            self._fail(failure)
+            # That the connection to the coordinators was closed must not hide the exception of the block.
+            if error is None or not isinstance(failure, PactumError):
+                raise
 
     async def _in_thread(self, step: Callable[..., None], *args: Any) -> None:
-        """Runs a step that blocks. If this task is cancelled meanwhile, the branch fails after the step."""
-        threads = self._participant.threads
-        running = threads.submit(step, *args)
-        try:
-            await result_of(running)
-        except asyncio.CancelledError as error:
-            cancelled = error
-            running.add_done_callback(lambda _: threads.submit(self._end, cancelled))
-            raise
+        self._step = self._participant.threads.submit(step, *args)
+        await result_of(self._step)
+
+    def _ask(self) -> Turn:
+        """Joins the queue for the connection."""
+        if self._turn is not None:
+            error = PactumError("this branch was begun before: call begin() for each block")
+            self._fail(error)
+            raise error
+        self.context._enter(self, self._work)
+        around = frozenset(turn for turn in _around.get() if not turn.is_over)
+        self._turn = Turn(around)
+        _around.set(around | {self._turn})
+        self._work.ask(self._turn)
+        return self._turn
+
+    def _waiting(self, turn: Turn) -> Iterator[None]:
+        """Yields for each wait that is needed."""
+        seen: object = None
+        while not turn.come.done():
+            before, seen = seen, self._work.progress()
+            if before == seen and not turn.come.done():
+                raise PactumError(
+                    f"another block of this transaction has kept the connection of {self.database.name} for "
+                    f"{TURN_WAIT:.0f} s, and may be waiting for this one: end it first, or pass its connection on"
+                )
+            yield
 
     def _enlist(self) -> None:
-        if self.name:
-            raise PactumError("this branch was begun before: call begin() for each block")
-        if self.context._answered:
-            raise PactumError("the response has started, and its caller cannot learn of more work: do it before")
-        self.name = self._participant.enlist(self)
-        self.context._open.add(self)
+        self._work.ensure_open()
+        if self._work not in self.context._enlisted_work:
+            self._participant.enlist(self._work, self.context)
 
-    def _begin(self, session: Session) -> None:
-        self._session = session
-        try:
-            if self._problem is not None:
-                raise self._too_late()
-            left = self.context.time_left
-            _, gid, branch = self.name.rsplit(":", 2)
-            # A lock timeout comes before the deadline, so that it is reported as such.
-            times = (max(1, int(seconds * 1000)) for seconds in (left * 0.9, left, left + _GRACE))
-            values = map(sql.Literal, (self.name, f"pactum {gid} {branch}", *times))
-            begin: sql.Composable = sql.SQL("BEGIN; " * session.notices.autocommit)
-            level = session.notices.isolation_level
-            if level is not None and session.notices.autocommit:
-                # psycopg uses it only in transactions that it begins.
-                name = level.name.lower().replace("_", " ")
-                begin += sql.SQL("SET LOCAL transaction_isolation = {}; ").format(name)
-            session.run(begin + sql.SQL(_BEGIN).format(*values))
-        except BaseException as error:
-            self._end(error)
-            raise
+    def _attempts(self) -> Iterator[float | None]:
+        """Yields a time limit for each connection to try. All idle ones of a pool may be dead, or lead to a standby."""
+        for attempt in range(getattr(self.database._pool, "max_size", 0)):
+            if self._work.session is None and self._work.time_left:
+                yield _FURTHER_WAIT if attempt else _FIRST_WAIT
+        if self._work.session is None:
+            yield None
 
-    def _finish(self, error: BaseException | None) -> None:
-        """The block has ended."""
+    def _connection(self) -> object:
+        work = self._work
+        work.ensure_open()
+        if not (work.is_first or self._independent):
+            raise PactumError(
+                f"another process has work of this transaction in {self.database.name}, and this block would not see "
+                "it: do all that work in one call, or use begin(independent=True) if the calls use different rows"
+            )
+        assert work.session is not None
+        return work.session.connection
+
+    def _end(self, error: BaseException | None) -> None:
+        assert self._turn is not None
         try:
             if error is None:
-                self._check()
-                with self._lock:
-                    if self._problem is None:
-                        self._finished = True
-                        self.context._open.discard(self)
-                        return
-                raise self._too_late()
+                self._work.check()
+            else:
+                self._fail(error)
         except BaseException as failure:
-            self._end(failure)
+            self._fail(failure)
             raise
-        self._end(error)
-
-    def _too_late(self) -> Aborted:
-        return Aborted(f"the transaction ended before the work in {self.database.name} did: {self._problem}")
-
-    def _check(self) -> None:
-        """Checks that the local transaction is still the one that was begun, and that no statement failed."""
-        session = self._session
-        if self._problem is None and session is not None:
-            closed = session.notices.closed and not session.notices.broken
-            row = None if closed else session.run("SELECT current_setting('pactum.branch', true)")[1]
-            if row is None or row[0] != self.name:
-                raise PactumError(
-                    f"the local transaction in {self.database.name} was ended inside the block, and what was committed "
-                    "there stays: do not call commit(), rollback() or close(), and do not use `with` on the connection"
-                )
-
-    def _end(self, failure: BaseException) -> None:
-        with self._lock:
-            # The statement may have been cancelled, and the cancellation may still be on its way.
-            stopped = self._problem is not None
-            self.failure = self.failure or failure
-            self._problem = self._problem or f"its work failed with {type(failure).__name__}: {failure}"
-            session, self._session = self._session, None
+        finally:
+            self._work.leave(self._turn)
             self.context._open.discard(self)
-        if stopped and isinstance(failure, psycopg.Error) and hasattr(failure, "add_note"):
-            failure.add_note(f"{self.database.name}: {self._problem}")  # psycopg only says that it was cancelled.
-        if session is not None:
-            session.release(close=stopped)
 
-    # ---- for the participant -------------------------------------------------------------------
-
-    def take(self) -> Session | str:
-        """Takes the connection, to prepare the work. If it cannot be prepared, returns why. It then never commits."""
-        with self._lock:
-            if self._finished and self._problem is None and self._session is not None:
-                session, self._session = self._session, None
-                return session
-        return self.stop("commit was requested before its work was done")
-
-    def stop(self, problem: str) -> str:
-        """Makes sure that the work never commits, and returns why."""
-        with self._lock:
-            if self._problem is not None:
-                return self._problem
-            self._problem = problem
-            session = self._session
-            if self._finished:
-                self._session = None
-        if session is not None:
-            try:
-                # An unfinished block keeps its connection until it ends.
-                session.release() if self._finished else session.cancel()
-            except psycopg.Error as error:
-                log.debug("%s: could not stop its work: %s", self.name, error)
-        return problem
+    def _fail(self, error: BaseException) -> None:
+        """Makes the whole transaction abort. Does not block."""
+        if self.failure is not None:
+            return
+        self.failure, earlier = error, self._work.failure
+        if earlier is not None and isinstance(error, psycopg.Error) and hasattr(error, "add_note"):
+            error.add_note(f"{self.database.name}: {earlier.problem}")  # psycopg only says that it was cancelled.
+        self._work.fail(error)
+        failure = self._work.failure
+        assert failure is not None
+        self.context._fail(Failure(f"{self.database.name}: {failure.problem}", failure.is_conflict))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 import grpc
 
@@ -42,6 +44,11 @@ class CallFailed(Exception):
 def short(text: object) -> str:
     """A text for a coordinator, which takes 512 bytes."""
     return str(text).encode(errors="replace")[:500].decode(errors="ignore")
+
+
+def jitter(pause: float) -> float:
+    """Between half of the pause and all of it. It leaves the service's own sequence of random numbers alone."""
+    return pause * random.SystemRandom().uniform(0.5, 1)
 
 
 @dataclass(frozen=True)
@@ -80,17 +87,26 @@ Q = TypeVar("Q", bound=Message)
 A = TypeVar("A", bound=Message)
 
 
+def _split(address: str) -> tuple[SplitResult, int | None]:
+    """The error does not repeat the address, because it may have a password."""
+    with contextlib.suppress(ValueError):
+        parts = urlsplit(address)
+        if parts.scheme in ("http", "https") and parts.hostname and not parts.path.strip("/") and "@" not in address:
+            return parts, parts.port
+    raise Refused("this is no address of a coordinator: use http://host:port or https://host:port")
+
+
 class Target:
     """The address of a coordinator, and how to connect to it."""
 
     def __init__(self, address: str, tls: Tls | None, token_file: str | Path | None) -> None:
-        parts = urlsplit(address)
-        if parts.scheme not in ("http", "https") or not parts.hostname or parts.path.strip("/"):
-            raise Refused(f"{address!r} is no address of a coordinator: use http://host:port or https://host:port")
-        self.address = address
+        parts, port = _split(address)
         self._secure = parts.scheme == "https"
-        self.host = parts.netloc if parts.port else f"{parts.netloc}:7600"
-        self._tls, self._token_file = tls or Tls(), token_file
+        self.host = parts.netloc if port else f"{parts.netloc}:7600"
+        self.address = f"{parts.scheme}://{parts.netloc}"
+        if tls is not None and not self._secure:
+            raise Refused(f"{self.address} would be reached without TLS: write https://, or leave out tls=")
+        self._tls, self._token_file = tls, token_file
         self._channel: grpc.Channel | None = None
         # gRPC would ask the proxy for this machine, too.
         proxy = parts.hostname not in ("localhost", "127.0.0.1", "::1")
@@ -104,9 +120,16 @@ class Target:
         """Opens a new channel."""
         if not self._secure:
             return grpc.insecure_channel(self.host, self._options)
-        files = (self._tls.ca, self._tls.key, self._tls.certificate)
+        tls = self._tls or Tls()
+        files = (tls.ca, tls.key, tls.certificate)
         ca, key, certificate = (_read(file) if file else None for file in files)
         return grpc.secure_channel(self.host, grpc.ssl_channel_credentials(ca, key, certificate), self._options)
+
+    def close(self) -> None:
+        """Closes the channel for calls. Those that run fail, and a later one opens another."""
+        channel, self._channel = self._channel, None
+        if channel is not None:
+            channel.close()
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
         if self._token_file is None:
@@ -127,6 +150,8 @@ class Target:
                 # The next call connects anew, with the files as they are then.
                 self._channel = None
             raise CallFailed(f"{self.address}: {code.name}: {error.details()}", final=code in _FINAL) from None
+        except ValueError as error:  # Another thread has closed the channel.
+            raise CallFailed(f"{self.address}: {type(error).__name__}: the call was not sent") from None
 
     def attach(self, channel: grpc.Channel, requests: Iterator[Q], answer: type[A]) -> Iterator[A]:
         """Opens the stream of the ParticipantsService."""

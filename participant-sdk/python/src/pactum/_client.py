@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import logging
 import os
-import random
 import time
+import warnings
 from collections.abc import Mapping, Sequence
 from contextvars import Token
 from pathlib import Path
 from types import TracebackType
+from weakref import WeakSet
 
-from ._channel import CallFailed, Target, Tls, short
-from ._context import BRANCHES_MAX, Context, active
+from ._channel import CallFailed, Target, Tls, jitter, short
+from ._context import BRANCHES_MAX, Context, Failure, active
+from ._coordinators import Coordinators
 from ._participant import Participant
 from ._postgres import Postgres
+from ._process import ensure_not_forked, leave_grpc, use_grpc
 from ._threads import Threads, result_of
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
@@ -46,33 +50,57 @@ class Pactum:
     ) -> None:
         if not addresses:
             raise Refused("the address of a coordinator is needed")
+        ensure_not_forked()
         self._targets = [Target(address, tls, token_file) for address in addresses]
         self._threads = Threads(64, "pactum-transaction")
         self._participant = Participant(self._targets, databases) if databases else None
+        self._coordinators = Coordinators(self._targets, self._participant.targets if self._participant else None)
+        self._closed, self._process = False, os.getpid()
+        if self._participant is not None:
+            use_grpc(self)
+            _participants.add(self._participant)
 
     def targets(self) -> list[Target]:
-        """The coordinators to ask, in this order: first the given ones, then those that they have named."""
-        known = self._participant.targets() if self._participant else []
-        return self._targets + [target for target in known if target not in self._targets]
+        """The coordinators to ask, in this order."""
+        return self._coordinators.all()
 
     def transaction(
-        self, name: str = "", *, timeout: float = 30.0, labels: Mapping[str, str] | None = None
+        self,
+        name: str = "",
+        *,
+        timeout: float = 30.0,
+        labels: Mapping[str, str] | None = None,
+        join: bool | None = None,
     ) -> Transaction:
         """See :func:`pactum.transaction`."""
-        return Transaction(self, t.BeginRequest(details=types.Details(name=name, labels=labels)), timeout)
+        return Transaction(self, t.BeginRequest(details=types.Details(name=name, labels=labels)), timeout, join)
+
+    def wait_for_recovery(self, timeout: float = 30.0) -> bool:
+        """Waits for the branches that were prepared when this process connected. Returns whether they have ended.
+
+        Call it before a migration: ``ALTER TABLE`` would wait for their locks, and block all readers meanwhile.
+        """
+        return self._participant is None or self._participant.wait_for_prepared(timeout, own=False)
 
     def close(self) -> None:
-        """Stops taking part. Work in progress aborts. Prepared work is ended after the next start.
+        """Stops taking part. Work in progress aborts. Prepared work gets 5 s to end, or is ended after the next start.
 
         With asyncio, use ``async with`` instead: this blocks.
         """
         global _default
         if _default is self:
             _default = None
+        if self._process != os.getpid():
+            return  # Its threads and connections are those of the parent.
+        self._closed = True
         until = time.monotonic() + _CLOSE_WAIT
-        if self._participant is not None:
-            self._participant.close(until)
-        self._threads.close(until)
+        targets = self.targets()
+        detached = self._participant is None or self._participant.close(until)
+        if self._threads.close(until):
+            for target in targets:
+                target.close()
+            if detached:
+                leave_grpc(self)
 
     def __enter__(self) -> Pactum:
         return self
@@ -90,14 +118,18 @@ class Pactum:
 class Transaction:
     """Made by :func:`transaction`, for use with ``with`` or ``async with``."""
 
-    def __init__(self, pactum: Pactum, request: t.BeginRequest, timeout: float) -> None:
-        self._pactum, self._request, self._timeout = pactum, request, timeout
+    def __init__(self, pactum: Pactum, request: t.BeginRequest, timeout: float, join: bool | None) -> None:
+        self._pactum, self._request, self._timeout, self._join = pactum, request, timeout, join
         request.timeout.FromMilliseconds(int(timeout * 1000))
         self._owner = pactum._targets[0]
         self._context: Context | None = None
         self._token: Token[Context | None] | None = None
+        #: The surrounding transaction, while this block is a part of it.
+        self._joined: Context | None = None
 
     def __enter__(self) -> Context:
+        if (outer := self._outer()) is not None:
+            return outer
         context = self._enter(self._begin())
         context._blocks = True
         return context
@@ -105,69 +137,93 @@ class Transaction:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        context = self._leave()
-        if error is None:
-            self._commit(context)
-        else:
-            self._abort(context, error)
+        if (context := self._leave(error)) is not None:
+            self._end(context, error)
 
     async def __aenter__(self) -> Context:
-        return self._enter(await result_of(self._pactum._threads.submit(self._begin)))
+        return self._outer() or self._enter(await result_of(self._pactum._threads.submit(self._begin)))
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        context, threads = self._leave(), self._pactum._threads
-        ending = (
-            threads.submit(self._abort, context, error) if error is not None else threads.submit(self._commit, context)
-        )
+        if (context := self._leave(error)) is None:
+            return
         try:
-            await result_of(ending)
+            await result_of(self._pactum._threads.submit(self._end, context, error))
         except asyncio.CancelledError as cancelled:
             if error is not None:
                 raise
-            # A timeout must not look as if nothing was committed.
-            raise OutcomeUnknown(context.id, "its task was cancelled during the commit") from cancelled
+            unknown = OutcomeUnknown(context.id, "its task was cancelled during the commit")
+            log.error("%s", unknown)
+            raise cancelled from unknown
+        except PactumError:
+            # The connection was closed. That must not hide the exception of the block.
+            if error is None:
+                raise
+
+    def _outer(self) -> Context | None:
+        """The surrounding transaction, if this block joins it."""
+        if self._context is not None or self._joined is not None:
+            raise PactumError("this transaction has begun before: call pactum.transaction() for each block")
+        outer = active.get()
+        if outer is None or outer._ended:
+            return None
+        if self._join is None:
+            warnings.warn(
+                "this transaction is inside another one, and commits even if that one aborts: pass join=True to make "
+                "it a part of that one, or join=False if it is meant to be separate",
+                RuntimeWarning,
+                stacklevel=3,
+            )
+        self._joined = outer if self._join else None
+        return self._joined
 
     def _enter(self, context: Context) -> Context:
         self._context, self._token = context, active.set(context)
         return context
 
-    def _leave(self) -> Context:
-        assert self._context is not None and self._token is not None
+    def _leave(self, error: BaseException | None) -> Context | None:
+        """Returns the transaction if it ends with this block."""
+        joined, self._joined = self._joined, None
+        context = joined or self._context
+        assert context is not None
+        if error is not None:
+            context._fail(Failure.of("a block of the transaction", error))
+        if joined is not None:
+            return None
+        assert self._token is not None
         with contextlib.suppress(ValueError):
             # It was entered in another thread or task, as by a dependency of FastAPI.
             active.reset(self._token)
-        context, self._context = self._context, None
+        self._context, context._ended = None, True
         return context
 
     def _begin(self) -> Context:
-        """Begins at the first coordinator that answers. A begin without an answer does no harm."""
-        if self._context is not None:
-            raise PactumError("this transaction has begun before: call pactum.transaction() for each block")
-        until, pause, problem = time.monotonic() + min(self._timeout, _ANSWER_WAIT), 0.05, ""
-        while True:
-            for target in self._pactum.targets():
-                try:
-                    begun = target.call("Begin", self._request, t.BeginResponse, timeout=5)
-                except CallFailed as error:
-                    problem = str(error)
-                    if error.final:
-                        raise Refused(problem) from None
-                    continue
-                self._owner = target
-                return Context(begun.id, self._timeout)
-            if time.monotonic() > until:
-                raise Refused(f"no coordinator began the transaction: {problem}")
-            time.sleep(pause * random.uniform(0.5, 1))
-            pause = min(1.0, pause * 2)
+        if self._pactum._closed:
+            raise Refused("the connection to the coordinators was closed")
+        use_grpc(self._pactum)
+        self._owner, id = self._pactum._coordinators.begin(self._request, min(self._timeout, _ANSWER_WAIT))
+        return Context(id, self._timeout)
 
-    def _commit(self, context: Context) -> None:
+    def _end(self, context: Context, error: BaseException | None) -> None:
+        if error is not None:
+            return self._abort(context, error)
         branches, may_miss, broken = context._branch_set()
-        if broken or (may_miss and not branches):
-            problem = "more than 64 branches" if broken else "a call to a service was not answered"
-            self._abort(context, PactumError(problem))
-            raise Aborted(f"the transaction was aborted: {problem}")
+        failure = context._failure
+        if context._open:
+            # It may not have enlisted yet.
+            names = ", ".join(sorted({block.database.name for block in list(context._open)}))
+            failure = failure or Failure(f"{names}: commit was requested before its work was done")
+        if broken:
+            failure = failure or Failure("the work of a called service failed, or there are more than 64 branches")
+        if may_miss and not branches:
+            failure = failure or Failure("a call to a service was not answered")
+        if failure is not None:
+            aborted = Aborted(f"the transaction was aborted: {failure.problem}", can_retry=failure.is_conflict)
+            for work in list(context._work):
+                work.fail(failure)
+            self._abort(context, aborted)
+            raise aborted
         try:
             self._ask_to_commit(context, branches)
         except PactumError:
@@ -205,7 +261,7 @@ class Transaction:
             if not branches:
                 # Only its owner knows whether a branch is missing. Without one named, nothing is ever prepared.
                 raise Aborted(f"the transaction's coordinator was lost: {problem}", can_retry=True)
-            time.sleep(pause * random.uniform(0.5, 1))
+            time.sleep(jitter(pause))
             pause = min(0.5, pause * 2)
         raise OutcomeUnknown(context.id, problem)
 
@@ -231,6 +287,7 @@ def settle(outcome: types.Outcome) -> bool:
 
 
 _default: Pactum | None = None
+_participants: WeakSet[Participant] = WeakSet()
 
 
 def connect(
@@ -241,7 +298,8 @@ def connect(
 ) -> Pactum:
     """Connects this process to the coordinators, for :func:`transaction` and :meth:`Postgres.begin`.
 
-    Call it once, at the start of the process. If a server starts its workers by forking, call it in each worker.
+    Call it once, at the start of the process. If a server starts its workers by forking, call it in each worker,
+    and not before the fork.
 
     ``addresses`` look like ``http://127.0.0.1:7600``, or ``https://…`` with TLS. ``databases`` are those of this
     service that take part. ``token_file`` has a token, and is read again for each call.
@@ -251,27 +309,39 @@ def connect(
     return _default
 
 
-def transaction(name: str = "", *, timeout: float = 30.0, labels: Mapping[str, str] | None = None) -> Transaction:
+def transaction(
+    name: str = "", *, timeout: float = 30.0, labels: Mapping[str, str] | None = None, join: bool | None = None
+) -> Transaction:
     """Begins a transaction, for use with ``with`` or ``async with``.
 
     It commits when the block ends, in all databases or in none. If the block raises, it aborts, and the exception goes
     on. It also aborts if it is undecided after ``timeout`` seconds. ``name`` and ``labels`` are shown to operators.
-    Within the block of another transaction it is still one of its own, and commits or aborts alone.
+
+    Within another transaction, ``join=True`` makes the block a part of that one: it commits with it, and an exception
+    aborts all of it. With ``join=False`` it commits or aborts alone. Without ``join`` it does so too, with a warning.
 
     Raises at the end of the block: :class:`Aborted`, :class:`OutcomeUnknown`, :class:`Refused`, and
     :class:`HeuristicOutcome`. Without an exception it is committed, durably.
     """
     if _default is None:
+        ensure_not_forked()
         raise Refused("call pactum.connect first, in each process")
-    return _default.transaction(name, timeout=timeout, labels=labels)
+    return _default.transaction(name, timeout=timeout, labels=labels, join=join)
+
+
+@atexit.register
+def _finish() -> None:
+    for participant in list(_participants):
+        participant.finish()
 
 
 def _forked() -> None:
     # The threads and connections of the parent do not work here.
     global _default
-    if _default is not None and _default._participant is not None:
-        for database in _default._participant.databases.values():
+    for participant in _participants:
+        for database in participant.databases.values():
             database.forget()
+    _participants.clear()
     _default = None
 
 

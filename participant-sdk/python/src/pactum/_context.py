@@ -7,10 +7,16 @@ import threading
 import time
 from collections.abc import Iterable
 from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 from uuid import UUID
 
 from .errors import PactumError
 from .v1.types_pb2 import Branch, TransactionId
+
+if TYPE_CHECKING:
+    from ._branch import BranchWork
+    from ._local import LocalWork
 
 CONTEXT_HEADER = "pactum-context"
 ENLISTED_HEADER = "pactum-enlisted"
@@ -23,6 +29,30 @@ _NIL = bytes(16)
 
 #: The current context, for each thread and each asyncio task.
 active: ContextVar[Context | None] = ContextVar("pactum", default=None)
+
+
+@dataclass(frozen=True)
+class Failure:
+    """Why work cannot be committed."""
+
+    problem: str
+    #: Whether a repetition can avoid it.
+    is_conflict: bool = False
+
+    @classmethod
+    def of(cls, what: str, error: BaseException) -> Failure:
+        return cls(f"{what} failed with {type(error).__name__}: {error}", is_conflict(error))
+
+
+def is_conflict(error: object, depth: int = 8) -> bool:
+    """Whether a repetition can avoid this error, or one that it wraps."""
+    if getattr(error, "sqlstate", None) in ("55P03", "40P01", "40001") or getattr(error, "can_retry", False):
+        return True
+    if depth == 0 or not isinstance(error, BaseException):
+        return False
+    members = getattr(error, "exceptions", ())  # Those of an ExceptionGroup.
+    wrapped = (error.__cause__ or error.__context__, *(members if isinstance(members, tuple) else ()))
+    return any(is_conflict(inner, depth - 1) for inner in wrapped)
 
 
 class Context:
@@ -42,9 +72,16 @@ class Context:
         #: Whether it was begun by `with`, so that its commit blocks this thread.
         self._blocks = False
         #: The blocks of `begin()` that have not ended.
-        self._open: set[object] = set()
+        self._open: set[BranchWork] = set()
         #: Whether the response has started, so that its caller learns of no more branches.
         self._answered = False
+        #: Whether its block has ended, or its response is complete.
+        self._ended = False
+        #: The local transactions that its blocks use, and those of them for which it has enlisted a branch.
+        self._work: set[LocalWork] = set()
+        self._enlisted_work: set[LocalWork] = set()
+        #: Why the transaction must abort.
+        self._failure: Failure | None = None
 
     @classmethod
     def parse(cls, header: str) -> Context:
@@ -102,7 +139,8 @@ class Context:
     def enlisted_header(self) -> str | None:
         """The value of ``pactum-enlisted`` for the response to the call that brought this context, if it needs one."""
         with self._lock:
-            if self._broken:
+            # Without a branch here that votes no, only this makes every caller abort.
+            if self._broken or (self._failure is not None and not any(work.is_enlisted for work in self._work)):
                 return "too-many"
             entries = [
                 f"{branch.id:016x}:{branch.resource}:{branch.instance.hex()}:{int(branch.marker)}"
@@ -111,6 +149,34 @@ class Context:
             return ",".join(entries + ["more"] * (self._unanswered > 0)) or None
 
     # ---- for this package ----------------------------------------------------------------------
+
+    def _enter(self, block: BranchWork, work: LocalWork) -> None:
+        """Notes that a block of `begin()` starts. Raises if the transaction cannot have its work."""
+        if self._answered or self._ended:
+            why = "the response has started" if self._answered else "the transaction has ended"
+            error = PactumError(f"{why}, and more work cannot be part of it: do it before")
+            self._fail(Failure.of(work.database.name, error))
+            raise error
+        with self._lock:
+            self._open.add(block)
+            self._work.add(work)
+            failure = self._failure
+        if failure is not None:
+            work.fail(failure)
+
+    def _fail(self, failure: Failure) -> None:
+        """Makes the transaction abort, and rolls back its work in this process. Does not block."""
+        with self._lock:
+            if self._ended or self._failure is not None:
+                return
+            self._failure, failed = failure, list(self._work)
+        for work in failed:
+            work.fail(failure)
+
+    def _request_failed(self, failure: Failure) -> None:
+        """The request that brought this context has failed. If it has done no work, its caller may repeat it."""
+        if self._branches or self._work:
+            self._fail(failure)
 
     def _enlisted(self, branch: Branch) -> None:
         with self._lock:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Awaitable, Callable, Iterable, MutableMapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping
 from typing import Any, TypeVar
 
-from ._context import CONTEXT_HEADER, ENLISTED_HEADER, Context, active
+from ._context import CONTEXT_HEADER, ENLISTED_HEADER, Context, Failure, active
 
 C = TypeVar("C")
 Scope = MutableMapping[str, Any]
@@ -81,7 +81,7 @@ class AsgiMiddleware:
     """For FastAPI, Starlette and other ASGI applications: ``app.add_middleware(pactum.AsgiMiddleware)``.
 
     Handlers run in the transaction of their caller, and :func:`pactum.current` returns it. The work must be done before
-    the response starts.
+    the response starts. If the request raises or gets a status of 500 or more, its work makes the transaction abort.
     """
 
     def __init__(self, app: Callable[[Scope, Receive, Send], Awaitable[None]]) -> None:
@@ -92,49 +92,83 @@ class AsgiMiddleware:
         values = [value.decode("latin-1") for name, value in headers if name == CONTEXT_HEADER.encode()]
         if not values:
             return await self._app(scope, receive, send)
-        end: list[MutableMapping[str, Any]] = []
-
-        async def answer(message: MutableMapping[str, Any]) -> None:
-            if message["type"] == "http.response.start":
-                context._answered = True
-                enlisted = context.enlisted_header()
-                if enlisted:
-                    header = (ENLISTED_HEADER.encode(), enlisted.encode())
-                    message = {**message, "headers": [*message.get("headers", []), header]}
-            elif end or (context._open and not message.get("more_body")):
-                # Its caller would commit too early: a dependency of FastAPI ends its blocks after the response.
-                end.append(message)
-                return
-            await send(message)
-
-        async def fail(status: int, text: str, send: Send) -> None:
-            plain = [(b"content-type", b"text/plain; charset=utf-8")]
-            await send({"type": "http.response.start", "status": status, "headers": plain})
-            await send({"type": "http.response.body", "body": text.encode()})
-
         try:
             context = Context.parse(",".join(values))
         except ValueError as error:
-            return await fail(400, str(error), send)
-        token = active.set(context)
+            return await _plain(400, str(error), send)
+        response, token = _Response(context, send), active.set(context)
         try:
-            await self._app(scope, receive, answer)
-        except Exception:
-            # The server would answer without the header, and the caller would not learn of the branches.
-            if not context._answered:
-                await fail(500, "Internal Server Error", answer)
+            await self._app(scope, receive, response.send)
+        except BaseException as error:
+            context._request_failed(Failure.of("the request", error))
+            if isinstance(error, Exception):
+                await response.fail()
             raise
         finally:
             active.reset(token)
-            for message in end:
-                await send(message)
+        await response.flush()
+
+
+async def _plain(status: int, text: str, send: Send) -> None:
+    headers = [(b"content-type", b"text/plain; charset=utf-8")]
+    await send({"type": "http.response.start", "status": status, "headers": headers})
+    await send({"type": "http.response.body", "body": text.encode()})
+
+
+def _note_status(context: Context, status: int) -> None:
+    """Frameworks turn a handler's exception into such a status."""
+    if status >= 500:
+        context._request_failed(Failure(f"the request failed with status {status}"))
+
+
+class _Response:
+    """An ASGI response. It is not completed while a block is open, because its caller would commit too early.
+
+    A dependency of FastAPI ends its blocks after the response. The caller may have all that it waits for with the
+    headers (status 204), or with the last bytes of the body. So a message is held back until more bytes follow it.
+    """
+
+    def __init__(self, context: Context, send: Send) -> None:
+        self._context, self._send = context, send
+        self._held: list[MutableMapping[str, Any]] = []
+        self._started = False
+
+    async def send(self, message: MutableMapping[str, Any]) -> None:
+        if message["type"] == "http.response.start":
+            _note_status(self._context, message["status"])
+            self._context._answered = True
+        if message.get("body") and any(held.get("body") for held in self._held):
+            await self.flush()
+        self._held.append(message)
+        if not (self._context._open and self._context._answered):
+            await self.flush()
+
+    async def flush(self) -> None:
+        while self._held:
+            message = self._held.pop(0)
+            if message["type"] == "http.response.start":
+                self._started = True
+                if enlisted := self._context.enlisted_header():
+                    header = (ENLISTED_HEADER.encode(), enlisted.encode())
+                    message = {**message, "headers": [*message.get("headers", []), header]}
+            elif self._started and not message.get("more_body"):
+                # What fails from now on, such as a background task, is no part of the request.
+                self._context._ended = True
+            await self._send(message)
+
+    async def fail(self) -> None:
+        """The server would answer without the header, and the caller would not learn of the branches."""
+        if not self._started and not any(held.get("status", 0) >= 400 for held in self._held):
+            self._held.clear()
+            await _plain(500, "Internal Server Error", self.send)
+        await self.flush()
 
 
 class WsgiMiddleware:
     """For Flask and other WSGI applications: ``app.wsgi_app = pactum.WsgiMiddleware(app.wsgi_app)``.
 
     Handlers run in the transaction of their caller, and :func:`pactum.current` returns it. The work must be done before
-    the response starts.
+    the response starts. If the request raises or gets a status of 500 or more, its work makes the transaction abort.
     """
 
     def __init__(self, app: Callable[..., Iterable[bytes]]) -> None:
@@ -151,17 +185,40 @@ class WsgiMiddleware:
             return [str(error).encode()]
 
         def start(status: str, headers: list[tuple[str, str]], *rest: Any) -> Any:
+            _note_status(context, int(status[:3]))
             enlisted = context.enlisted_header()
             return start_response(status, [*headers, (ENLISTED_HEADER, enlisted)] if enlisted else headers, *rest)
 
         token = active.set(context)
         try:
-            return self._app(environ, start)
-        except Exception:
-            # The server would answer without the header, and the caller would not learn of the branches.
-            text = b"Internal Server Error"
-            headers = [("Content-Type", "text/plain; charset=utf-8"), ("Content-Length", str(len(text)))]
-            start("500 Internal Server Error", headers, sys.exc_info())(text)
+            body = self._app(environ, start)
+        except BaseException as error:
+            context._request_failed(Failure.of("the request", error))
+            if isinstance(error, Exception):
+                # The server would answer without the header, and the caller would not learn of the branches.
+                text = b"Internal Server Error"
+                headers = [("Content-Type", "text/plain; charset=utf-8"), ("Content-Length", str(len(text)))]
+                start("500 Internal Server Error", headers, sys.exc_info())(text)
             raise
         finally:
             active.reset(token)
+        return body if isinstance(body, list | tuple) else _Body(context, body)
+
+
+class _Body:
+    """A body of a WSGI response that can fail while it is sent."""
+
+    def __init__(self, context: Context, body: Iterable[bytes]) -> None:
+        self._context, self._body = context, body
+
+    def __iter__(self) -> Iterator[bytes]:
+        try:
+            for part in self._body:  # noqa: UP028 (`yield from` would close the body a second time)
+                yield part
+        except Exception as error:
+            self._context._request_failed(Failure.of("the request", error))
+            raise
+
+    def close(self) -> None:
+        if hasattr(self._body, "close"):
+            self._body.close()

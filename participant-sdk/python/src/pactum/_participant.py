@@ -1,4 +1,4 @@
-"""The streams to the coordinators, and the branches of this process.
+"""The branches of this process, and the messages about them.
 
 Each message may come twice or late. The branch's lock lets one message at a time act, and a repeated one gets the
 remembered answer. Only a decision ends a prepared branch: docs/protocol.md has the rules.
@@ -7,25 +7,25 @@ remembered answer. Only a decision ends a prepared branch: docs/protocol.md has 
 from __future__ import annotations
 
 import logging
-import queue
-import random
 import secrets
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
-from concurrent.futures import TimeoutError as FutureTimeout
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from weakref import WeakValueDictionary
 
-import grpc
 import psycopg
 
-from ._branch import BranchWork
 from ._channel import Target, short
-from ._postgres import HookError, Postgres
+from ._context import Context, Failure, is_conflict
+from ._control import HookError
+from ._examine import examine
+from ._local import LocalWork
+from ._postgres import Postgres, branch_name, branch_of
+from ._process import ensure_real_threads
+from ._stream import ENLIST_WAIT, Stream
 from ._threads import Threads
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
@@ -47,14 +47,12 @@ ASK_INTERVAL = 1.0
 QUARANTINE_TURNS = 3
 #: After an attach the coordinator sends most decisions by itself.
 TOLD_WITHIN = 0.25
-#: How long to wait for the coordinator of a transaction.
-ENLIST_WAIT = 10.0
-#: How long to try an address that another coordinator named.
-FOLLOW_MAX = 60.0
 #: How many branches of one database are prepared, or ended, at the same time.
 HOOKS_MAX = 16
-
-_LOST = "the connection to the transaction's coordinator was lost"
+#: How long the end of the process waits for prepared branches.
+FINISH_WAIT = 5.0
+#: How long to wait for a coordinator to end its side of a stream.
+STREAM_END_WAIT = 2.0
 
 
 @dataclass
@@ -64,7 +62,10 @@ class Branch:
     id: types.TransactionId
     database: Postgres
     lock: threading.Lock = field(default_factory=threading.Lock)
-    work: BranchWork | None = None
+    work: LocalWork | None = None
+    #: Whether it stands for a request that continued the work of another branch. That one prepares the work. This one
+    #: makes the transaction abort if the request's response is lost, since the application then does not name it.
+    continues: bool = False
     #: The answer to Prepare.
     vote: p.Vote | None = None
     #: The execution that is, or was, prepared.
@@ -83,8 +84,12 @@ class Participant:
         self.databases = {database.name: database for database in databases}
         if len(self.databases) < len(databases):
             raise Refused("two databases have the same name")
+        ensure_real_threads()
+        #: The branches that were prepared before this process started, as long as they can be expected to end.
+        self._inherited: dict[str, set[str]] = {}
         for database in databases:
             database.check()
+            self._inherited[database.name] = {one.name for one in database.prepared("pactum:")}
         self.instance = secrets.token_bytes(16)
         self.threads = Threads(64, "pactum-branch")
         # Of their own: a branch may have to end before another can be prepared.
@@ -94,8 +99,12 @@ class Participant:
         self.cluster = ""
         self.committed: deque[types.TransactionId] = deque(maxlen=32)
         self.draining = False
+        self.closing = False
+        self._finishing = False
         self._branches: dict[Key, Branch] = {}
         self._ended: deque[Key] = deque()
+        #: For each transaction and database.
+        self._work: WeakValueDictionary[tuple[bytes, str], LocalWork] = WeakValueDictionary()
         #: The messages that are being handled.
         self._handling: set[tuple[object, ...]] = set()
         #: For each database, the branches that were asked for, and what is prepared.
@@ -105,20 +114,42 @@ class Participant:
         self.changed = threading.Condition()
         self.streams: list[Stream] = []
         for database in databases:
-            database._participant = self
+            database._participant, database.own.keeps = self, True
             threading.Thread(target=self._scan, args=[database], name="pactum-scan", daemon=True).start()
         for target in targets:
             self.follow(target, learned=False)
 
-    def close(self, until: float) -> None:
-        """Stops. Prepared branches stay prepared, and are ended after the next start."""
-        self.stopping.set()
+    def wait_for_prepared(self, seconds: float, *, own: bool) -> bool:
+        """Waits for the inherited branches, and for its own if `own`. Returns whether they have ended."""
+
+        def have_ended() -> bool:
+            return not any(self._inherited.values()) and not (
+                own and any(map(self._undecided, self.databases.values()))
+            )
+
         with self.changed:
-            branches, streams = list(self._branches.values()), list(self.streams)
-            self.changed.notify_all()
+            self.changed.wait_for(lambda: self.stopping.is_set() or have_ended(), seconds)
+            return have_ended()
+
+    def finish(self) -> None:
+        """Gives prepared branches some time to end. A program that runs only briefly would leave them for ever."""
+        self._finishing = True
+        if not self.stopping.is_set() and not self.wait_for_prepared(FINISH_WAIT, own=True):
+            log.warning("prepared branches keep their locks until a process with their database runs")
+
+    def close(self, until: float) -> bool:
+        """Stops, and returns whether all streams have ended. What stays prepared is ended after the next start."""
+        with self.changed:
+            self.closing = True
+            branches = list(self._branches.values())
         for branch in branches:
             if (work := branch.work) is not None and branch.vote is None:
                 work.stop("the service stopped")
+        self.finish()
+        self.stopping.set()
+        with self.changed:
+            streams = list(self.streams)
+            self.changed.notify_all()
         if not all(
             [threads.close(until) for threads in (*self._preparing.values(), *self._ending.values(), self.threads)]
         ):
@@ -128,6 +159,8 @@ class Participant:
         for database in self.databases.values():
             if database._participant is self:
                 database.close()
+        with self.changed:
+            return self.changed.wait_for(lambda: not self.streams, STREAM_END_WAIT)
 
     # ---- coordinators --------------------------------------------------------------------------
 
@@ -170,9 +203,17 @@ class Participant:
 
     # ---- phase 1 -------------------------------------------------------------------------------
 
-    def enlist(self, work: BranchWork) -> str:
-        """Adds a branch to its transaction, and returns the name under which it will be prepared."""
-        id, until = work.context._id, time.monotonic() + min(ENLIST_WAIT, work.context.time_left)
+    def work(self, database: Postgres, context: Context) -> LocalWork:
+        """The local transaction of this transaction in this database."""
+        with self.changed:
+            key = (context._id.gid, database.name)
+            return self._work.get(key) or self._work.setdefault(key, LocalWork(database, context, self.threads))
+
+    def enlist(self, work: LocalWork, context: Context) -> None:
+        """Adds a branch to the transaction. The first one gives the work its name."""
+        id, until = context._id, time.monotonic() + min(ENLIST_WAIT, context.time_left)
+        if not context.time_left:
+            raise Aborted("the work cannot join the transaction: its deadline has passed")
 
         def owner() -> Stream | None:
             return next((stream for stream in self.streams if stream.incarnation == id.incarnation), None)
@@ -184,26 +225,33 @@ class Participant:
                     raise Aborted(f"the transaction's coordinator is not connected{why}", can_retry=True)
         if self.draining:
             raise Refused("an operator has told this service to take no new work")
-        wire = types.Branch(id=random.getrandbits(64), resource=work.database.name, instance=self.instance)
+        wire = types.Branch(id=secrets.randbits(64), resource=work.database.name, instance=self.instance)
+        key = (id.gid, wire.id, wire.resource)
         # Known before the coordinator hears of it, because Prepare may follow at once.
         with self.changed:
-            self._branches[id.gid, wire.id, wire.resource] = Branch(id, work.database, work=work)
+            if self.closing:
+                raise Refused("the connection to the coordinators was closed")
+            if key in self._branches or wire.id in context._branches:
+                raise Refused("the transaction already has a branch with this id: the random numbers repeat")
+            self._branches[key] = Branch(id, work.database, work=work, continues=bool(work.name))
+        work.name = work.name or self._name(id, wire.id)
         try:
-            stream.enlist(id, wire, work.context.time_left)
+            stream.enlist(id, wire, context.time_left)
         except BaseException:
             with self.changed:
-                self._branches.pop((id.gid, wire.id, wire.resource), None)
+                self._branches.pop(key, None)
             raise
         finally:
             # If the answer was lost, the coordinator may know the branch.
-            work.context._enlisted(wire)
-        return self._name(id, wire.id)
+            context._enlisted(wire)
+        work.is_enlisted = True
+        context._enlisted_work.add(work)
 
     def _prefix(self) -> str:
         return f"pactum:{self.cluster}:"
 
     def _name(self, id: types.TransactionId, branch: int) -> str:
-        return f"{self._prefix()}{id.incarnation.hex()}:{id.gid.hex()}:{branch:016x}"
+        return branch_name(self._prefix(), id, branch)
 
     def _branch(self, id: types.TransactionId, wire: types.Branch) -> Branch:
         """What is known of a branch. One that is not remembered may still be prepared."""
@@ -218,7 +266,7 @@ class Participant:
             if branch.vote is None and branch.outcome is None:
                 branch.vote = self._vote(branch, asked)
                 branch.changed = time.monotonic()
-                if branch.vote.HasField("abort"):
+                if not branch.vote.HasField("commit"):
                     self._has_ended(branch, asked.branch.id, types.BRANCH_OUTCOME_ABORTED)
             vote = branch.vote
             if vote is None or (
@@ -232,17 +280,21 @@ class Participant:
             return no(asked, "this participant has no operations that run at the vote")
         if branch.work is None:
             return no(asked, "the participant has no open work of this branch")
+        if branch.continues:
+            # If the work has failed, its first branch votes no.
+            return p.Vote(id=asked.id, branch=asked.branch, read_only=True)
         session = branch.work.take()
-        if isinstance(session, str):
-            return no(asked, session, kind_of(branch.work.failure, types.ABORT_KIND_LOCAL_FAILURE))
+        if isinstance(session, Failure):
+            return no(asked, session.problem, kind_of(session.is_conflict, types.ABORT_KIND_LOCAL_FAILURE))
         name, close = self._name(asked.id, asked.branch.id), True
         try:
-            branch.evidence = branch.database.prepare(name, session)
+            branch.evidence = branch.database.prepare(name, session, branch.work.answer_wait)
             close = False
             return p.Vote(id=asked.id, branch=asked.branch, commit=branch.evidence)
-        except (psycopg.Error, HookError) as error:
+        except (psycopg.Error, HookError, PactumError) as error:
             # If it was prepared nevertheless, the next scan finds it, and the coordinator has it rolled back.
-            return no(asked, f"its work could not be prepared: {error}", kind_of(error, types.ABORT_KIND_VOTED_NO))
+            kind = kind_of(is_conflict(error), types.ABORT_KIND_VOTED_NO)
+            return no(asked, f"its work could not be prepared: {error}", kind)
         finally:
             branch.work = None
             session.release(close=close)
@@ -273,7 +325,7 @@ class Participant:
                         own = branch.vote is not None and same_execution(branch.evidence, decided)
                         outcome = branch.database.commit(name, decided, own)
                         branch.evidence = decided
-                except (psycopg.Error, HookError) as error:
+                except (psycopg.Error, HookError, PactumError) as error:
                     log.log(
                         logging.DEBUG if branch.failed else logging.WARNING, "%s has not ended yet: %s", name, error
                     )
@@ -297,6 +349,10 @@ class Participant:
             branch.outcome, branch.work, branch.changed = outcome, None, time.monotonic()
             while len(self._ended) > REMEMBERED_MAX:
                 self._branches.pop(self._ended.popleft(), None)
+            inherited = self._inherited[branch.database.name]
+            if inherited or self._finishing:
+                inherited.discard(self._name(branch.id, number))
+                self.changed.notify_all()
 
     # ---- recovery ------------------------------------------------------------------------------
 
@@ -315,12 +371,12 @@ class Participant:
             if streams:
                 turn += 1
                 try:
+                    prepared = database.prepared(self._prefix())
+                    with self.changed:
+                        self._inherited[database.name] &= {one.name for one in prepared}
+                        self.changed.notify_all()
                     # Another process has the young ones, unless this one was just started.
-                    found = {
-                        one.name: one.evidence
-                        for one in database.prepared(self._prefix())
-                        if news or one.seconds > SCAN_INTERVAL / 2
-                    }
+                    found = {one.name: one.evidence for one in prepared if news or one.seconds > SCAN_INTERVAL / 2}
                     self._inquire(database, self._undecided(database) | found, turn)
                     failed = False
                 except Exception as error:
@@ -345,7 +401,7 @@ class Participant:
             late = [
                 (number, branch, branch.work)
                 for (_, number, _), branch in self._branches.items()
-                if branch.database is database and branch.work is not None and not branch.work.context.time_left
+                if branch.database is database and branch.work is not None and not branch.work.time_left
             ]
         for number, branch, work in late:
             # If the lock is taken, it is being prepared or ended.
@@ -369,9 +425,8 @@ class Participant:
     def _inquire(self, database: Postgres, prepared: dict[str, types.Evidence], turn: int) -> None:
         asked = self._asked[database.name] = {}
         for name, evidence in prepared.items():
-            incarnation, gid, number = name.split(":")[2:]
-            id = types.TransactionId(incarnation=bytes.fromhex(incarnation), gid=bytes.fromhex(gid))
-            wire = types.Branch(id=int(number, 16), resource=database.name)
+            id, number = branch_of(name)
+            wire = types.Branch(id=number, resource=database.name)
             with self.changed:
                 branch = self._branches.get((id.gid, wire.id, wire.resource))
             if branch is not None:
@@ -421,9 +476,8 @@ class Participant:
                 self._quarantined.add(asked)
                 log.error("%s stays prepared: an operator must end it", self._name(answer.id, answer.branch))
         elif kind == "examine":
-            examine = message.examine
-            wire = types.Branch(id=examine.call_id, resource=examine.resource)
-            run = partial(self._examine, stream, examine)
+            wire = types.Branch(id=message.examine.call_id, resource=message.examine.resource)
+            run = partial(self._examine, stream, message.examine)
             self._run(self._ending, stream, types.TransactionId(), wire, kind, run)
         elif kind == "overrule":
             problem = "this participant ends no branch by hand: use `pactum branch finish`"
@@ -475,29 +529,7 @@ class Participant:
 
     def _examine(self, stream: Stream, asked: p.Examine) -> None:
         """Tells operators what is prepared."""
-        answer = p.Examined(call_id=asked.call_id, resource=asked.resource)
-        try:
-            found = {one.name: one for one in self.databases[asked.resource].prepared(self._prefix())}
-        except (psycopg.Error, HookError) as error:
-            answer.problem = short(error)
-            found = {}
-        if asked.branches:
-            wanted = [(question.id, question.branch.id) for question in asked.branches]
-        else:
-            answer.more = len(found) > asked.limit
-            names = [name.split(":")[2:] for name in list(found)[: asked.limit]]
-            wanted = [
-                (types.TransactionId(incarnation=bytes.fromhex(owner), gid=bytes.fromhex(gid)), int(number, 16))
-                for owner, gid, number in names
-            ]
-        for id, number in wanted:
-            finding = answer.findings.add(id=id, branch=number, presence=p.BRANCH_PRESENCE_UNKNOWN)
-            one = found.get(self._name(id, number))
-            if one is not None:
-                finding.presence = p.BRANCH_PRESENCE_PREPARED
-                finding.evidence.CopyFrom(one.evidence)
-                finding.prepared_for.FromMilliseconds(int(one.seconds * 1000))
-        stream.send(examined=answer)
+        stream.send(examined=examine(self.databases[asked.resource], self._prefix(), asked))
 
 
 def same_execution(one: types.Evidence | None, other: types.Evidence) -> bool:
@@ -505,9 +537,8 @@ def same_execution(one: types.Evidence | None, other: types.Evidence) -> bool:
     return one is not None and one.execution == other.execution
 
 
-def kind_of(error: BaseException | None, otherwise: types.AbortKind) -> types.AbortKind:
-    """Whether it was a conflict that a repetition can avoid."""
-    conflict = getattr(error, "sqlstate", None) in ("55P03", "40P01", "40001")
+def kind_of(conflict: bool, otherwise: types.AbortKind) -> types.AbortKind:
+    """The kind of a no. A repetition can avoid a conflict."""
     return types.ABORT_KIND_LOCK_TIMEOUT if conflict else otherwise
 
 
@@ -515,152 +546,3 @@ def no(asked: p.Prepare, problem: str, kind: types.AbortKind = types.ABORT_KIND_
     """A no. Said only in answer to Prepare."""
     reason = types.AbortReason(kind=kind, message=short(problem))
     return p.Vote(id=asked.id, branch=asked.branch, abort=reason)
-
-
-class Stream:
-    """Keeps a stream open to one coordinator."""
-
-    def __init__(self, participant: Participant, target: Target, learned: bool) -> None:
-        self.participant, self.target = participant, target
-        #: Whether another coordinator named the address.
-        self._learned = learned
-        #: The coordinator's run, while the stream is open.
-        self.incarnation = b""
-        #: Why it was not open, the last time.
-        self.problem = ""
-        self._registered: set[str] = set()
-        self._requests: queue.SimpleQueue[p.AttachRequest | None] = queue.SimpleQueue()
-        self._responses: Any = None
-        self._calls: dict[int, Future[None]] = {}
-        self._last_call = 0
-        self._lock = threading.Lock()
-
-    def send(self, **message: Any) -> None:
-        """Sends a message, or drops it if the stream has ended. The coordinator then asks again."""
-        self._requests.put(p.AttachRequest(messages=[p.ParticipantMessage(**message)]))
-
-    def end(self) -> None:
-        """Ends the stream, so that it is opened again unless the participant is stopping."""
-        self._requests.put(None)
-
-    def enlist(self, id: types.TransactionId, branch: types.Branch, time_left: float) -> None:
-        """Adds a branch to a transaction of this coordinator."""
-        answer: Future[None] = Future()
-        with self._lock:
-            self._last_call += 1
-            call_id = self._last_call
-            self._calls[call_id] = answer
-        if self.incarnation != id.incarnation:
-            # It was lost since the caller looked, perhaps before this call was noted.
-            raise Aborted(_LOST, can_retry=True)
-        enlist = p.Enlist(call_id=call_id, id=id, branch=branch)
-        enlist.time_left.FromMilliseconds(int(time_left * 1000))
-        self.send(enlist=enlist)
-        try:
-            answer.result(ENLIST_WAIT)
-        except FutureTimeout:
-            raise Aborted("the transaction's coordinator did not answer", can_retry=True) from None
-
-    def answered(self, answer: p.EnlistAnswer) -> None:
-        """Passes on the answer to an enlistment."""
-        with self._lock:
-            call = self._calls.pop(answer.call_id, None)
-        if call is not None and answer.HasField("error"):
-            call.set_exception(Aborted(f"the work cannot join the transaction: {answer.error.message}"))
-        elif call is not None:
-            call.set_result(None)
-
-    def add_missing(self, database: Postgres) -> None:
-        """Attaches again if a database was left out and is back."""
-        if self.incarnation and database.name not in self._registered:
-            try:
-                database.check()
-            except (psycopg.Error, PactumError):
-                return
-            self.end()
-
-    def run(self) -> None:
-        """Attaches again and again, until the participant stops."""
-        stopping, pause, attached = self.participant.stopping, 0.05, time.monotonic()
-        while not stopping.is_set():
-            began, superseded = time.monotonic(), False
-            try:
-                self._serve()
-                problem = "the stream ended"
-            except grpc.RpcError as error:
-                problem = f"{error.code().name}: {error.details()}"
-                superseded = error.code() == grpc.StatusCode.ALREADY_EXISTS
-            except Exception as error:
-                problem = str(error) or repr(error)
-            finally:
-                incarnation = self._detached()
-            attached = time.monotonic() if incarnation else attached
-            # If the coordinator still exists, another one names it again.
-            given_up = superseded or time.monotonic() - attached > FOLLOW_MAX
-            if stopping.is_set() or (self._learned and given_up):
-                break
-            if problem != self.problem:
-                log.warning("%s: not attached to the coordinator, trying again: %s", self.target.address, problem)
-                self.problem = problem
-            pause = 0.05 if time.monotonic() - began > 5 else min(2.0, pause * 2)
-            stopping.wait(2.0 if superseded else pause * random.uniform(0.5, 1))
-            if superseded and incarnation:
-                self._wait_in_reserve(incarnation)
-        with self.participant.changed:
-            self.participant.streams.remove(self)
-
-    def _wait_in_reserve(self, incarnation: bytes) -> None:
-        """Waits while another address leads to the same coordinator. The two would end each other's streams."""
-        participant = self.participant
-
-        def is_free() -> bool:
-            return participant.stopping.is_set() or all(
-                stream.incarnation != incarnation for stream in participant.streams
-            )
-
-        with participant.changed:
-            participant.changed.wait_for(is_free)
-
-    def _detached(self) -> bytes:
-        """Notes that the stream has ended. Returns the incarnation that it led to, if it was open."""
-        with self.participant.changed:
-            incarnation, self.incarnation = self.incarnation, b""
-            self.participant.changed.notify_all()
-        with self._lock:
-            calls, self._calls = self._calls, {}
-        for call in calls.values():
-            call.set_exception(Aborted(_LOST, can_retry=True))
-        return incarnation
-
-    def _hello(self) -> p.Hello:
-        participant = self.participant
-        features = [types.FEATURE_REFUSED]
-        hello = p.Hello(instance=participant.instance, version="pactum for Python", features=features)
-        with participant.changed:
-            hello.committed.extend(participant.committed)
-        hello.cluster = participant.cluster
-        for database in participant.databases.values():
-            try:
-                identity, settings = database.check()
-            except (psycopg.Error, PactumError) as error:
-                log.warning("database %s takes no part for now: %s", database.name, error)
-                continue
-            hello.resources.add(resource=database.name, identity=identity, settings=settings)
-        if not hello.resources:
-            raise Refused("no database can be reached")
-        return hello
-
-    def _serve(self) -> None:
-        hello = self._hello()
-        self._registered = {registration.resource for registration in hello.resources}
-        requests: queue.SimpleQueue[p.AttachRequest | None] = queue.SimpleQueue()
-        requests.put(p.AttachRequest(messages=[p.ParticipantMessage(hello=hello)]))  # Before other threads send more.
-        self._requests = requests
-        batches: Iterator[p.AttachRequest] = iter(requests.get, None)
-        with self.target.connect() as channel:
-            try:
-                for response in self.target.attach(channel, batches, p.AttachResponse):
-                    for message in response.messages:
-                        self.participant.receive(self, message)
-            finally:
-                requests.put(None)

@@ -9,19 +9,17 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
-import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import psycopg
 from psycopg import sql
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
-from psycopg.rows import tuple_row
 
 from ._branch import BranchWork
-from ._context import Context, required
-from ._session import KEEPALIVE, AsyncPool, Pool, Session
+from ._context import Context, Failure, current, required
+from ._control import SYNCHRONOUS, HookError, OwnConnections, ask
+from ._session import AsyncPool, Pool, Session
 from .errors import Refused
 from .v1.types_pb2 import (
     BRANCH_OUTCOME_ABORTED,
@@ -31,6 +29,7 @@ from .v1.types_pb2 import (
     BRANCH_OUTCOME_HEURISTIC_HAZARD,
     BranchOutcome,
     Evidence,
+    TransactionId,
 )
 
 if TYPE_CHECKING:
@@ -43,9 +42,6 @@ log = logging.getLogger("pactum")
 #: The name of a resource.
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}", re.ASCII)
 
-#: Connections that are kept for ending branches.
-IDLE_MAX = 4
-
 #: The server's history, and a position in its write-ahead log. `insert` is never behind `flush`.
 _ANCHOR: LiteralString = (
     "(SELECT system_identifier::text FROM pg_control_system()), substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), "
@@ -53,32 +49,23 @@ _ANCHOR: LiteralString = (
 FLUSHED: LiteralString = _ANCHOR + "pg_current_wal_flush_lsn()::text"
 _INSERTED: LiteralString = _ANCHOR + "pg_current_wal_insert_lsn()::text"
 
-#: Its last argument follows: whether it is for one transaction.
-_SYNCHRONOUS: LiteralString = (
-    "set_config('synchronous_commit', "
-    "CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, "
-)
+#: Which database a session leads to. A copy of the server has the same system identifier, but another timeline.
+_SERVER: LiteralString = _ANCHOR + "current_database()::text"
 
 #: Other spellings are not ours.
 _NAME = re.compile(r"pactum:[a-z0-9._-]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}", re.ASCII)
 
 #: Before PREPARE. Its wait for a synchronous standby must not be cancelled: it would then succeed with a warning.
 _READY: LiteralString = (
-    "SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL ROLE {}; SET LOCAL statement_timeout = 0; "
-    "SET LOCAL client_min_messages = warning; "
-    "SELECT " + _SYNCHRONOUS + "true), current_setting('pactum.branch', true), pg_current_xact_id()::text"
-)
-
-#: For connections that end branches. The settings of the login must not cancel a wait, or hide its warning.
-_ENDING: LiteralString = (
-    "SET statement_timeout = 0; SET lock_timeout = 0; SET idle_session_timeout = 0; "
-    "SET client_min_messages = warning; SELECT " + _SYNCHRONOUS + "false); SET ROLE {}"
+    # A cursor of the guard could not be prepared.
+    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; SET LOCAL ROLE {}; SET LOCAL statement_timeout = 0; "
+    "SET LOCAL client_min_messages = warning; SELECT " + SYNCHRONOUS + "true), "
+    "current_setting('pactum.branch', true), pg_current_xact_id()::text, current_user::text, " + _SERVER
 )
 
 _CHECK: LiteralString = """
-SELECT current_setting('server_version_num')::int, current_setting('max_prepared_transactions')::int,
-       pg_is_in_recovery(), current_setting('fsync')::bool, current_setting('server_version'),
-       (SELECT system_identifier::text FROM pg_control_system()), current_database()::text"""
+SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync')::bool,
+       current_setting('default_transaction_read_only')::bool, current_setting('server_version')"""
 
 # The server lists the names first, and reads each xid only when it returns the row. If the transaction has ended in
 # between, the row shows the xid of another one. So the names are read twice.
@@ -104,8 +91,15 @@ def warnings_of(connection: psycopg.Connection[Any] | psycopg.AsyncConnection[An
         connection.remove_notice_handler(hear)
 
 
-class HookError(Exception):
-    """A branch has not ended, or it is not known how. The coordinator asks again."""
+def branch_name(prefix: str, id: TransactionId, branch: int) -> str:
+    """The name under which a branch is prepared."""
+    return f"{prefix}{id.incarnation.hex()}:{id.gid.hex()}:{branch:016x}"
+
+
+def branch_of(name: str) -> tuple[TransactionId, int]:
+    """The transaction and the number of a prepared branch."""
+    incarnation, gid, number = name.split(":")[2:]
+    return TransactionId(incarnation=bytes.fromhex(incarnation), gid=bytes.fromhex(gid)), int(number, 16)
 
 
 @dataclass(frozen=True)
@@ -152,126 +146,135 @@ class Postgres:
     """A PostgreSQL database that takes part in transactions.
 
     ``name`` is the resource's name. All processes that use the same database give it the same name, and can then finish
-    each other's branches after a crash. ``conninfo`` is a connection string of psycopg. Branches work on connections of
-    ``pool``, a pool of ``psycopg_pool``. Without a pool each branch opens a connection.
+    each other's branches after a crash. ``conninfo`` is a connection string of psycopg, or a function that returns the
+    current one. Branches work on connections of ``pool``, a pool of ``psycopg_pool``. Without a pool each branch opens
+    a connection.
 
     ``role`` is a role that all logins of the service have in common. It is needed if the login changes, since only the
     role that prepared a branch may end it.
     """
 
     def __init__(
-        self, name: str, conninfo: str, *, pool: Pool | AsyncPool | None = None, role: str | None = None
+        self,
+        name: str,
+        conninfo: str | Callable[[], str],
+        *,
+        pool: Pool | AsyncPool | None = None,
+        role: str | None = None,
     ) -> None:
         if not NAME.fullmatch(name):
-            raise Refused(f"{name!r} is no name of a database: use 1 to 64 of a-z, 0-9, '-', '_' and '.'")
+            # It is not repeated: it may be the connection string, in the wrong place.
+            raise Refused("the first argument is no name of a database: use 1 to 64 of a-z, 0-9, '-', '_' and '.'")
         self.name = name
-        try:
-            # The service's own settings come first.
-            self._conninfo = make_conninfo(**cast("dict[str, Any]", KEEPALIVE | conninfo_to_dict(conninfo)))
-        except psycopg.ProgrammingError as error:
-            problem = str(error).replace(conninfo, "it").strip()  # It may have a password.
-            raise Refused(f"database {name} needs a URL like postgresql://user@host/database: {problem}") from None
         self._pool = pool
         self._role = sql.Identifier(role) if role else sql.SQL("NONE")
-        self._idle: list[psycopg.Connection[Any]] = []
-        self._lock = threading.Lock()
+        self.own = OwnConnections(name, conninfo, self._role)
+        #: Where its own connections led at the last check, and the roles whose branches they can end.
+        self._server: tuple[str, ...] = ()
+        self._owners: set[str] = set()
         self._participant: Participant | None = None
 
     def __repr__(self) -> str:
         return f"<pactum.Postgres {self.name}>"
 
-    def begin(self, transaction: Context | None = None) -> BranchWork:
+    def begin(self, transaction: Context | None = None, *, independent: bool = False) -> BranchWork:
         """Begins this database's part of a transaction, for use with ``with`` or ``async with``.
 
         The block gets a connection of psycopg: a ``Connection``, or with ``async with`` an ``AsyncConnection``. It is
-        in a local transaction, which ends with the global one. So do not call its ``commit``, ``rollback`` or
-        ``close``. For a part of the work that may fail, use ``with connection.transaction()``.
+        in a local transaction, which ends with the global one. So its ``commit``, ``rollback`` and ``close``
+        are refused. For a part of the work that may fail, use ``with connection.transaction()``.
 
-        If the block raises, the whole transaction aborts.
+        A further block for the same transaction continues the work of the earlier ones. It is refused if they ran in
+        another process, unless it is ``independent``: it uses no row that they change, and they none that it changes.
+
+        If this call or the block raises, the whole transaction aborts.
 
         ``transaction`` is only needed in threads that do not inherit the current one.
         """
-        if self._participant is None:
-            raise Refused(f"database {self.name} takes no part yet: pass it to pactum.connect(..., databases=[...])")
-        return BranchWork(self, self._participant, required(transaction))
+        participant = self._participant
+        if participant is None:
+            error = Refused(f"database {self.name} takes no part yet: pass it to pactum.connect(..., databases=[...])")
+            if (context := transaction or current()) is not None:
+                context._fail(Failure(str(error)))
+            raise error
+        return BranchWork(self, participant, required(transaction), independent)
 
     # ---- for the participant: these block ------------------------------------------------------
 
-    @contextlib.contextmanager
-    def control(self, *, new: bool = False) -> Iterator[psycopg.Connection[Any]]:
-        """A connection of our own, since the pool's may all be waiting for a branch to end."""
-        with self._lock:
-            connection = None if new or not self._idle else self._idle.pop()
-        new = connection is None
-        if connection is None:
-            connection = psycopg.connect(self._conninfo, autocommit=True, row_factory=tuple_row, prepare_threshold=None)
-        healthy, closing = False, [connection]
-        try:
-            if new:
-                connection.execute(sql.SQL(_ENDING).format(self._role))
-            yield connection
-            healthy = True
-        except psycopg.Error as error:
-            # The server has refused a statement, and the session goes on.
-            healthy = error.sqlstate is not None and not connection.broken
-            raise
-        finally:
-            with self._lock:
-                if healthy and self._participant is not None and len(self._idle) < IDLE_MAX:
-                    self._idle.append(closing.pop())
-                elif connection.broken:
-                    # The server was probably restarted, and then the others are broken, too.
-                    closing, self._idle = closing + self._idle, []
-            for connection in closing:
-                connection.close()
+    def control(self) -> contextlib.AbstractContextManager[psycopg.Connection[Any]]:
+        """A connection of our own."""
+        return self.own.use()
 
     def forget(self) -> None:
         """Leaves everything to the parent process, after a fork."""
-        self._participant, self._idle, self._lock = None, [], threading.Lock()
+        self._participant = None
+        self.own.forget()
 
     def close(self) -> None:
         """Closes the idle connections."""
-        with self._lock:
-            idle, self._idle, self._participant = self._idle, [], None
-        for connection in idle:
-            connection.close()
+        self._participant, self.own.keeps = None, False
+        self.own.close_idle()
 
     def check(self) -> tuple[str, dict[str, str]]:
         """Returns the database's identity, and settings for operators. Raises `Refused` if it cannot take part."""
-        with self.control(new=True) as connection:
-            row = connection.execute(_CHECK).fetchone()
-        assert row is not None
-        version, room, standby, fsync, version_text, system, database = row
-        problem = None
-        if version < 140_000:
-            problem = f"PostgreSQL {version_text} is too old: 14 or newer is needed"
-        elif standby:
-            problem = "this server is a standby: connect to the primary"
-        elif room == 0:
-            problem = "max_prepared_transactions is 0: set it to at least max_connections, and restart the server"
-        elif not fsync:
-            problem = "fsync is off, so a crash of the machine could lose prepared branches: turn it on"
-        if problem:
-            raise Refused(f"database {self.name} cannot take part: {problem}")
-        settings = {"server_version": version_text, "max_prepared_transactions": str(room)}
-        return f"postgresql:{system}/{database}", settings
+        try:
+            with self.own.use(new=True) as connection:
+                ((room, fsync, read_only, version),) = ask(connection, _CHECK)
+                if room == 0:
+                    raise HookError(
+                        "max_prepared_transactions is 0: set it to at least max_connections, on the standbys first, "
+                        "and restart each server"
+                    )
+                if not fsync:
+                    raise HookError("fsync is off, so a crash of the machine could lose prepared branches: turn it on")
+                if read_only:
+                    raise HookError("default_transaction_read_only is on: turn it off for this role or database")
+                try:
+                    (server,) = ask(connection, "SELECT " + _SERVER + ", " + FLUSHED)
+                except psycopg.Error as error:
+                    if "wal_level" not in str(error):
+                        raise
+                    raise HookError(f"{error}. On Aurora, set rds.logical_replication = 1") from None
+        except HookError as error:
+            raise Refused(f"database {self.name} cannot take part: {error}") from None
+        self._server = system, _, database = server[:3]
+        return f"postgresql:{system}/{database}", {"server_version": version, "max_prepared_transactions": str(room)}
 
-    def prepare(self, name: str, session: Session) -> Evidence:
+    def prepare(self, name: str, session: Session, wait: float) -> Evidence:
         """Prepares a branch. Raises if it is not certainly prepared and durable."""
-        _, row = session.run(sql.SQL(_READY).format(self._role))
+        _, row = session.run(sql.SQL(_READY).format(self._role), wait)
         assert row is not None
-        if row[1] != name:
+        _, branch, xid, owner, *server = row
+        if branch != name:
             raise HookError("its local transaction was ended after the block: do not use its connection there")
-        with warnings_of(session.notices) as warnings:
-            query = sql.SQL("PREPARE TRANSACTION {}; SELECT " + FLUSHED).format(sql.Literal(name))
-            status, place = session.run(query)
+        self._ensure_can_end(owner, tuple(server))
+        with warnings_of(session.connection) as warnings:
+            query = sql.SQL("PREPARE TRANSACTION {}; SELECT " + FLUSHED + ", {}").format(name, session.leaving())
+            status, place = session.run(query, wait)
         # In a failed transaction PREPARE TRANSACTION succeeds, and rolls back.
         if status != "PREPARE TRANSACTION" or place is None:
             raise HookError(f"PostgreSQL answered PREPARE TRANSACTION with {status}")
+        session.left(place[-1])
         if warnings:
             with self.control() as connection:
                 self._make_durable(connection)
-        return Evidence(execution=row[-1], anchor=str(Anchor.of(*place)))
+        return Evidence(execution=xid, anchor=str(Anchor.of(*place[:-1])))
+
+    def _ensure_can_end(self, owner: str, server: tuple[str, ...]) -> None:
+        """The pool has its own address and login. A branch that our connections cannot end would keep its locks."""
+        if server != self._server:
+            self.own.close_idle()
+            self.check()
+            if server != self._server:
+                raise HookError("its pool leads to another database or server than its connection string")
+        if owner not in self._owners:
+            with self.control() as connection:
+                if ask(connection, "SELECT pg_has_role(session_user, %s, 'MEMBER')", [owner]) != [(True,)]:
+                    raise HookError(
+                        f"the login of its connection string could not end a branch of role {owner}: grant it that "
+                        "role, or pass a common one as role="
+                    )
+            self._owners.add(owner)
 
     def commit(self, name: str, decided: Evidence, own: bool) -> BranchOutcome:
         """Commits this execution of a branch, or finds out how it ended. `own`: this process prepared it."""
@@ -296,8 +299,10 @@ class Postgres:
             if self._end(connection, "ROLLBACK", name) or prepared is None:
                 return BRANCH_OUTCOME_ABORTED
             # We ended it and lost the answer, or somebody ended it by hand. On another server the next scan finds it.
-            committed = self._fate(connection, name, *read_evidence(prepared)) == "committed"
-        return BRANCH_OUTCOME_HEURISTIC_COMMITTED if committed else BRANCH_OUTCOME_ABORTED
+            status = self._fate(connection, name, *read_evidence(prepared))
+        if status == "elsewhere":
+            self.own.close_idle()
+        return BRANCH_OUTCOME_HEURISTIC_COMMITTED if status == "committed" else BRANCH_OUTCOME_ABORTED
 
     def prepared(self, prefix: str) -> list[Prepared]:
         """Lists the branches that are prepared in this database, the oldest first."""
@@ -305,12 +310,11 @@ class Postgres:
             return self._find(connection, prefix)
 
     def _find(self, connection: psycopg.Connection[Any], prefix: str) -> list[Prepared]:
-        rows = connection.execute(_PREPARED, [prefix]).fetchall()
+        rows = ask(connection, _PREPARED, [prefix])
         if not rows:
             return []
-        still = {row[0] for row in connection.execute(_PREPARED, [prefix])}
-        place = connection.execute("SELECT " + FLUSHED).fetchone()
-        assert place is not None
+        still = {row[0] for row in ask(connection, _PREPARED, [prefix])}
+        (place,) = ask(connection, "SELECT " + FLUSHED)
         anchor = str(Anchor.of(*place))
         return [
             Prepared(name, Evidence(execution=str(full_xid(low, next)), anchor=anchor), seconds)
@@ -320,9 +324,22 @@ class Postgres:
 
     def _end(self, connection: psycopg.Connection[Any], verb: LiteralString, name: str) -> bool:
         """Returns false if no branch of that name is prepared, which says nothing about its end."""
+        # If it waits for a standby beyond our time limit, the server goes on, and answers a repetition with "busy".
+        order = sql.SQL(verb + " PREPARED {}").format(name)
         with warnings_of(connection) as warnings:
             try:
-                connection.execute(sql.SQL(verb + " PREPARED {}").format(sql.Literal(name)))
+                try:
+                    ask(connection, order)
+                except psycopg.errors.InsufficientPrivilege:
+                    # Another login has prepared it. A member of its role may act as that.
+                    owners = ask(connection, "SELECT owner::text FROM pg_prepared_xacts WHERE gid = %s", [name])
+                    if not owners or owners[0][0] is None:
+                        raise
+                    ask(connection, sql.SQL("SET ROLE {}").format(sql.Identifier(owners[0][0])))
+                    try:
+                        ask(connection, order)
+                    finally:
+                        ask(connection, sql.SQL("SET ROLE {}").format(self._role))
             except psycopg.errors.UndefinedObject:
                 return False
         if warnings and verb == "COMMIT":
@@ -336,13 +353,11 @@ class Postgres:
         Raises if it may not have ended.
         """
         try:
-            row = connection.execute("SELECT pg_xact_status(%s::text::xid8)", [str(xid)]).fetchone()
-            status = row[0] if row else None
+            ((status,),) = ask(connection, "SELECT pg_xact_status(%s::text::xid8)", [str(xid)])
         except psycopg.errors.InvalidParameterValue:
             status = None  # This server has not assigned the xid yet.
         # Asked afterwards: if the server is replaced in between, this shows it.
-        place = connection.execute("SELECT " + _INSERTED).fetchone()
-        assert place is not None
+        (place,) = ask(connection, "SELECT " + _INSERTED)
         now = Anchor.of(*place)
         if then.system != now.system or then.timeline > now.timeline:
             return "elsewhere"
@@ -355,7 +370,8 @@ class Postgres:
 
     def _make_durable(self, connection: psycopg.Connection[Any]) -> None:
         """Waits until everything that was committed before has reached the synchronous standbys."""
+        # No time limit: each repetition would leave another waiting session at the server.
         with warnings_of(connection) as warnings, connection.transaction():
-            connection.execute("SELECT " + _SYNCHRONOUS + "true), pg_logical_emit_message(true, 'pactum', '')")
+            connection.execute("SELECT " + SYNCHRONOUS + "true), pg_logical_emit_message(true, 'pactum', '')")
         if warnings:
             raise HookError(f"the commit may not have reached the synchronous standby: {warnings[0]}")

@@ -6,18 +6,28 @@ A participant works in threads. If the connection belongs to an event loop, its 
 from __future__ import annotations
 
 import asyncio
+import logging
+from abc import ABC, abstractmethod
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, wait
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import psycopg
 from psycopg import sql
+from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
+
+from ._guard import Guard
+from ._limit import limited
 
 if TYPE_CHECKING:
     from typing_extensions import LiteralString
 
     Query = LiteralString | sql.Composed
+    Connection = psycopg.Connection[Any] | psycopg.AsyncConnection[Any]
+
+log = logging.getLogger("pactum")
 
 Row = tuple[Any, ...]
 T = TypeVar("T")
@@ -27,14 +37,27 @@ _STOPPED = (
     "instead of `async with`"
 )
 
-#: Notices within half a minute that the server is gone.
-KEEPALIVE: dict[str, Any] = {
-    "connect_timeout": 10,
-    "keepalives_idle": 10,
-    "keepalives_interval": 5,
-    "keepalives_count": 3,
-    "tcp_user_timeout": 30_000,
-}
+#: How long a rollback may take before the connection is closed instead.
+_ROLLBACK_WAIT = 5.0
+
+#: The settings that change what statements mean or may do. A `SET` without `LOCAL` remains after PREPARE TRANSACTION,
+#: whatever is decided later. So a connection on which they have changed does not go back to its pool.
+_SETTINGS: LiteralString = (
+    "md5(concat_ws(chr(10), current_setting('search_path'), current_setting('role'), "
+    "current_setting('session_authorization'), current_setting('row_security'), "
+    "current_setting('session_replication_role'), current_setting('TimeZone'), current_setting('DateStyle'), "
+    "current_setting('IntervalStyle'), current_setting('default_transaction_isolation'), "
+    "current_setting('default_transaction_read_only'), current_setting('synchronous_commit'), "
+    "current_setting('statement_timeout'), current_setting('lock_timeout')))"
+)
+
+#: The columns of `Found`.
+_LOOK: LiteralString = (
+    "SELECT pg_try_advisory_lock({}), "
+    "NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool), "
+    "extract(epoch FROM current_setting('lock_timeout')::interval)::float8, "
+    "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, " + _SETTINGS
+)
 
 
 class Pool(Protocol):
@@ -53,68 +76,178 @@ class AsyncPool(Protocol):
     async def putconn(self, conn: psycopg.AsyncConnection[Any]) -> None: ...
 
 
-class Session(Protocol):
+@dataclass(frozen=True)
+class Found:
+    """A session before its branch."""
+
+    #: Whether it got the advisory lock.
+    locked: bool
+    takes_writes: bool
+    #: In seconds; 0 for no limit.
+    lock_timeout: float
+    statement_timeout: float
+    settings: str
+
+
+class Session(ABC):
     """What a branch needs of its connection. All methods block, so an event loop must not call them."""
 
-    @property
-    def notices(self) -> psycopg.Connection[Any] | psycopg.AsyncConnection[Any]:
-        """Where to listen for notices."""
+    connection: Connection
+    #: The event loop that the connection belongs to.
+    loop: asyncio.AbstractEventLoop | None = None
+    guard: Guard | None = None
+    _found: Found | None = None
+    _key = 0
+    #: Whether the session is as it was before its branch. `None` until that was asked.
+    _unchanged: bool | None = None
 
-    def run(self, query: Query) -> tuple[str | None, Row | None]:
-        """Runs statements. Returns the status of the first, and the first row of the last."""
+    def __init__(self, *, pooled: bool) -> None:
+        self.pooled = pooled
 
+    def blocks_its_loop(self) -> bool:
+        """Whether this thread runs the connection's event loop. This method does not block."""
+        try:
+            return asyncio.get_running_loop() is self.loop
+        except RuntimeError:
+            return False
+
+    def run(self, query: Query, seconds: float) -> tuple[str | None, Row | None]:
+        """Runs statements. Returns the status of the first, and the first row of the last that has rows."""
+        with limited(self.connection, seconds):
+            return self._run(query)
+
+    def begin(self, key: int, then: sql.Composed, seconds: float) -> Found:
+        """Tries to take the advisory lock `key` until the release, begins a transaction, and runs `then` in it."""
+        connection = self.connection
+        # No query runs in the new transaction, so that the service can still choose its isolation level.
+        between: LiteralString = "; COMMIT AND CHAIN; "
+        if connection.pgconn.transaction_status != TransactionStatus.IDLE:
+            between = "; "  # The pool has begun it.
+        elif connection.autocommit:
+            between = "; BEGIN; COMMIT; " + _begin_statement(connection)
+        _, row = self.run(sql.SQL(_LOOK + between).format(key) + then, seconds)
+        assert row is not None
+        self._key, self._found = key, Found(*row)
+        return self._found
+
+    def take_over(self, other: Session) -> None:
+        """Continues the work of another object for the same connection."""
+        self._key, self._found = other._key, other._found
+
+    def leaving(self) -> sql.Composed:
+        """An expression to run after the transaction. Pass its value to `left`."""
+        assert self._found is not None
+        unlock: LiteralString = " AND pg_advisory_unlock({1})" if self._found.locked else ""
+        return sql.SQL(_SETTINGS + " = {0}" + unlock).format(self._found.settings, self._key)
+
+    def left(self, unchanged: bool) -> None:
+        """Notes the value of `leaving`."""
+        self._unchanged = unchanged
+
+    def release(self, *, close: bool = False) -> None:
+        """Rolls back what is open. Returns the connection to its pool, closed unless it is as it was before."""
+        if self.guard is not None:
+            self.guard.remove()
+        try:
+            close = close or not self._reset()
+        except psycopg.Error:
+            close = True
+        if close or not self.pooled:
+            self._close()
+        try:
+            self._put_back()
+        except Exception as error:
+            log.warning("a connection could not be returned to its pool: %s", error)
+            self._close()
+
+    def _reset(self) -> bool:
+        """Returns whether the connection can be used again."""
+        if self._found is None or self.connection.pgconn.transaction_status == TransactionStatus.ACTIVE:
+            return False
+        if self._unchanged is None:
+            with limited(self.connection, _ROLLBACK_WAIT):
+                self._roll_back()
+                end: LiteralString = "" if self.connection.autocommit else "; COMMIT"
+                _, row = self._run(sql.SQL("SELECT {}" + end).format(self.leaving()))
+            self._unchanged = row == (True,)
+        # After a switchover a new connection leads to the new primary.
+        return self._unchanged and self._found.takes_writes
+
+    def _close(self) -> None:
+        self.connection.pgconn.finish()  # With some pools, close() returns it, and it stays open.
+
+    @abstractmethod
     def cancel(self) -> None:
         """Cancels the running statement."""
 
-    def release(self, *, close: bool = False) -> None:
-        """Rolls back what is open, and returns the connection."""
+    @abstractmethod
+    def _run(self, query: Query) -> tuple[str | None, Row | None]: ...
+
+    @abstractmethod
+    def _roll_back(self) -> None: ...
+
+    @abstractmethod
+    def _put_back(self) -> None: ...
 
 
-class ThreadSession:
+def _begin_statement(connection: Connection) -> LiteralString:
+    """psycopg uses these properties only in transactions that it begins."""
+    levels: dict[psycopg.IsolationLevel | None, LiteralString] = {
+        psycopg.IsolationLevel.READ_UNCOMMITTED: " ISOLATION LEVEL READ UNCOMMITTED",
+        psycopg.IsolationLevel.READ_COMMITTED: " ISOLATION LEVEL READ COMMITTED",
+        psycopg.IsolationLevel.REPEATABLE_READ: " ISOLATION LEVEL REPEATABLE READ",
+        psycopg.IsolationLevel.SERIALIZABLE: " ISOLATION LEVEL SERIALIZABLE",
+    }
+    return "BEGIN" + levels.get(connection.isolation_level, "") + (" READ ONLY; " if connection.read_only else "; ")
+
+
+class ThreadSession(Session):
     """A connection for threads."""
 
-    def __init__(self, connection: psycopg.Connection[Any], pool: Pool | None) -> None:
-        self.notices = self.connection = connection
-        self._pool = pool
+    connection: psycopg.Connection[Any]
 
-    def run(self, query: Query) -> tuple[str | None, Row | None]:
-        with psycopg.Cursor(self.connection, row_factory=tuple_row) as cursor:
-            cursor.execute(query, prepare=False)  # Several statements in one cannot be prepared.
-            status = cursor.statusmessage
-            while cursor.nextset():
-                pass
-            return status, cursor.fetchone() if cursor.description else None
+    def __init__(self, connection: psycopg.Connection[Any], pool: Pool | None) -> None:
+        super().__init__(pooled=pool is not None)
+        self.connection, self._pool = connection, pool
 
     def cancel(self) -> None:
         self.connection.cancel_safe(timeout=5)
 
-    def release(self, *, close: bool = False) -> None:
-        try:
-            if not close:
-                self.connection.rollback()
-        except psycopg.Error:
-            close = True
-        if close or not self._pool:
-            self.connection.pgconn.finish()  # With some pools, close() returns it, and it stays open.
-        if self._pool:
+    def _run(self, query: Query) -> tuple[str | None, Row | None]:
+        with psycopg.Cursor(self.connection, row_factory=tuple_row) as cursor:
+            cursor.execute(query, prepare=False)  # Several statements in one cannot be prepared.
+            status, row = cursor.statusmessage, None
+            while True:
+                row = cursor.fetchone() if cursor.description else row
+                if not cursor.nextset():
+                    return status, row
+
+    def _roll_back(self) -> None:
+        self.connection.rollback()
+
+    def _put_back(self) -> None:
+        if self._pool is not None:
             self._pool.putconn(self.connection)
 
 
-class LoopSession:
+class LoopSession(Session):
     """A connection for asyncio. Its methods are for other threads, while its event loop runs."""
 
+    connection: psycopg.AsyncConnection[Any]
+    loop: asyncio.AbstractEventLoop
+
     def __init__(self, connection: psycopg.AsyncConnection[Any], pool: AsyncPool | None) -> None:
-        self.notices = self.connection = connection
-        self._pool, self._loop = pool, asyncio.get_running_loop()
+        super().__init__(pooled=pool is not None)
+        self.connection, self._pool, self.loop = connection, pool, asyncio.get_running_loop()
 
     def _wait(self, work: Coroutine[Any, Any, T]) -> T:
         """Runs it in the event loop, if that still runs."""
-        if not self._loop.is_running():
+        if not self.loop.is_running():
             work.close()
             raise psycopg.OperationalError(_STOPPED)
-        future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        future = asyncio.run_coroutine_threadsafe(work, self.loop)
         while not wait([future], 1).done:
-            if not self._loop.is_running():
+            if not self.loop.is_running():
                 future.cancel()
                 raise psycopg.OperationalError(_STOPPED)
         try:
@@ -122,33 +255,33 @@ class LoopSession:
         except CancelledError:
             raise psycopg.OperationalError(_STOPPED) from None
 
-    def run(self, query: Query) -> tuple[str | None, Row | None]:
-        return self._wait(self._run(query))
-
-    async def _run(self, query: Query) -> tuple[str | None, Row | None]:
-        async with psycopg.AsyncCursor(self.connection, row_factory=tuple_row) as cursor:
-            await cursor.execute(query, prepare=False)
-            status = cursor.statusmessage
-            while cursor.nextset():
-                pass
-            return status, await cursor.fetchone() if cursor.description else None
-
     def cancel(self) -> None:
         self._wait(self.connection.cancel_safe(timeout=5))
 
-    def release(self, *, close: bool = False) -> None:
+    def _run(self, query: Query) -> tuple[str | None, Row | None]:
+        return self._wait(self._run_in_loop(query))
+
+    async def _run_in_loop(self, query: Query) -> tuple[str | None, Row | None]:
+        async with psycopg.AsyncCursor(self.connection, row_factory=tuple_row) as cursor:
+            await cursor.execute(query, prepare=False)
+            status, row = cursor.statusmessage, None
+            while True:
+                row = await cursor.fetchone() if cursor.description else row
+                if not cursor.nextset():
+                    return status, row
+
+    def _roll_back(self) -> None:
+        self._wait(self.connection.rollback())
+
+    def _close(self) -> None:
+        async def close() -> None:
+            self.connection.pgconn.finish()
+
         try:
-            self._wait(self._release(close))
+            self._wait(close())  # A task of the loop may be using it.
         except psycopg.OperationalError:
             self.connection.pgconn.finish()
 
-    async def _release(self, close: bool) -> None:
-        try:
-            if not close:
-                await self.connection.rollback()
-        except psycopg.Error:
-            close = True
-        if close or not self._pool:
-            self.connection.pgconn.finish()
-        if self._pool:
-            await self._pool.putconn(self.connection)
+    def _put_back(self) -> None:
+        if self._pool is not None:
+            self._wait(self._pool.putconn(self.connection))

@@ -24,8 +24,8 @@ class Aborted(PactumError):
 
 
 class OutcomeUnknown(PactumError):
-    """The answer to the commit was lost, or the wait for it was cancelled. The transaction may be committed or aborted,
-    everywhere alike.
+    """The answer to the commit was lost, or the wait for it was interrupted. The transaction may be committed or
+    aborted, everywhere alike.
 
     Do not run the work again. ``pactum tx show ID`` tells the outcome.
     """
@@ -34,6 +34,11 @@ class OutcomeUnknown(PactumError):
         super().__init__(f"it is not known whether transaction {transaction} was committed: {problem}")
         #: The transaction's id.
         self.transaction = transaction
+        self._problem = problem
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # For pickle and copy. They would pass only the message to the constructor.
+        return type(self), (self.transaction, self._problem), vars(self)
 
 
 class HeuristicOutcome(PactumError):

@@ -1,0 +1,235 @@
+"""A database's own connections, on which branches are ended. Those of a pool may all be waiting for such an end.
+
+A connection can be useless without an error: a firewall has dropped it, or its server is no longer the primary. So one
+that was idle is tested first, none is kept for long, and after any failure all idle ones are closed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, cast
+
+import psycopg
+from psycopg import sql
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+from ._limit import limited
+from .errors import Refused
+
+if TYPE_CHECKING:
+    from typing_extensions import LiteralString
+
+    from ._session import Connection, Query, Row
+
+log = logging.getLogger("pactum")
+
+#: Connections that are kept.
+IDLE_MAX = 4
+#: A connection that was idle for at most this long is used without a test.
+_TRUSTED = 1.0
+#: After this time a connection is replaced, since its address may lead to another server now.
+_LIFETIME = 15.0
+#: How long to wait for the answer to a test, and to other statements. All of them can be repeated.
+_TEST_WAIT, _ANSWER_WAIT = 2.0, 5.0
+
+#: Notices within half a minute that the server is gone.
+_KEEPALIVE: dict[str, Any] = {
+    "connect_timeout": 10,
+    "keepalives_idle": 10,
+    "keepalives_interval": 5,
+    "keepalives_count": 3,
+    "tcp_user_timeout": 30_000,
+}
+
+#: Its last argument follows: whether it is for one transaction.
+SYNCHRONOUS: LiteralString = (
+    "set_config('synchronous_commit', "
+    "CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, "
+)
+
+#: The settings of the login must not cancel a wait, or hide its warning.
+_SET_UP: LiteralString = (
+    "SET statement_timeout = 0; SET lock_timeout = 0; SET idle_session_timeout = 0; "
+    "SET client_min_messages = warning; SELECT " + SYNCHRONOUS + "false); SET ROLE {}"
+)
+
+
+class HookError(Exception):
+    """A branch has not ended, or it is not known how. The coordinator asks again."""
+
+
+def ask(
+    connection: psycopg.Connection[Any], query: Query, values: Sequence[object] = (), wait: float = _ANSWER_WAIT
+) -> list[Row]:
+    """Runs a statement with a time limit, and returns its rows."""
+    with limited(connection, wait):
+        cursor = connection.execute(query, values or None)
+        return cursor.fetchall() if cursor.description else []
+
+
+def _parse(name: str, conninfo: str) -> dict[str, Any]:
+    """The error has no part of the text, since it is not known which part is the password."""
+    with contextlib.suppress(psycopg.Error, ValueError):
+        given: dict[str, Any] = conninfo_to_dict(conninfo)
+        # libpq takes the rest of a password with `@` or `/` for one of these, and names them in its errors.
+        if not (
+            ("://" in conninfo and "@" in given.get("host", "").removeprefix("@").replace(",@", ""))
+            or given.get("port", "").strip("0123456789, ")
+            or ("://" in conninfo and "@" in given.get("dbname", "") and "user" not in given)
+        ):
+            # The service's own settings come first.
+            several = {"target_session_attrs": "read-write"} if "," in given.get("host", "") else {}
+            return _KEEPALIVE | several | given
+    raise Refused(
+        f"database {name} needs a URL like postgresql://user:password@host/database, with nothing before it and no "
+        "driver in the scheme. In a password, write %25 for %, %40 for @, %2F for / and %20 for a space"
+    )
+
+
+def _connect(parameters: dict[str, Any]) -> psycopg.Connection[Any]:
+    return psycopg.connect(make_conninfo(**parameters), autocommit=True, prepare_threshold=None)
+
+
+def _shares_sessions(parameters: dict[str, Any]) -> bool:
+    """Whether a pooler gives a session to another client after each transaction. Under load this can miss one."""
+
+    def process(connection: psycopg.Connection[Any]) -> list[Row]:
+        return ask(connection, "SELECT pg_backend_pid()", wait=_TEST_WAIT)
+
+    with contextlib.closing(_connect(parameters)) as one:
+        first = process(one)
+        try:
+            with contextlib.closing(_connect(parameters)) as other:
+                # Without a transaction first, since a pooler in statement mode refuses them.
+                if process(other) == first:
+                    return True
+                for _ in range(3):
+                    ask(other, "BEGIN", wait=_TEST_WAIT)
+                    shares = process(other) == first or process(one) != first
+                    ask(other, "ROLLBACK", wait=_TEST_WAIT)
+                    if shares:
+                        return True
+        except psycopg.Error as error:
+            # A pooler in session mode may let the second connection wait.
+            log.debug("could not find out whether a pooler shares sessions: %s", error)
+    return False
+
+
+@dataclass
+class _Idle:
+    connection: psycopg.Connection[Any]
+    made: float
+    used: float = 0.0
+
+
+class OwnConnections:
+    """The methods block."""
+
+    def __init__(self, name: str, conninfo: str | Callable[[], str], role: sql.Composable) -> None:
+        self._name, self._role = name, role
+        self._given = conninfo if callable(conninfo) else _parse(name, conninfo)
+        self._lock = threading.Lock()
+        self._idle: list[_Idle] = []
+        #: Whether connections are kept for later.
+        self.keeps = False
+        #: The addresses that were checked for a pooler.
+        self._checked: set[str] = set()
+        #: The password of the pool's connections for each login, if it is not that of `conninfo`.
+        self._passwords: dict[str, str] = {}
+
+    def _parameters(self) -> dict[str, Any]:
+        return _parse(self._name, self._given()) if callable(self._given) else self._given
+
+    def conninfo(self) -> str:
+        """The connection string, as it is now."""
+        return make_conninfo(**self._parameters())
+
+    def _refuse_pooler(self, which: str, parameters: dict[str, Any]) -> None:
+        if _shares_sessions(parameters):
+            raise Refused(
+                f"database {self._name} cannot take part: two connections of its {which} share one session of the "
+                "server. A pooler must run in session mode (PgBouncer: pool_mode = session), or connect to the server"
+            )
+        self._checked.add(which)
+
+    def check_pool(self, connection: Connection) -> None:
+        """Looks at a connection of the service's pool, which has an address and a password of its own."""
+        info = connection.info
+        if not callable(self._given) and info.password != self._given.get("password", ""):
+            self._passwords[info.user] = info.password
+        if "pool" not in self._checked:
+            try:
+                self._refuse_pooler("pool", _KEEPALIVE | info.get_parameters() | {"password": info.password})
+            except psycopg.Error as error:
+                log.debug("could not find out whether a pooler shares sessions: %s", error)
+                self._checked.add("pool")
+
+    def _open(self) -> _Idle:
+        parameters = self._parameters()
+        if "address" not in self._checked:
+            # Before anything is set, because that would reach other clients.
+            self._refuse_pooler("address", parameters)
+        try:
+            connection = _connect(parameters)
+        except psycopg.OperationalError as error:
+            # The password may have changed. If the pool has the new one, it goes on preparing branches.
+            password = self._passwords.get(cast(str, parameters.get("user")))
+            if not password or isinstance(error, psycopg.errors.ConnectionTimeout):
+                raise
+            connection = _connect(parameters | {"password": password})
+        try:
+            (row,) = ask(connection, "SELECT current_setting('server_version_num')::int, pg_is_in_recovery()")
+            if row[0] < 140_000:
+                raise HookError(f"PostgreSQL {row[0] // 10_000} is too old: 14 or newer is needed")
+            if row[1]:
+                raise HookError("this server is a standby: connect to the primary")
+            ask(connection, sql.SQL(_SET_UP).format(self._role))
+        except BaseException:
+            connection.close()
+            raise
+        return _Idle(connection, time.monotonic())
+
+    def _take(self) -> _Idle | None:
+        with self._lock:
+            idle = self._idle.pop() if self._idle else None
+        if idle is None or time.monotonic() - idle.used < _TRUSTED:
+            return idle
+        with contextlib.suppress(psycopg.Error):
+            is_young = time.monotonic() - idle.made < _LIFETIME
+            if is_young and ask(idle.connection, "SELECT pg_is_in_recovery()", wait=_TEST_WAIT) == [(False,)]:
+                return idle
+        idle.connection.close()
+        self.close_idle()
+        return None
+
+    @contextlib.contextmanager
+    def use(self, *, new: bool = False) -> Iterator[psycopg.Connection[Any]]:
+        """A connection to the primary, in autocommit mode."""
+        idle = (None if new else self._take()) or self._open()
+        try:
+            yield idle.connection
+        except BaseException:
+            idle.connection.close()
+            self.close_idle()
+            raise
+        idle.used = time.monotonic()
+        with self._lock:
+            if self.keeps and len(self._idle) < IDLE_MAX and idle.used - idle.made < _LIFETIME:
+                return self._idle.append(idle)
+        idle.connection.close()
+
+    def close_idle(self) -> None:
+        """Closes the idle connections."""
+        with self._lock:
+            closing, self._idle = self._idle, []
+        for idle in closing:
+            idle.connection.close()
+
+    def forget(self) -> None:
+        """Leaves the connections to the parent process, after a fork."""
+        self._idle, self._lock = [], threading.Lock()

@@ -1,0 +1,81 @@
+"""What operators see of prepared branches: their age, their locks, and the sessions that wait for them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import psycopg
+
+from ._channel import short
+from ._control import HookError, ask
+from ._postgres import Postgres, Prepared, branch_name, branch_of
+from .errors import PactumError
+from .v1 import participants_pb2 as p
+
+if TYPE_CHECKING:
+    from typing_extensions import LiteralString
+
+#: The most sessions that one finding names.
+_BLOCKED_MAX = 16
+
+# A prepared transaction has no session. Its locks have the same virtual transaction as the lock on its own xid.
+# A session waits for it if it wants one of these objects, and PostgreSQL names a prepared transaction (0) as a blocker.
+_LOCKS: LiteralString = """
+WITH locks AS MATERIALIZED (
+       SELECT *, ROW(locktype, database, relation, page, tuple, transactionid, classid, objid, objsubid)::text AS object
+         FROM pg_catalog.pg_locks),
+     held AS (
+       SELECT gid, age(prepared.transaction) AS pinned, locks.object
+         FROM pg_catalog.pg_prepared_xacts AS prepared
+         JOIN locks AS own ON own.transactionid = prepared.transaction AND own.pid IS NULL
+         JOIN locks ON locks.virtualtransaction = own.virtualtransaction AND locks.pid IS NULL
+        WHERE gid = ANY(%s) AND locks.mode <> 'SIReadLock')
+SELECT gid, count(*), greatest(max(pinned), 0), (
+         SELECT json_agg(json_build_array(pid, usename, application_name,
+                    greatest(extract(epoch FROM clock_timestamp() - waitstart), 0)) ORDER BY waitstart)
+           FROM locks AS waits LEFT JOIN pg_catalog.pg_stat_activity USING (pid)
+          WHERE NOT granted AND waits.object IN (SELECT object FROM held AS its WHERE its.gid = held.gid)
+            AND 0 = ANY(pg_blocking_pids(pid)))
+  FROM held GROUP BY gid"""
+
+_OTHERS: LiteralString = """
+SELECT split_part(gid, ':', 2), count(*), greatest(extract(epoch FROM clock_timestamp() - min(prepared)), 0)::float8
+  FROM pg_catalog.pg_prepared_xacts
+ WHERE database = current_database() AND NOT starts_with(gid, %s)
+   AND gid ~ '^pactum:[a-z0-9._-]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}$'
+ GROUP BY 1 ORDER BY 3 DESC LIMIT 16"""
+
+
+def examine(database: Postgres, prefix: str, asked: p.Examine) -> p.Examined:
+    """Answers a coordinator's question. What cannot be read is a problem, never a zero."""
+    answer = p.Examined(call_id=asked.call_id, resource=asked.resource)
+    try:
+        found = {one.name: one for one in database.prepared(prefix)}
+        if asked.branches:
+            names = [branch_name(prefix, question.id, question.branch.id) for question in asked.branches]
+        else:
+            names, answer.more = list(found)[: asked.limit], len(found) > asked.limit
+        with database.control() as connection:
+            prepared = [name for name in names if name in found]
+            locks = {name: rest for name, *rest in ask(connection, _LOCKS, [prepared])} if prepared else {}
+            others = [] if asked.branches else ask(connection, _OTHERS, [prefix])
+    except (psycopg.Error, HookError, PactumError) as error:
+        answer.problem = short(error)
+        return answer
+    for name in names:
+        id, number = branch_of(name)
+        if name in locks:
+            _describe(answer.findings.add(id=id, branch=number), found[name], *locks[name])
+        elif asked.branches:
+            answer.findings.add(id=id, branch=number, presence=p.BRANCH_PRESENCE_UNKNOWN)
+    for cluster, count, seconds in others:
+        answer.others.add(cluster=cluster, count=count).oldest.FromMilliseconds(int(seconds * 1000))
+    return answer
+
+
+def _describe(finding: p.BranchFinding, one: Prepared, locks: int, pinned: int, waiting: list[Any] | None) -> None:
+    finding.presence, finding.locks, finding.pinned_transactions = p.BRANCH_PRESENCE_PREPARED, locks, pinned
+    finding.evidence.CopyFrom(one.evidence)
+    finding.prepared_for.FromMilliseconds(int(one.seconds * 1000))
+    for pid, user, application, seconds in (waiting or [])[:_BLOCKED_MAX]:
+        finding.blocked.add(pid=pid, user=user, application=application).waits.FromMilliseconds(int(seconds * 1000))

@@ -1,0 +1,108 @@
+"""Refuses to end a branch's local transaction while the service has its connection.
+
+The connection's `commit`, `rollback` and `close` raise. A COMMIT in the text of a statement is refused by the server:
+before a statement that may have one, a cursor WITH HOLD is declared whose query fails. The server runs that query at
+the commit, and rolls back. The cursor is not declared at the begin, because it takes a snapshot, and the service's
+`SET TRANSACTION` would then fail.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import re
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, NoReturn, cast
+
+import psycopg
+from psycopg import sql
+from psycopg.pq import TransactionStatus
+
+from .errors import PactumError
+
+if TYPE_CHECKING:
+    from ._local import LocalWork
+    from ._session import Connection
+
+#: These words at the start of a text, or after a semicolon or a comment. A match inside a string does no harm.
+_MAY_COMMIT = re.compile(r"(?:^|;|\*/|--[^\n\r]*[\n\r])\s*(?:commit|end|prepare)\b", re.IGNORECASE)
+
+_CURSOR = "DECLARE pactum_guard_%d NO SCROLL CURSOR WITH HOLD FOR SELECT current_setting('pactum: do not commit here')"
+
+_METHODS = ("commit", "rollback", "close")
+
+ADVICE = "do not call commit(), rollback() or close(), and do not use `with` on the connection or an ORM's session"
+
+
+class Guard:
+    """Guards one connection, until it is removed."""
+
+    def __init__(self, connection: Connection, work: LocalWork) -> None:
+        self._connection, self._work = connection, work
+        #: How many cursors were declared. Each gets a new name, since a rollback to a savepoint may have dropped one.
+        self._cursors = 0
+        added = {name: functools.partial(self._refuse, f"{name}()") for name in _METHODS} | {
+            "cursor_factory": _guarded(cast(Any, connection.cursor_factory)),
+            "_pactum_guard": self,
+        }
+        self._added = list(added)
+        self._replaced = {name: value for name, value in vars(connection).items() if name in added}
+        vars(connection).update(added)
+
+    def remove(self) -> None:
+        """Makes the connection as it was."""
+        for name in self._added:
+            vars(self._connection).pop(name, None)
+        vars(self._connection).update(self._replaced)
+
+    def _refuse(self, what: str) -> NoReturn:
+        error = PactumError(
+            f"{what} is refused in {self._work.database.name}, because the local transaction ends with the global one, "
+            f"which now aborts: {ADVICE}"
+        )
+        # The caller may catch this, and believe that its work is undone.
+        self._work.fail(error)
+        raise error
+
+    @contextlib.contextmanager
+    def statement(self, query: Any) -> Iterator[bytes | None]:
+        """Surrounds a statement of the service. Yields what must be run before it."""
+        self._work.ensure_open()
+        self._work.steps += 1
+        if isinstance(query, sql.Composable):
+            query = query.as_bytes(self._connection)
+        if isinstance(query, bytes):
+            query = query.decode("latin-1")
+        text = query if isinstance(query, str) else "".join(getattr(query, "strings", ()))  # A template string.
+        may_commit = _MAY_COMMIT.search(text) is not None
+        self._cursors += may_commit
+        try:
+            yield (_CURSOR % self._cursors).encode() if may_commit else None
+        finally:
+            if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:
+                self._connection.pgconn.finish()  # Further statements could commit by themselves.
+                self._refuse("a statement that ends the transaction")
+
+
+@functools.cache
+def _guarded(base: Any) -> type:
+    """A class of cursors like this one, which ask the guard of their connection."""
+
+    def guarding(cursor: Any, query: Any) -> contextlib.AbstractContextManager[bytes | None]:
+        guard: Guard | None = vars(cursor.connection).get("_pactum_guard")
+        return guard.statement(query) if guard else contextlib.nullcontext()
+
+    def execute(self: Any, query: Any, *args: Any, **options: Any) -> Any:
+        with guarding(self, query) as before:
+            if before:
+                psycopg.Cursor(self.connection).execute(before, prepare=False)
+            return base.execute(self, query, *args, **options)
+
+    async def execute_async(self: Any, query: Any, *args: Any, **options: Any) -> Any:
+        with guarding(self, query) as before:
+            if before:
+                await psycopg.AsyncCursor(self.connection).execute(before, prepare=False)
+            return await base.execute(self, query, *args, **options)
+
+    is_async = issubclass(base, psycopg.AsyncCursor)
+    return type(base.__name__, (base,), {"execute": execute_async if is_async else execute})

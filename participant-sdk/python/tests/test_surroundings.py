@@ -1,0 +1,255 @@
+"""Pools, poolers, switchovers, firewalls, logins, and kinds of process."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Any
+
+import psycopg
+import pytest
+import requests
+from conftest import Shop
+from psycopg.conninfo import make_conninfo
+from psycopg_pool import ConnectionPool
+from support import (
+    PATIENCE,
+    ROLE,
+    SERVICE,
+    SESSION_POOLER,
+    STANDBY,
+    TRANSACTION_POOLER,
+    Coordinator,
+    Database,
+    Process,
+    Relay,
+    add,
+    agree,
+    eventually,
+    free_address,
+)
+
+import pactum
+
+
+@contextlib.contextmanager
+def pooled(coordinator: Coordinator, own: str, of_pool: str, size: int = 1) -> Iterator[pactum.Postgres]:
+    with ConnectionPool(of_pool, min_size=size, max_size=size, open=True) as pool:
+        pool.wait(PATIENCE)
+        database = pactum.Postgres("orders", own, pool=pool)
+        with pactum.connect(coordinator.url, databases=[database]):
+            yield database
+
+
+def commit(database: pactum.Postgres, key: str) -> None:
+    with pactum.transaction(), database.begin() as connection:
+        add(connection, key)
+
+
+def test_a_setting_does_not_reach_the_next_transaction(coordinator: Coordinator, orders: Database) -> None:
+    def run(statement: str) -> tuple[int, str]:
+        with pactum.transaction(), database.begin() as order:
+            path = order.execute("show search_path").fetchall()[0][0]
+            order.execute(statement.encode())
+            return order.info.backend_pid, path
+
+    with pooled(coordinator, orders.url, orders.url) as database:
+        first = run("set local search_path = tenant")
+        with pytest.raises(psycopg.errors.DivisionByZero):
+            run("set search_path = tenant; select 1 / 0")
+        # The connection is used again until a setting stays. PREPARE TRANSACTION makes it stay.
+        assert run("set search_path = tenant") == first
+        assert run("select")[1] == first[1]
+        locks = "select from pg_locks join pg_database on oid = database where locktype = 'advisory'"
+        eventually(lambda: not orders.run(locks + " and datname = current_database()"))
+
+
+def test_shorter_time_limits_are_kept(coordinator: Coordinator, orders: Database) -> None:
+    url = make_conninfo(orders.url, options="-c statement_timeout=20s -c lock_timeout=2h")
+    with pooled(coordinator, orders.url, url) as database, pactum.transaction(timeout=600), database.begin() as order:
+        limits = "select current_setting('statement_timeout'), current_setting('lock_timeout')::interval < '10 min'"
+        assert order.execute(limits).fetchall() == [("20s", True)]
+
+
+def test_a_pooler_must_run_in_session_mode(coordinator: Coordinator, orders: Database) -> None:
+    with pytest.raises(pactum.Refused, match="session mode"):
+        pactum.connect(coordinator.url, databases=[pactum.Postgres("orders", orders.at(TRANSACTION_POOLER))])
+    with pooled(coordinator, orders.url, orders.at(TRANSACTION_POOLER)) as database:
+        with pytest.raises(pactum.Refused, match="session mode"):
+            commit(database, "a")
+    with pooled(coordinator, orders.at(SESSION_POOLER), orders.at(SESSION_POOLER)) as database:
+        commit(database, "b")
+    assert orders.keys() == ["b"]
+
+
+def test_a_pool_of_another_database_is_refused(coordinator: Coordinator, orders: Database, stock: Database) -> None:
+    with pooled(coordinator, orders.url, stock.url) as database:
+        with pytest.raises(pactum.Aborted, match="another database"):
+            commit(database, "a")
+    assert stock.keys() == stock.prepared() == []
+
+
+def test_a_switchover(coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    """For a while the address leads to a standby, as the old primary is after its restart."""
+
+    def end_on_the_standby(*arguments: Any) -> Any:
+        monkeypatch.undo()
+        relay.target = STANDBY
+        relay.cut()
+        try:
+            with contextlib.suppress(psycopg.Error):
+                database.commit(*arguments)
+            return database.commit(*arguments)
+        finally:
+            relay.target = orders.port
+
+    def replayed() -> bool:
+        with contextlib.suppress(psycopg.OperationalError), psycopg.connect(orders.at(STANDBY)):
+            return True
+        return False
+
+    eventually(replayed)
+    with Relay(orders.port) as relay, pooled(coordinator, orders.at(relay.port), orders.at(relay.port)) as database:
+        monkeypatch.setattr(database, "commit", end_on_the_standby)
+        commit(database, "a")
+        agree(orders, orders, ["a"])
+        # The pool's connection is dead.
+        commit(database, "b")
+        relay.target = STANDBY
+        relay.cut()
+        with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+            commit(database, "c")
+        # Now it leads to the standby.
+        database._pool.wait(PATIENCE)
+        relay.target = orders.port
+        commit(database, "d")
+        agree(orders, orders, ["a", "b", "d"])
+
+
+def test_a_firewall_drops_idle_connections(coordinator: Coordinator, orders: Database) -> None:
+    with Relay(orders.port) as relay, pooled(coordinator, orders.at(relay.port), orders.at(relay.port), 2) as database:
+        commit(database, "a")
+        relay.silence()
+        commit(database, "b")
+        agree(orders, orders, ["a", "b"])
+
+
+@pytest.fixture
+def logins(orders: Database) -> Iterator[list[str]]:
+    names = [f"py_{which}_{os.getpid()}" for which in ("one", "other")]
+    for name in names:
+        orders.run(f"create role {name} login password 'old'; grant all on accounts, ledger to {name}")
+    yield names
+    orders.clear().run(f"drop owned by {', '.join(names)}; drop role {', '.join(names)}")
+
+
+def test_the_pool_has_another_login(logins: list[str], coordinator: Coordinator, orders: Database) -> None:
+    with pooled(coordinator, *(make_conninfo(orders.url, user=name, password="old") for name in logins)) as database:
+        with pytest.raises(pactum.Aborted, match="could not end a branch"):
+            commit(database, "a")
+        orders.run(f"grant {logins[1]} to {logins[0]}")
+        commit(database, "b")
+        agree(orders, orders, ["b"])
+
+
+@pytest.mark.parametrize("told_by", ["pool", "function"])
+def test_the_password_changes(told_by: str, logins: list[str], coordinator: Coordinator, orders: Database) -> None:
+    url = make_conninfo(orders.url, user=logins[0], password="old")
+    with ConnectionPool(url, min_size=1, max_size=1, open=False) as pool:
+        own = url if told_by == "pool" else lambda: pool.conninfo
+        database = pactum.Postgres("orders", own, pool=pool)
+        with pactum.connect(coordinator.url, databases=[database]):
+            commit(database, "a")
+            pool.conninfo = make_conninfo(url, password="new")
+            orders.run(f"alter role {logins[0]} password 'new'")
+            orders.run(f"select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = '{logins[0]}'")
+            commit(database, "b")
+            agree(orders, orders, ["a", "b"])
+
+
+def python(program: str, *arguments: str) -> str:
+    command = [sys.executable, "-c", "import os, sys, pactum\n" + program, *arguments]
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=PATIENCE, check=True).stdout
+
+
+@pytest.mark.parametrize("then", ["", "assert connected.wait_for_recovery(60); os._exit(0)"])
+def test_a_short_program_ends_what_it_finds(then: str, own_coordinator: Coordinator, orders: Database) -> None:
+    url = own_coordinator.url
+    service = [sys.executable, SERVICE, "flask", free_address(), url, "orders", orders.url]
+    with pactum.connect(url), Process(*service, "prepared") as dies, pactum.carry(requests.Session()) as session:
+        with pytest.raises(pactum.Aborted), pactum.transaction():
+            session.post(f"http://{dies.address}/a").raise_for_status()
+    assert orders.prepared()
+    connect = "connected = pactum.connect(sys.argv[1], databases=[pactum.Postgres('orders', sys.argv[2])])"
+    python(f"pactum._participant.FINISH_WAIT = 50\n{connect}\n{then}", url, orders.url)
+    assert orders.prepared() == orders.keys() == []
+
+
+def test_no_transaction_begins_after_close(shop: Shop) -> None:
+    shop.pactum.close()
+    with pytest.raises(pactum.Refused, match="closed"), shop.pactum.transaction():
+        pass
+
+
+FORKS = """
+def connect():
+    return pactum.connect(sys.argv[1], databases=[pactum.Postgres("orders", sys.argv[2])])
+
+def work():
+    with connect(), pactum.transaction():
+        pass
+
+def in_a_child():
+    if os.fork() == 0:
+        try:
+            work()
+            print("works", flush=True)
+        except pactum.Refused as error:
+            print(error, flush=True)
+        os._exit(0)
+    os.wait()
+
+pactum._participant.STREAM_END_WAIT = 50
+pactum.connect(sys.argv[1])
+in_a_child()
+work()
+in_a_child()
+connect()
+in_a_child()
+"""
+
+
+def test_a_fork_of_a_connected_process_is_refused(coordinator: Coordinator, orders: Database) -> None:
+    unused, closed, connected = python(FORKS, coordinator.url, orders.url).splitlines()
+    assert unused == closed == "works" and "--preload" in connected
+
+
+def test_gevent_is_refused(coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "gevent.monkey", SimpleNamespace(is_module_patched=lambda _: True))
+    with pytest.raises(pactum.Refused, match="gevent"):
+        pactum.connect(coordinator.url, databases=[pactum.Postgres("orders", orders.url)])
+
+
+def test_a_frozen_coordinator_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The caller has no database, and was given one address."""
+
+    def owner() -> str:
+        transaction = connected.transaction()
+        with transaction:
+            return transaction._owner.host
+
+    monkeypatch.setattr("pactum._coordinators._LEARN_INTERVAL", 0)
+    command = [ROLE, "coordinator", "--log", Database("log").url, "--listen"]
+    with (
+        Process(*command, free_address()) as first,
+        Process(*command, free_address()) as second,
+        pactum.connect(f"http://{first.address}") as connected,
+    ):
+        eventually(lambda: bool(owner()) and len(connected.targets()) == 2)
+        first.freeze()
+        assert owner() == second.address
+        assert connected.targets()[0].host == second.address
