@@ -78,6 +78,17 @@ async fn the_demo_outage_can_be_resolved_with_the_console_alone() {
         assert!(text.contains(&step), "{step:?} is missing in {text}");
     }
 
+    // The damage comes first, in the headline and in the list, and each transaction has its name.
+    let places = [
+        "1 branch ended without the decision (refund at bank-d)",
+        "(invoice, payroll)",
+        "refund: ",
+        "invoice: ",
+    ];
+    let places =
+        places.map(|words| text.find(words).unwrap_or_else(|| panic!("{words:?} is missing in {text}")));
+    assert!(places.is_sorted(), "{text}");
+
     // Committed, but its participant is gone. It cannot be aborted any more.
     browser.go("/in-doubt").await;
     browser.says("invoice").await;

@@ -1,7 +1,5 @@
 //! The first page: what waits, and the coordinator's state.
 
-use std::cmp::Reverse;
-
 use askama::Template;
 use axum::Extension;
 use axum::extract::State;
@@ -134,16 +132,12 @@ impl Waiting {
                 oldest: text::age(oldest),
             }
         };
-        // What has no age concerns the whole coordinator, and comes first.
-        let mut oldest_first: Vec<&v1::Waiting> = told.waiting.iter().collect();
-        oldest_first
-            .sort_by_key(|one| Reverse(one.age.map_or((i64::MAX, 0), |age| (age.seconds, age.nanos))));
         Self {
             summary: told.summary.clone(),
             tone: show::concern(told.concern()),
             transactions: figure(&[v1::WaitingKind::Transaction, v1::WaitingKind::Quarantined]),
             heuristics: figure(&[v1::WaitingKind::Heuristic]),
-            rows: oldest_first.into_iter().take(SHOWN).map(show::waits).collect(),
+            rows: told.waiting.iter().take(SHOWN).map(show::waits).collect(),
             more: told.waiting.len().saturating_sub(SHOWN),
         }
     }

@@ -15,10 +15,12 @@ mod judge;
 mod latest;
 mod words;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pactum_core::id::ResourceName;
+use pactum_core::id::{Gid, ResourceName};
+use pactum_core::outcome::LookUpResult;
 use pactum_proto::frames::transactions_service_server::TransactionsService as _;
 use pactum_proto::v1;
 use tonic::{Code, Request, Status};
@@ -36,6 +38,10 @@ use latest::Wanted;
 
 /// Limit of transactions, and of heuristic outcomes, that one look reads. With more, the count says "at least".
 const READ_MAX: u32 = 1000;
+
+/// Limit of heuristic outcomes whose transactions' names are looked up, and how long that may take.
+const NAMED_MAX: usize = 100;
+const NAMES_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The input of `judge`.
 #[derive(Debug, Default)]
@@ -56,6 +62,8 @@ struct Facts {
     /// Each prepared branch with what is known of it.
     prepared: Vec<v1::PreparedBranch>,
     heuristics: Vec<StoredHeuristic>,
+    /// The names of transactions with a heuristic outcome, as far as the log has them.
+    names: BTreeMap<Gid, String>,
     /// What could not be read from the log, and why.
     unread: Vec<String>,
 }
@@ -120,7 +128,23 @@ impl Admin {
             facts.unread.push(why);
             Vec::new()
         });
+        facts.names = self.names(&facts.heuristics).await;
         facts
+    }
+
+    /// The names of the newest of these transactions. Without them the list is still right.
+    async fn names(&self, heuristics: &[StoredHeuristic]) -> BTreeMap<Gid, String> {
+        let mut ids: Vec<_> = heuristics.iter().take(NAMED_MAX).map(|stored| stored.record.id).collect();
+        ids.dedup();
+        if ids.is_empty() {
+            return BTreeMap::new();
+        }
+        let records = tokio::time::timeout(NAMES_PATIENCE, self.log.look_up_owned(&ids)).await;
+        let name = |result| match result {
+            LookUpResult::Stands(record) => Some((record.id.gid, record.details.name.to_string())),
+            LookUpResult::NoRecord | LookUpResult::Forgotten | LookUpResult::Unknown => None,
+        };
+        records.into_iter().flatten().flatten().filter_map(name).collect()
     }
 
     /// What resources without a participant may hold prepared. A database that was asked and holds nothing is left out.

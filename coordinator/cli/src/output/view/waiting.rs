@@ -17,7 +17,7 @@ pub(crate) struct WaitingView {
     /// Whether there may be more transactions in doubt.
     pub(crate) at_least: bool,
     pub(crate) in_doubt_oldest_ms: Option<u64>,
-    /// Sorted by level, then by age. At most 100 of each kind.
+    /// The worst first. At most 100 of each kind.
     pub(crate) waiting: Vec<WaitsView>,
     pub(crate) totals: Vec<TotalView>,
     pub(crate) prepared: Vec<PreparedTotalView>,

@@ -52,7 +52,15 @@ pub(super) fn judge(facts: &Facts) -> v1::GetWaitingResponse {
     all.extend(other_clusters(facts));
     all.extend(unanswered(facts));
     let totals: Vec<v1::WaitingTotal> = LABELS.iter().map(|(kind, _)| total(*kind, &all)).collect();
-    all.sort_by_key(|one| (Reverse(one.concern), Reverse(length(one.age))));
+    all.sort_by_key(|one| (harm(one), Reverse(one.concern), Reverse(length(one.age))));
+    let names = names(facts);
+    let name = |one: &v1::Waiting| names.get(one.id.as_ref()?.gid.as_slice()).map(String::as_str);
+    let summary = words::summary(&totals, &all, name);
+    for one in &mut all {
+        if let Some(name) = name(one) {
+            one.text = format!("{name}: {}", one.text);
+        }
+    }
     let mut listed: BTreeMap<i32, usize> = BTreeMap::new();
     all.retain(|one| {
         let count = listed.entry(one.kind).or_default();
@@ -61,7 +69,7 @@ pub(super) fn judge(facts: &Facts) -> v1::GetWaitingResponse {
     });
     let prepared = prepared(facts);
     v1::GetWaitingResponse {
-        summary: words::summary(&totals),
+        summary,
         concern: totals.iter().map(|total| total.concern).max().unwrap_or_default(),
         waiting: all,
         totals,
@@ -70,6 +78,27 @@ pub(super) fn judge(facts: &Facts) -> v1::GetWaitingResponse {
         in_doubt_oldest: in_doubt.into_iter().max().and_then(|oldest| oldest.try_into().ok()),
         prepared,
     }
+}
+
+/// The lower, the earlier it is listed: what stops the whole coordinator, then data that is or may be damaged, then what
+/// only waits. Waiting is safe, however long it lasts.
+fn harm(one: &v1::Waiting) -> u8 {
+    use WaitingKind::{Heuristic, LogHistory, LogServer, NotReady, Quarantined};
+    match (one.kind(), one.concern()) {
+        (NotReady | LogHistory | LogServer, Concern::Critical) => 0,
+        (Quarantined | Heuristic, _) => 1,
+        _ => 2,
+    }
+}
+
+/// The names that applications gave their transactions, by gid. Control characters are left out.
+fn names(facts: &Facts) -> BTreeMap<&[u8], String> {
+    let listed = facts.in_doubt.listed.iter().filter_map(|(transaction, _)| {
+        Some((transaction.id.as_ref()?.gid.as_slice(), &transaction.details.as_ref()?.name))
+    });
+    let recorded = facts.names.iter().map(|(gid, name)| (gid.as_uuid().as_bytes().as_slice(), name));
+    let named = listed.chain(recorded).filter(|(_, name)| !name.is_empty());
+    named.map(|(gid, name)| (gid, name.replace(char::is_control, ""))).collect()
 }
 
 fn length(length: Option<prost_types::Duration>) -> Option<Duration> {

@@ -23,45 +23,88 @@ pub(super) const RESOURCE_NEXT: &str = "start a process of that service; if only
 pub(super) const UNANSWERED_NEXT: &str =
     "ask again; if there is still no answer, check the database itself: `pactum branch list --database URL`";
 
-/// One sentence for everything.
-pub(super) fn summary(totals: &[v1::WaitingTotal]) -> String {
-    let mut parts = Vec::new();
-    let total = |kind| totals.iter().find(|total| total.kind() == kind);
-    let count = |kind| total(kind).map_or(0, |total| total.count);
-    match total(WaitingKind::NotReady).map(v1::WaitingTotal::concern) {
-        Some(Concern::Critical) => parts.push("takes no new transactions".to_owned()),
-        Some(Concern::Warning) => parts.push("refuses some new transactions under load".to_owned()),
-        Some(Concern::None | Concern::Unspecified) | None => {}
+/// Limit of names for one kind in the summary.
+const NAMES_MAX: usize = 3;
+
+/// One sentence for everything, in the order of `all`. `name` gives the name of an item's transaction.
+pub(super) fn summary<'a>(
+    totals: &[v1::WaitingTotal],
+    all: &[v1::Waiting],
+    name: impl Fn(&v1::Waiting) -> Option<&'a str>,
+) -> String {
+    const COMPLETE: &str = "log history complete";
+    if all.is_empty() {
+        return format!("{COMPLETE}; nothing waits");
     }
-    parts.push(match count(WaitingKind::LogHistory) {
-        0 => "log history complete".to_owned(),
-        doubted => format!("log history incomplete for {}", counted(doubted, "coordinator", "coordinators")),
-    });
-    if let problems @ 1.. = count(WaitingKind::LogServer) {
-        parts.push(counted(problems, "log server has a problem", "log servers have a problem"));
-    }
-    let mut waits = |kind, one: &str, several: &str| {
-        let count = count(kind);
-        if count > 0 {
-            let oldest = total(kind).and_then(|total| Duration::try_from(total.oldest?).ok());
-            let oldest = oldest.map(|oldest| format!(", oldest {}", rough(oldest))).unwrap_or_default();
-            parts.push(format!("{}{oldest}", counted(count, one, several)));
+    let place = |total: &v1::WaitingTotal| all.iter().position(|one| one.kind == total.kind);
+    let mut totals: Vec<&v1::WaitingTotal> = totals.iter().filter(|total| total.count > 0).collect();
+    totals.sort_by_key(|total| place(total));
+    let label = |one: &v1::Waiting| {
+        let resources = one.resources.join(" and ");
+        match (one.kind(), name(one)) {
+            (WaitingKind::Heuristic, Some(name)) => format!("{name} at {resources}"),
+            (_, Some(name)) => name.to_owned(),
+            (_, None) if one.id.is_some() && !resources.is_empty() => format!("at {resources}"),
+            (_, None) => resources,
         }
     };
-    waits(WaitingKind::Quarantined, "transaction needs an operator", "transactions need an operator");
-    waits(WaitingKind::Transaction, "transaction waits", "transactions wait");
-    waits(WaitingKind::Resource, "resource has no participant", "resources have no participant");
-    waits(WaitingKind::Heuristic, "branch ended without the decision", "branches ended without the decision");
-    waits(
-        WaitingKind::OtherCluster,
-        "branch of another cluster is prepared",
-        "branches of other clusters are prepared",
-    );
-    waits(WaitingKind::Unanswered, "question got no answer", "questions got no answer");
-    if parts.len() == 1 {
-        parts.push("nothing waits".to_owned());
+    let part = |total: &&v1::WaitingTotal| {
+        part(total, &first_names(all.iter().filter(|one| one.kind == total.kind).map(label)))
+    };
+    let mut parts: Vec<String> = totals.iter().map(part).collect();
+    if totals.iter().all(|total| total.kind() != WaitingKind::LogHistory) {
+        parts.push(COMPLETE.to_owned());
     }
     parts.join("; ")
+}
+
+/// The summary's words for one kind.
+fn part(total: &v1::WaitingTotal, names: &str) -> String {
+    let (one, several) = match total.kind() {
+        WaitingKind::NotReady if total.concern() == Concern::Critical => {
+            return "takes no new transactions".to_owned();
+        }
+        WaitingKind::NotReady => return "refuses some new transactions under load".to_owned(),
+        WaitingKind::LogHistory => {
+            return format!(
+                "log history incomplete for {}",
+                counted(total.count, "coordinator", "coordinators")
+            );
+        }
+        WaitingKind::LogServer => {
+            return counted(total.count, "log server has a problem", "log servers have a problem");
+        }
+        WaitingKind::Quarantined => ("transaction needs an operator", "transactions need an operator"),
+        WaitingKind::Transaction => ("transaction waits", "transactions wait"),
+        WaitingKind::Resource => ("resource has no participant", "resources have no participant"),
+        WaitingKind::Heuristic => {
+            ("branch ended without the decision", "branches ended without the decision")
+        }
+        WaitingKind::OtherCluster => {
+            ("branch of another cluster is prepared", "branches of other clusters are prepared")
+        }
+        WaitingKind::Unanswered | WaitingKind::Unspecified => {
+            ("question got no answer", "questions got no answer")
+        }
+    };
+    let oldest = total.oldest.and_then(|oldest| Duration::try_from(oldest).ok());
+    let oldest = oldest.map(|oldest| format!(", oldest {}", rough(oldest))).unwrap_or_default();
+    format!("{}{names}{oldest}", counted(total.count, one, several))
+}
+
+/// The first few different names in brackets, after a blank; nothing if there is none.
+fn first_names(all: impl Iterator<Item = String>) -> String {
+    let mut names = Vec::new();
+    for name in all.filter(|name| !name.is_empty()) {
+        if !names.contains(&name) {
+            if names.len() == NAMES_MAX {
+                names.push("…".to_owned());
+                break;
+            }
+            names.push(name);
+        }
+    }
+    if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }
 }
 
 /// What is wrong with a server, and the next step.

@@ -68,7 +68,8 @@ fn a_prepared_branch_counts_by_its_age_whatever_the_state_of_its_transaction() {
     assert_eq!(kinds(&told), expected);
     assert_eq!(
         told.summary,
-        "log history complete; 1 transaction waits, oldest 9 min; 1 resource has no participant, oldest 9 min"
+        "1 transaction waits (at bank-a and bank-b), oldest 9 min; 1 resource has no participant (bank-b), oldest 9 min; \
+         log history complete"
     );
     let text = "prepared at bank-a, 1 session waits for its locks; waits for votes of bank-b";
     assert_eq!((told.waiting[0].text.as_str(), told.waiting[0].count), (text, 2));
@@ -127,7 +128,8 @@ fn a_neighbour_s_young_branches_are_no_concern_and_a_silent_participant_is() {
     assert_eq!((told.waiting[0].cluster.as_str(), told.waiting[0].count), ("former", 2));
     assert_eq!(
         told.summary,
-        "log history complete; 2 branches of other clusters are prepared, oldest 2 h; 1 question got no answer"
+        "2 branches of other clusters are prepared (bank-a), oldest 2 h; 1 question got no answer (bank-b); \
+         log history complete"
     );
 }
 
@@ -153,7 +155,7 @@ fn a_server_of_the_log_is_named_with_what_to_do_and_is_critical_if_too_few_are_l
         (text, Some(Duration::from_secs(200)))
     );
     assert!(one.waiting[0].next.starts_with("start it"));
-    assert_eq!(one.summary, "log history complete; 1 log server has a problem");
+    assert_eq!(one.summary, "1 log server has a problem; log history complete");
     assert_eq!(kinds(&judged([true, true, false])), [(WaitingKind::LogServer, Concern::Critical); 2]);
 
     let votes = |seconds| {
@@ -163,4 +165,25 @@ fn a_server_of_the_log_is_named_with_what_to_do_and_is_critical_if_too_few_are_l
     assert_eq!(votes(0), [], "a coordinator has just started");
     assert_eq!(votes(5), [(WaitingKind::LogServer, Concern::None)]);
     assert_eq!(votes(900), [(WaitingKind::LogServer, Concern::Warning)]);
+}
+
+#[test]
+fn damaged_data_comes_before_what_only_waits_and_transactions_have_their_names() {
+    let details = Some(v1::Details { name: "pay\u{1b}roll".to_owned(), ..v1::Details::default() });
+    let listed = vec![(v1::Transaction { details, ..transaction(1) }, Duration::from_mins(9))];
+    let branch = v1::Branch { resource: "bank-d".to_owned(), instance: vec![1; 16], ..v1::Branch::default() };
+    let record = crate::decision_log::HeuristicRecord {
+        id: id(2).try_into().unwrap(),
+        branch: branch.try_into().unwrap(),
+        outcome: HeuristicOutcome::Aborted,
+    };
+    let names = [(record.id.gid, "refund".to_owned())].into();
+    let recorded_at = std::time::SystemTime::now();
+    let heuristics = vec![StoredHeuristic { record, recorded_at, decision: Some(Decision::Commit) }];
+    let in_doubt = InDoubt { listed, ..InDoubt::default() };
+    let told = judge(&Facts { in_doubt, heuristics, names, ..Facts::default() });
+    assert!(told.summary.starts_with("1 branch ended without the decision (refund at bank-d)"), "{told:?}");
+    assert!(told.summary.contains("; 1 transaction waits (payroll), oldest 9 min;"), "{told:?}");
+    let beginnings: Vec<_> = told.waiting.iter().map(|one| one.text.split(' ').next().unwrap()).collect();
+    assert_eq!((beginnings, told.concern()), (vec!["refund:", "payroll:", "bank-b"], Concern::Critical));
 }
