@@ -6,6 +6,11 @@ use super::table::{aligned, render, short_gid, table};
 use super::times::Times;
 use super::view::{PreparedBranchView, PreparedView};
 
+/// The number of a prepared branch's locks, for a table. It is 0 if they could not be counted.
+pub(crate) fn locks(count: usize) -> String {
+    if count == 0 { "?".to_owned() } else { count.to_string() }
+}
+
 /// The table of `quarantine list`. Below it is an explanation for each stuck branch.
 pub(crate) fn list(prepared: &PreparedView, times: Times) -> String {
     let mut table = table(["RESOURCE", "TRANSACTION", "BRANCH", "PREPARED", "LOCKS", "VERDICT"]);
@@ -15,7 +20,7 @@ pub(crate) fn list(prepared: &PreparedView, times: Times) -> String {
             short_gid(branch.gid()),
             branch.branch.clone(),
             branch.finding.prepared_for_ms.map_or_else(|| "-".to_owned(), |ms| times.age(ms)),
-            branch.finding.locks.to_string(),
+            locks(branch.finding.locks as usize),
             branch.verdict.clone(),
         ]);
     }

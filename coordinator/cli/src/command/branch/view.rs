@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::plan::{Known, Plan};
 use super::scan::Prepared;
+use crate::output::prepared::locks;
 use crate::output::table::{age, render, short_gid, table};
 
 /// A prepared branch in JSON.
@@ -148,7 +149,7 @@ pub(super) fn page(rows: &[(Prepared, Known, Plan)], several_clusters: bool) -> 
             age(branch.age),
             branch.owner.clone().unwrap_or_else(|| "(dropped role)".to_owned()),
             branch.xid_age.to_string(),
-            (branch.locks.len() + branch.row_locks as usize).to_string(),
+            locks(branch.locks.len() + branch.row_locks as usize),
             branch.blocks.len().to_string(),
             known.answer.sentence(known.execution),
             plan.sentence(),

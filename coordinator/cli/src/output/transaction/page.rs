@@ -149,7 +149,8 @@ fn holds(finding: &FindingView, times: Times, tell: &mut impl FnMut(&str, String
     if finding.presence == "prepared" {
         let since = finding.prepared_for_ms.map(|ms| format!(" for {}", times.age(ms))).unwrap_or_default();
         let locks = match finding.locks {
-            0 => "no lock".to_owned(),
+            // Participants that cannot count locks report none.
+            0 => "an unknown number of locks".to_owned(),
             1 => "1 lock".to_owned(),
             count => format!("{count} locks"),
         };
@@ -212,6 +213,9 @@ mod tests {
         let text = shown(&transaction);
         assert!(text.ends_with("waits for bank-b: not attached; next try in 8.0s"), "{text}");
         assert!(text.contains("holds  2 locks, prepared for 6m12s"), "{text}");
+        transaction.branches[1].report.as_mut().unwrap().finding.as_mut().unwrap().locks = 0;
+        let text = shown(&transaction);
+        assert!(text.contains("holds  an unknown number of locks, prepared"), "{text}");
     }
 
     /// If a participant does not answer, nothing is known about its branch.
