@@ -15,7 +15,7 @@ use pactum_proto::v1;
 use crate::admin::{Admin, Effect};
 use crate::exit::Exit;
 use crate::failure::{Failure, StableCode};
-use crate::output::table::gid_tail;
+use crate::output::table::gid_end;
 use crate::output::view::{ActView, PlanView};
 use crate::output::{Output, plan};
 
@@ -109,10 +109,10 @@ fn show_done(output: &Output, done: &ActView) -> Result<(), Failure> {
     output.text(format_args!("{} (audit {})", done.summary, done.audit_number))?;
     match &done.transaction {
         Some(transaction) if transaction.has_ended() => {
-            output.hint(format_args!("Next: pactum tx show {}", gid_tail(transaction.gid())));
+            output.hint(format_args!("Next: pactum tx show {}", gid_end(transaction.gid())));
         }
         Some(transaction) => {
-            output.hint(format_args!("Next: pactum tx watch {}", gid_tail(transaction.gid())));
+            output.hint(format_args!("Next: pactum tx watch {}", gid_end(transaction.gid())));
         }
         None => output.hint("Next: pactum audit list"),
     }

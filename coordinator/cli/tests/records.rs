@@ -166,8 +166,11 @@ fn a_watched_list_is_a_line_a_change_and_an_object_a_list() {
     let lines = watch("table");
     let lines: Vec<_> = lines.lines().collect();
     assert_eq!(lines.len(), 3, "{lines:?}");
-    assert!(lines[0].starts_with("333333..333333  ACTIVE") && lines[1].starts_with("777777.."), "{lines:?}");
-    assert_eq!(lines[2], "333333..333333  no longer listed");
+    assert!(
+        lines[0].starts_with("333333..333333333333  ACTIVE") && lines[1].starts_with("777777.."),
+        "{lines:?}"
+    );
+    assert_eq!(lines[2], "333333..333333333333  no longer listed");
     let lengths: Vec<usize> = watch("json")
         .lines()
         .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())

@@ -72,7 +72,7 @@ async fn operators_see_list_and_resolve_what_a_dev_coordinator_does() {
     let gid = uuid::Uuid::from_slice(&begun.into_inner().id.unwrap().gid).unwrap().to_string();
     let listed = coordinator.ask(&["tx", "list"]);
     assert!(stdout(&listed).contains("stuck") && stdout(&listed).contains("ACTIVE"), "{}", stdout(&listed));
-    let tail = &gid[30..];
+    let tail = &gid[24..];
     assert!(stderr(&listed).contains(&format!("pactum tx show {tail}")), "{}", stderr(&listed));
     let shown = coordinator.ask(&["tx", "show", tail]);
     assert_exit(&shown, 0);

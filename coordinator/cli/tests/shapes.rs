@@ -111,7 +111,7 @@ fn a_transaction_has_these_fields_and_what_would_help_it() {
     for offered in next.as_array().unwrap() {
         assert_eq!(offered.as_object().unwrap().keys().collect::<Vec<_>>(), ["command", "why"]);
     }
-    assert_eq!(next[0]["command"], "pactum tx watch 4a7f2a");
+    assert_eq!(next[0]["command"], "pactum tx watch 0000004a7f2a");
     let unasked = server.ask(&["tx", "show", "ffff", "--no-examine"]);
     assert_exit(&unasked, 0);
     assert!(!server.seen().inspected[1].examine);
@@ -182,7 +182,7 @@ fn a_page_shows_people_all_of_it() {
     assert!(page.contains("is waited for by  eeeeeeee-eeee-eeee-eeee-eeeeeeeeeeee  for 3.0s"), "{page}");
     let help = stderr(&output);
     assert!(
-        help.contains("pactum tx retry 4a7f2a") && help.contains("pactum participant show bank-c"),
+        help.contains("pactum tx retry 0000004a7f2a") && help.contains("pactum participant show bank-c"),
         "{help}"
     );
     let iso = stdout(&server.ask(&["tx", "show", "ffff", "--time", "unix"]));

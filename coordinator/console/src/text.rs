@@ -64,10 +64,11 @@ pub(super) fn branch(id: u64) -> String {
     format!("{id:016x}")
 }
 
-/// A shortened id. The beginning holds the time, the end tells ids apart.
+/// A shortened id. The beginning holds the time, the end tells ids apart. With identities, the last six digits of a gid
+/// name only its application.
 pub(super) fn short(id: &str) -> String {
-    match (id.get(..6), id.get(id.len().saturating_sub(6)..)) {
-        (Some(first), Some(last)) if id.is_ascii() && id.len() > 16 => format!("{first}…{last}"),
+    match (id.get(..6), id.get(id.len().saturating_sub(12)..)) {
+        (Some(first), Some(last)) if id.is_ascii() && id.len() > 18 => format!("{first}…{last}"),
         _ => id.to_owned(),
     }
 }
@@ -105,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_long_name_is_cut_in_the_middle_and_nothing_else_is() {
-        assert_eq!(short("0199c3aabbccddeeff00112233447f2a"), "0199c3…447f2a");
+        assert_eq!(short("0199c3aabbccddeeff00112233447f2a"), "0199c3…112233447f2a");
         for whole in ["", "abc", "ééééééééééééééééééé"] {
             assert_eq!(short(whole), whole);
         }

@@ -40,15 +40,26 @@ pub fn render(table: &Table) -> String {
     table.trim_fmt()
 }
 
-/// The first and last six digits of a gid, for tables.
+/// The first six digits of a gid and its [end](gid_end), for tables.
 pub fn short_gid(gid: Gid) -> String {
     let text = gid.as_uuid().simple().to_string();
-    format!("{}..{}", &text[..6], &text[26..])
+    format!("{}..{}", &text[..6], gid_end(gid))
 }
 
-/// The last six digits of a gid. Commands accept them as its name, and operators type them to confirm.
+/// The last twelve digits of a gid. Commands accept them as its name. Six would not do: with identities, they are the
+/// same for all transactions of an application.
+pub fn gid_end(gid: Gid) -> String {
+    gid.as_uuid().simple().to_string()[20..].to_owned()
+}
+
+/// The last six digits of a gid. Operators type them to confirm.
 pub fn gid_tail(gid: Gid) -> String {
     gid.as_uuid().simple().to_string()[26..].to_owned()
+}
+
+/// As [`gid_end`], for a gid in any spelling. Other texts stay as they are.
+pub fn end_of(text: &str) -> String {
+    text.parse().map_or_else(|_other| text.to_owned(), gid_end)
 }
 
 /// The last six characters of an id.

@@ -35,7 +35,7 @@ use super::workload::BankClient;
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 use crate::output::Output;
-use crate::output::table::gid_tail;
+use crate::output::table::gid_end;
 
 const NO_CONNECTION: &str = "no connection to the demo's coordinator";
 
@@ -214,7 +214,7 @@ impl Cast {
     /// decision.
     async fn invoice(&self) -> Result<Troubled, Failure> {
         let gid = self.commit("invoice", 1, "bank-b").await?;
-        let tail = gid_tail(gid);
+        let tail = gid_end(gid);
         Ok(Troubled {
             name: "invoice",
             gid: gid.to_string(),
@@ -241,7 +241,7 @@ impl Cast {
         })
         .await?;
         self.down("bank-c").await;
-        let tail = gid_tail(gid);
+        let tail = gid_end(gid);
         Ok(Troubled {
             name: "payroll",
             gid: gid.to_string(),
@@ -264,7 +264,7 @@ impl Cast {
         self.banks["bank-d"].up().await?;
         self.until("the heuristic outcome", gid, |seen| seen.heuristic() != v1::BranchOutcome::Unspecified)
             .await?;
-        let tail = gid_tail(gid);
+        let tail = gid_end(gid);
         Ok(Troubled {
             name: "refund",
             gid: gid.to_string(),

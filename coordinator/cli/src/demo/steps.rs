@@ -234,7 +234,7 @@ mod tests {
         ]);
         let text = steps.table(&finished);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines[0], "0199c3..4a7f2a  transfer 1 from bank-a #0 to bank-b #1");
+        assert_eq!(lines[0], "0199c3..0000004a7f2a  transfer 1 from bank-a #0 to bank-b #1");
         assert_eq!(lines[1], "  begin    0.0 ms");
         assert_eq!(lines[2], "  prepare  1.0 ms  bank-a YES 2.1 ms        bank-b YES 2.2 ms");
         assert_eq!(lines[3], "  decide   4.0 ms  COMMIT durable");

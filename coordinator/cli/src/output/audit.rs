@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::table::{cut, render, table, tail};
+use super::table::{cut, end_of, render, table};
 use super::times::Times;
 use super::view::AuditEntryView;
 
@@ -31,7 +31,10 @@ pub(crate) fn list(entries: &[AuditEntryView], times: Times) -> String {
 fn target(target: &str) -> String {
     let mut words = target.split_whitespace();
     let Some(first) = words.next() else { return "-".to_owned() };
-    let mut text = if first.len() >= 32 { format!("..{}", tail(first)) } else { first.to_owned() };
+    let mut text = match end_of(first) {
+        end if end == first => end,
+        end => format!("..{end}"),
+    };
     for word in words {
         write!(text, " {word}").expect("writing to a string never fails");
     }

@@ -1,6 +1,6 @@
 //! Heuristic outcomes as a table.
 
-use super::table::{gid_tail, render, short_gid, table};
+use super::table::{gid_end, render, short_gid, table};
 use super::times::Times;
 use super::view::HeuristicView;
 
@@ -33,7 +33,7 @@ pub(crate) fn footer(heuristics: &[HeuristicView], more: bool) -> String {
             "{}{} shown. Correct the data in each database, then: pactum tx forget {} --reason \"...\"",
             heuristics.len(),
             if more { "+" } else { "" },
-            gid_tail(first.gid())
+            gid_end(first.gid())
         ),
     }
 }

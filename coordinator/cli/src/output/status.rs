@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::table::{age, aligned, render, table, tail};
+use super::table::{age, aligned, end_of, render, table};
 use super::view::{LogServerView, LogStatusView, StatusView, WaitingView};
 
 /// The page of `status`: facts about the coordinator, what waits, and the list of running coordinators.
@@ -75,7 +75,7 @@ fn list(view: &WaitingView) -> Option<String> {
     for one in view.waiting.iter().take(SHOWN) {
         let what = one.gid.as_ref().map_or_else(
             || one.kind.replace('_', " "),
-            |gid| format!("{} {}", one.kind.replace('_', " "), tail(gid)),
+            |gid| format!("{} {}", one.kind.replace('_', " "), end_of(gid)),
         );
         list.add_row([
             one.age_ms.map(|age_ms| age(Duration::from_millis(age_ms))).unwrap_or_default(),
@@ -180,7 +180,7 @@ mod tests {
             "{page}"
         );
         assert!(
-            page.contains("9m00s        transaction ababab  bank-a  waits for votes of bank-c"),
+            page.contains("9m00s        transaction abababababab  bank-a  waits for votes of bank-c"),
             "{page}"
         );
         assert!(page.contains("-> pactum tx show abab"), "{page}");

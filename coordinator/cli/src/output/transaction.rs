@@ -7,7 +7,7 @@ mod sample;
 
 use std::time::Duration;
 
-use super::table::{age, cut, gid_tail, render, short_gid, table};
+use super::table::{age, cut, gid_end, render, short_gid, table};
 use super::times::{Times, length};
 use super::view::{BranchView, TransactionView};
 
@@ -46,10 +46,10 @@ pub(crate) fn list_footer(transactions: &[TransactionView], more: bool, narrowed
             "{count}{plus} shown, {} may be in doubt (oldest {}). Next: pactum tx show {}",
             in_doubt.len(),
             age(Duration::from_millis(oldest.age_ms)),
-            gid_tail(oldest.gid())
+            gid_end(oldest.gid())
         ),
         (None, Some(first)) => {
-            format!("{count}{plus} shown, none in doubt. Next: pactum tx show {}", gid_tail(first.gid()))
+            format!("{count}{plus} shown, none in doubt. Next: pactum tx show {}", gid_end(first.gid()))
         }
         (None, None) if narrowed => {
             "no transaction matches. Next: pactum tx list without conditions, or with --finished; branches without a \
@@ -111,16 +111,19 @@ mod tests {
         let transactions = [sample::transaction("committing")];
         let text = list(&transactions, Times::new(None, Timestamp::UNIX_EPOCH));
         let mut lines = text.lines();
-        assert!(lines.next().unwrap().starts_with("TRANSACTION     NAME      STATE       AGE"), "{text}");
+        assert!(
+            lines.next().unwrap().starts_with("TRANSACTION           NAME      STATE       AGE"),
+            "{text}"
+        );
         assert!(
             lines
                 .next()
                 .unwrap()
-                .starts_with("0199c3..4a7f2a  transfer  COMMITTING  6m12s  bank-a done, bank-b ?")
+                .starts_with("0199c3..0000004a7f2a  transfer  COMMITTING  6m12s  bank-a done, bank-b ?")
         );
         assert_eq!(
             list_footer(&transactions, false, false),
-            "1 shown, 1 may be in doubt (oldest 6m12s). Next: pactum tx show 4a7f2a"
+            "1 shown, 1 may be in doubt (oldest 6m12s). Next: pactum tx show 0000004a7f2a"
         );
         assert!(list_footer(&[], false, false).contains("no transaction is open"));
         assert!(list_footer(&[], false, true).contains("quarantine list"));

@@ -106,6 +106,6 @@ mod tests {
         let lines = seen.changes(&[view(2, Committing, 7)]);
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[0].contains("COMMITTING"), "{lines:?}");
-        assert_eq!(lines[1], "010101..010101  no longer listed");
+        assert_eq!(lines[1], "010101..010101010101  no longer listed");
     }
 }

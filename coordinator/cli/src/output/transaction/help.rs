@@ -1,11 +1,11 @@
 //! What an operator can do about a transaction: exact commands with explanations, the most useful first.
 
-use super::super::table::{aligned, gid_tail};
+use super::super::table::{aligned, gid_end};
 use super::super::view::{BranchView, NextView, TransactionView};
 
 /// The commands that may help.
 pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
-    let id = gid_tail(transaction.gid());
+    let id = gid_end(transaction.gid());
     let mut next = Vec::new();
     let mut add = |command: String, why: &str| next.push(NextView { command, why: why.to_owned() });
     match transaction.state.as_str() {
@@ -106,9 +106,9 @@ mod tests {
         assert_eq!(
             commands,
             [
-                "pactum tx watch 4a7f2a",
+                "pactum tx watch 0000004a7f2a",
                 "pactum participant show bank-b",
-                "pactum tx overrule 4a7f2a --resource bank-b --rollback --reason \"...\" --dry-run",
+                "pactum tx overrule 0000004a7f2a --resource bank-b --rollback --reason \"...\" --dry-run",
             ]
         );
     }
@@ -117,7 +117,7 @@ mod tests {
     fn an_attached_branch_is_tried_again_before_anything_else_is_thought_of() {
         let mut transaction = sample::transaction("committing");
         transaction.branches[1].attached = true;
-        assert_eq!(commands(&transaction), ["pactum tx watch 4a7f2a", "pactum tx retry 4a7f2a"]);
+        assert_eq!(commands(&transaction), ["pactum tx watch 0000004a7f2a", "pactum tx retry 0000004a7f2a"]);
         transaction.branches[1].attempts = 20;
         transaction.branches[1].last_error = Some("disk full".into());
         assert!(commands(&transaction).last().unwrap().contains("overrule"));
