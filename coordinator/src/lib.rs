@@ -20,6 +20,7 @@
 pub mod certificate;
 pub mod config;
 pub mod decision_log;
+pub mod given_id;
 pub mod observe;
 pub mod trace;
 

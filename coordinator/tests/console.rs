@@ -96,6 +96,8 @@ async fn every_page_forbids_what_it_does_not_need() {
         assert!(answer.body.matches("<script").count() <= 1 && !answer.body.contains(" onclick="), "{path}");
     }
     assert_eq!(get(address, "/nothing/here", &[HTML]).await.status, 404);
+    let with_owner = get(address, "/transactions/abcd/0199", &[HTML]).await;
+    assert_eq!(with_owner.header("location"), "/transactions/abcd%2F0199");
     coordinator.stop().await.unwrap();
 }
 

@@ -37,6 +37,7 @@ pub(super) fn routes(console: Console) -> Router {
         .route("/transactions", get(transactions::page))
         .route("/transactions/{gid}", get(transaction::page))
         .route("/transactions/{gid}/raw", get(transaction::raw))
+        .route("/transactions/{gid}/{rest}", get(transaction::with_owner))
         .route("/in-doubt", get(transactions::in_doubt_page))
         .route("/stuck", get(stuck::page))
         .route("/participants", get(participants::page))

@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::Extension;
 use axum::extract::{Path, Query, State};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header;
 use pactum_proto::v1;
 use serde::Deserialize;
@@ -265,4 +265,9 @@ pub(super) async fn raw(
         }
         Err(status) => failed(&console, &visitor, "Transactions", &status),
     }
+}
+
+/// An id as the Rust SDK prints it has a slash: the owner, then the gid.
+pub(super) async fn with_owner(Path((owner, gid)): Path<(String, String)>) -> Redirect {
+    Redirect::to(&format!("/transactions/{}", crate::link::encode(&format!("{owner}/{gid}"))))
 }

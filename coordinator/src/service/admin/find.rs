@@ -13,6 +13,7 @@ use super::Admin;
 use super::filter::Conditions;
 use crate::decision_log::{ListPage, StoredState, StoredTransaction};
 use crate::error::ServiceError;
+use crate::given_id::GivenId;
 use crate::shard::{Inspect, Phases, Selection};
 
 #[derive(Clone, Debug, Default)]
@@ -54,9 +55,6 @@ impl Found {
         open.chain(decided.iter().map(|decided| &decided.branch)).chain(undecided)
     }
 }
-
-/// Fewer digits than this match too many transactions.
-const PART_DIGITS_MIN: usize = 4;
 
 /// Limit of rounds in one listing. After that it returns what it has, with a token for the rest.
 const LIST_ROUNDS_MAX: usize = 20;
@@ -111,26 +109,28 @@ impl Listing {
     }
 }
 
+/// Reads the field `gid` of a request.
+pub(super) fn given_id(name: &str) -> Result<GivenId, ServiceError> {
+    name.parse::<GivenId>().map_err(|error| ServiceError::malformed("gid", error.to_string()))
+}
+
 impl Admin {
-    /// The only transaction that matches a gid or a part of one.
+    /// The only transaction that matches an id or a part of one.
     pub(super) async fn find(&self, name: &str) -> Result<Found, ServiceError> {
-        let part: String = name.chars().filter(|c| *c != '-').collect::<String>().to_ascii_lowercase();
-        let is_hex = part.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if !is_hex || !(PART_DIGITS_MIN..=32).contains(&part.len()) {
-            return Err(ServiceError::malformed("gid", "4 to 32 hexadecimal digits are needed"));
-        }
-        if part.len() == 32
-            && let Ok(gid) = part.parse()
-        {
-            let found = self.find_exactly(gid).await?;
-            return found.ok_or_else(|| ServiceError::NoTransaction { name: name.to_owned() });
-        }
+        let given = given_id(name)?;
+        let no_transaction = || ServiceError::NoTransaction { name: name.to_owned() };
+        let part = match &given {
+            GivenId::Whole(TransactionId { gid, .. }) | GivenId::Gid(gid) => {
+                return self.find_exactly(*gid).await?.ok_or_else(no_transaction);
+            }
+            // The beginning is a time, which many gids share.
+            GivenId::Part(part) | GivenId::Ends(_, part) => part.clone(),
+        };
         let page = ListPage { limit: 2, before: None, part: Some(part.clone()), unfinished_only: false };
         let mut found = self.merged(Selection::Part(part), &page).await?.0.into_values();
         match (found.next(), found.next()) {
-            (Some(found), None) => Ok(found),
             (Some(_), Some(_)) => Err(ServiceError::Ambiguous { part: name.to_owned() }),
-            (None, _) => Err(ServiceError::NoTransaction { name: name.to_owned() }),
+            (found, _) => found.filter(|found| given.fits(found.id().gid)).ok_or_else(no_transaction),
         }
     }
 

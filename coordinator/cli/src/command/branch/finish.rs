@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, ValueEnum};
 use pactum_coordinator::decision_log::Access;
+use pactum_coordinator::given_id::GivenId;
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::{Decision, LookUpResult};
 use pactum_core::verdict::{Fate, Wish};
@@ -270,9 +271,9 @@ impl Site {
                 .next("list the prepared branches: pactum branch list")
         };
         let gid = match meant {
-            Meant::Name(PreparedName { id, .. }) => id.gid,
-            Meant::Gid(gid) => *gid,
-            Meant::Part(_) => {
+            Meant::Name(PreparedName { id, .. }) | Meant::Transaction(GivenId::Whole(id)) => id.gid,
+            Meant::Transaction(GivenId::Gid(gid)) => *gid,
+            Meant::Transaction(GivenId::Part(_) | GivenId::Ends(..)) => {
                 return Err(absent("a part of a gid can only match prepared branches"));
             }
         };
@@ -298,7 +299,7 @@ impl Site {
         }
         let meant_branch = |branch: &&pactum_core::outcome::DecidedBranch| match meant {
             Meant::Name(name) => branch.branch.id == name.branch,
-            Meant::Gid(_) | Meant::Part(_) => true,
+            Meant::Transaction(_) => true,
         };
         let mut told = Vec::new();
         for decided in record.branches.iter().filter(meant_branch) {

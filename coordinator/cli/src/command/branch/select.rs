@@ -1,5 +1,6 @@
 //! Finds the prepared branches that match an id on the command line.
 
+use pactum_coordinator::given_id::GivenId;
 use pactum_core::id::{Gid, PreparedName};
 use pactum_proto::error::ErrorCode;
 
@@ -8,18 +9,13 @@ use super::scan::Prepared;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
-/// The least number of digits in a part of a gid. Fewer would match too many.
-const DIGITS_MIN: usize = 4;
-
 /// An id from the command line: a gid, a part of one, or the full name of a prepared branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Meant {
     /// One branch.
     Name(PreparedName),
     /// All branches of a transaction in this database.
-    Gid(Gid),
-    /// The beginning or the end of a gid.
-    Part(String),
+    Transaction(GivenId),
 }
 
 impl Meant {
@@ -28,13 +24,8 @@ impl Meant {
         if let Ok(name) = text.parse() {
             return Ok(Self::Name(name));
         }
-        if let Ok(gid) = text.parse() {
-            return Ok(Self::Gid(gid));
-        }
-        let digits: String = text.chars().filter(|c| *c != '-').collect::<String>().to_lowercase();
-        let is_hex = digits.bytes().all(|b| b.is_ascii_hexdigit());
-        if is_hex && (DIGITS_MIN..32).contains(&digits.len()) {
-            return Ok(Self::Part(digits));
+        if let Ok(id) = text.parse() {
+            return Ok(Self::Transaction(id));
         }
         Err(Failure::usage(format!("{text:?} is not a gid, a part of one, or the name of a branch")).next(
             "give a gid, its beginning or end (at least 4 digits), or a name from pactum branch list -o json",
@@ -45,11 +36,7 @@ impl Meant {
     pub(super) fn fits(&self, name: &PreparedName) -> bool {
         match self {
             Self::Name(meant) => meant == name,
-            Self::Gid(gid) => *gid == name.id.gid,
-            Self::Part(digits) => {
-                let whole = name.id.gid.as_uuid().simple().to_string();
-                whole.starts_with(digits.as_str()) || whole.ends_with(digits.as_str())
-            }
+            Self::Transaction(id) => id.fits(name.id.gid),
         }
     }
 
@@ -78,8 +65,7 @@ impl std::fmt::Display for Meant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Name(name) => name.fmt(f),
-            Self::Gid(gid) => gid.fmt(f),
-            Self::Part(digits) => f.write_str(digits),
+            Self::Transaction(id) => id.fmt(f),
         }
     }
 }
@@ -101,6 +87,9 @@ mod tests {
             "0199",
             "0199C3D0-0000",
             "00000002",
+            "0199c3..000002",
+            name.id.to_string().as_str(),
+            "00000000000000000000000000000001-0199c3d0000070008000000000000002",
         ] {
             assert!(Meant::parse(text).unwrap().fits(&name), "{text}");
         }

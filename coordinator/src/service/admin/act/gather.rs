@@ -18,7 +18,7 @@ use pactum_core::vote::Evidence;
 use pactum_proto::v1;
 
 use super::super::Admin;
-use super::super::find::Found;
+use super::super::find::{Found, given_id};
 use crate::decision_log::SURVIVES;
 use crate::decision_log::{
     DecisionLogError, HeuristicRecord, StoredState, StoredTransaction, UndecidedRecord,
@@ -240,9 +240,9 @@ impl Admin {
 
     /// A transaction of which only heuristic outcomes are stored.
     async fn kept_only(&self, name: &str) -> Result<Option<Found>, ServiceError> {
-        let part: String = name.chars().filter(|c| *c != '-').collect::<String>().to_ascii_lowercase();
+        let given = given_id(name)?;
         let mut kept: BTreeMap<TransactionId, Vec<HeuristicRecord>> = BTreeMap::new();
-        if let Ok(gid) = part.parse::<Gid>() {
+        if let Some(gid) = given.gid() {
             let records = self.log.heuristics(&[gid]).await.map_err(|error| log_failed(&error))?;
             for record in records {
                 kept.entry(record.id).or_default().push(record);
@@ -255,8 +255,7 @@ impl Admin {
                 let Some(last) = page.last() else { break };
                 before = Some(last.record.id.gid);
                 for stored in page {
-                    let digits = stored.record.id.gid.as_uuid().simple().to_string();
-                    if digits.starts_with(&part) || digits.ends_with(&part) {
+                    if given.fits(stored.record.id.gid) {
                         kept.entry(stored.record.id).or_default().push(stored.record);
                     }
                 }
@@ -276,7 +275,7 @@ impl Admin {
 
     /// A transaction that only participants know: those of the given resource, or all that are attached.
     async fn orphan(&self, name: &str, at: Option<&ResourceName>) -> Option<Found> {
-        let gid: Gid = name.parse().ok()?;
+        let gid = given_id(name).ok()?.gid()?;
         let resources: BTreeSet<ResourceName> = match at {
             Some(resource) => BTreeSet::from([resource.clone()]),
             None => self.registry.sessions().resources().cloned().collect(),
