@@ -84,13 +84,14 @@ paths:
                     properties:
                       resource: {$ref: "#/components/schemas/Identifier", description: The resource at which it is executed.}
                       name: {$ref: "#/components/schemas/Identifier", description: The handler's name at the participant.}
-                      payload: {description: "The handler's input: a text as it is, anything else as JSON. At most 64 KiB."}
+                      payload: {description: "The handler's input: a text as it is, anything else as JSON with the caller's digits. At most 64 KiB."}
                 name: {$ref: "#/components/schemas/Name"}
                 labels: {$ref: "#/components/schemas/Labels"}
                 timeout_seconds: {$ref: "#/components/schemas/Timeout"}
                 wait: {$ref: "#/components/schemas/Wait"}
       responses:
         "200": {$ref: "#/components/responses/Outcome"}
+        "307": {$ref: "#/components/responses/Elsewhere"}
         default: {$ref: "#/components/responses/Error"}
   /v1/commit:
     post:
@@ -110,6 +111,7 @@ paths:
                 wait: {$ref: "#/components/schemas/Wait"}
       responses:
         "200": {$ref: "#/components/responses/Outcome"}
+        "307": {$ref: "#/components/responses/Elsewhere"}
         default: {$ref: "#/components/responses/Error"}
   /v1/abort:
     post:
@@ -126,14 +128,15 @@ paths:
               properties:
                 transaction: {$ref: "#/components/schemas/Transaction"}
                 enlisted: {$ref: "#/components/schemas/Enlisted"}
-                message: {type: string, maxLength: 512, description: "The reason, for people."}
+                message: {type: string, description: "The reason, for people. The first 512 bytes are kept."}
       responses:
         "200": {$ref: "#/components/responses/Outcome"}
+        "307": {$ref: "#/components/responses/Elsewhere"}
         default: {$ref: "#/components/responses/Error"}
   /v1/ask:
     post:
       operationId: ask
-      summary: Ask for the outcome. With the branches the answer is definite.
+      summary: Ask for the outcome. With the branches the answer is definite, unless the transaction is still open.
       requestBody:
         required: true
         content:
@@ -147,6 +150,7 @@ paths:
                 enlisted: {$ref: "#/components/schemas/Enlisted"}
       responses:
         "200": {$ref: "#/components/responses/Outcome"}
+        "307": {$ref: "#/components/responses/Elsewhere"}
         default: {$ref: "#/components/responses/Error"}
 components:
   securitySchemes:
@@ -154,7 +158,7 @@ components:
   schemas:
     Transaction:
       type: string
-      description: A transaction's name. Its context is accepted, too.
+      description: A transaction's name. Its context is accepted, too, and the id that an SDK prints.
       examples: [0199c3d0aaaa70008000000000000001-0199c3d0bbbb70008000000000000002]
     Name: {type: string, maxLength: 64, description: "The kind of transaction, for operators."}
     Labels:
@@ -164,8 +168,8 @@ components:
       additionalProperties: {type: string, maxLength: 256}
     Identifier: {type: string, pattern: "^[a-z0-9][a-z0-9._-]{0,63}$"}
     Timeout:
-      type: integer
-      minimum: 1
+      type: number
+      exclusiveMinimum: 0
       maximum: 3600
       default: 30
       description: The transaction is aborted if it is undecided after this time.
@@ -203,10 +207,18 @@ components:
                 type: string
                 enum: [heuristic_committed, heuristic_aborted, heuristic_mixed, heuristic_hazard]
                 description: Set if branches ended against the decision.
+    Elsewhere:
+      description: The call could not be passed on to the coordinator that owns the transaction. Repeat it at Location.
+      headers:
+        Location: {description: The URL of this call at the owner., schema: {type: string}}
+      content:
+        application/json:
+          schema: {$ref: "#/components/responses/Outcome/content/application~1json/schema"}
     Error:
       description: >
         The call failed. 400, 401, 403, 404, 409: nothing happened. 429, 503 with retry_after_ms: nothing happened, and the
-        call may be repeated after that time. Anything else, or no answer: unknown; ask, or repeat the call.
+        call may be repeated after that time. The reason OUTCOME_UNKNOWN, any other status, or no answer: unknown; ask, or
+        repeat the call.
       headers:
         Retry-After: {description: "retry_after_ms in seconds, if it is set.", schema: {type: integer}}
       content:

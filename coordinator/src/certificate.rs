@@ -1,8 +1,9 @@
 //! Certificates in PEM files: how long each is valid, and what makes TLS peers refuse it.
 
 use pactum_console::identities::name;
-use rustls::pki_types::CertificateDer;
+use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, TrustAnchor};
 use x509_cert::certificate::Version;
 use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -117,6 +118,26 @@ pub fn read(pem: &str) -> Result<Vec<Certificate>, String> {
         return Err("there is no certificate in it (PEM: -----BEGIN CERTIFICATE-----)".to_owned());
     }
     Ok(found)
+}
+
+/// The certificates in these PEM files that have signed one in `own`. An authority that signs only clients is left out,
+/// so that a client cannot pose as a coordinator.
+pub(crate) fn authorities(own: &str, others: Option<&str>) -> Vec<TrustAnchor<'static>> {
+    let all = |pem: &str| {
+        let blocks = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten();
+        blocks
+            .filter_map(|block| Some((x509_cert::Certificate::from_der(&block).ok()?, block)))
+            .collect::<Vec<_>>()
+    };
+    let own = all(own);
+    let mut roots = RootCertStore::empty();
+    for (candidate, block) in own.iter().chain(&all(others.unwrap_or_default())) {
+        let subject = candidate.tbs_certificate().subject();
+        if own.iter().any(|(signed, _)| signed.tbs_certificate().issuer() == subject) {
+            roots.add_parsable_certificates([block.clone()]);
+        }
+    }
+    roots.roots
 }
 
 impl Certificate {

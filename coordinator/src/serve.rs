@@ -358,7 +358,12 @@ impl Coordinator {
             fatal: &fatal,
         };
         if let Some(socket) = public {
-            addresses.serve_calls(&server, socket, parts.calls(&config), parts.http(&config))?;
+            addresses.serve_calls(
+                &server,
+                socket,
+                parts.calls(&config),
+                parts.http(&config, tls.as_ref()),
+            )?;
         }
         if let Some(socket) = admin {
             let gate = ports::gate(&config, addresses.admin, identities.clone());

@@ -238,9 +238,6 @@ pub(crate) fn call(call: PipelineCall, request: RequestId, limits: &Limits) -> R
         PipelineCall::Submit(submit) => submitted(submit, request, limits),
         PipelineCall::Abort(abort) => {
             let id = id(abort.id)?;
-            if abort.message.len() > AbortReason::MESSAGE_BYTES_MAX {
-                return Err(ServiceError::malformed("message", "at most 512 bytes are allowed"));
-            }
             let message =
                 if abort.message.is_empty() { "the application aborted it" } else { abort.message.as_str() };
             let reason = AbortReason::new(AbortKind::Requested, message);

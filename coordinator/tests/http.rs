@@ -1,5 +1,7 @@
 //! The calls of applications as plain HTTP with JSON.
 
+mod owners;
+
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
@@ -53,8 +55,10 @@ async fn send(node: &Node, path: &str, headers: &str, body: &str) -> (u16, Value
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     let answer = serde_json::from_str(body).unwrap_or(Value::Null);
     if let Some(described) = OPENAPI["paths"].get(path) {
-        let response =
-            resolved(&described["post"]["responses"][if status == 200 { "200" } else { "default" }]);
+        let response = resolved(
+            &described["post"]["responses"]
+                [if matches!(status, 200 | 307) { status.to_string() } else { "default".to_owned() }],
+        );
         assert_described(&response["content"]["application/json"]["schema"], &answer);
     }
     (status, answer)
@@ -112,6 +116,83 @@ async fn a_whole_transaction_is_submitted_in_one_request() {
     node.coordinator.kill();
 }
 
+/// A submit to bank-a whose payload has exactly this text.
+fn submit_of(transaction: &Value, payload: &str) -> String {
+    let operation = format!(r#"{{"resource": "bank-a", "name": "debit", "payload": {payload}}}"#);
+    format!(r#"{{"transaction": {transaction}, "operations": [{operation}], "wait": "decision"}}"#)
+}
+
+#[tokio::test]
+async fn a_payload_keeps_the_callers_digits() {
+    let node = Node::start().await;
+    let mut bank = node.participant("bank-a").await;
+    let (_, drawn) = send(&node, "/v1/draw", JSON, "").await;
+    let submit =
+        async |payload| send(&node, "/v1/submit", JSON, &submit_of(&drawn["transaction"], payload)).await;
+    let first =
+        r#"{"sum": 99999999999999.99, "ids": [20000000000000000001, 1.50, -0, 1E400], "to": "\u00e9\/"}"#;
+    let (answer, prepare) = tokio::join!(submit(first), bank.vote_commit());
+    assert_eq!(answer.1["state"], "committed", "{}", answer.1);
+    let arrived = r#"{"ids":[20000000000000000001,1.50,-0,1E400],"sum":99999999999999.99,"to":"é/"}"#;
+    assert_eq!(String::from_utf8(prepare.operation.unwrap().payload).unwrap(), arrived);
+    assert_eq!(submit(arrived).await.1["state"], "committed", "the same request, written in another way");
+    let other = arrived.replace("0001,", "0002,");
+    assert_eq!(submit(&other).await.1["error"]["reason"], "REQUEST_DIFFERS");
+    let deep = "[".repeat(200) + &"]".repeat(200);
+    let message = submit(&deep).await.1["error"]["message"].clone();
+    assert_eq!(message, "operations[0].payload: it is nested too deeply");
+    node.coordinator.kill();
+}
+
+#[tokio::test]
+async fn requests_are_read_as_other_languages_write_them() {
+    let node = Node::start().await;
+    for (body, time_left) in [
+        (r#"{"timeout_seconds": 20.0, "labels": [], "name": null, "request_id": null}"#, "-20000"),
+        (r#"{"timeout_seconds": 2.5e1, "labels": null}"#, "-25000"),
+        (r#"{"timeout_seconds": 20.5}"#, "-20500"),
+        (r#"{"timeout_seconds": 1e30}"#, "-3600000"),
+        ("[]", "-30000"),
+    ] {
+        let (_, begun) = send(&node, "/v1/begin", JSON, body).await;
+        assert!(
+            begun["context"].as_str().is_some_and(|context| context.ends_with(time_left)),
+            "{body}: {begun}"
+        );
+        let abort = json!({ "transaction": begun["context"], "enlisted": null, "message": "é".repeat(5000) });
+        let (_, aborted) = call(&node, "/v1/abort", &abort).await;
+        assert_eq!(aborted["reason"]["message"], "é".repeat(256), "{aborted}");
+    }
+    node.end().await;
+}
+
+#[tokio::test]
+async fn every_printed_id_is_read_by_the_calls_and_by_operators() {
+    let node = Node::start().await;
+    let (_, begun) = send(&node, "/v1/begin", JSON, "").await;
+    let context = begun["context"].as_str().unwrap();
+    let id = pactum_proto::headers::parse_context(context).unwrap().0;
+    let digits = id.gid.as_uuid().simple().to_string();
+    let name = begun["transaction"].as_str().unwrap();
+    let prepared = format!("pactum:c:{}:0000000000000001", name.replace('-', ":"));
+    let whole = [name, context, &id.to_string(), &id.gid.to_string(), &digits, &prepared];
+    for spelling in whole {
+        let (_, asked) = call(&node, "/v1/ask", &json!({ "transaction": spelling })).await;
+        assert_eq!((&asked["transaction"], &asked["state"]), (&json!(name), &json!("pending")), "{asked}");
+    }
+    let short = ["..", "…"].map(|gap| format!("{}{gap}{}", &digits[..6], &digits[20..]));
+    for spelling in whole.into_iter().chain(short.iter().map(String::as_str)) {
+        let request = v1::InspectTransactionRequest { gid: spelling.to_owned(), examine: false };
+        let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
+        assert_eq!(shown.transaction.unwrap().id, Some(id.into()), "{spelling}");
+    }
+    // The owner of an unknown gid is not guessed.
+    let unknown = json!({ "transaction": uuid::Uuid::now_v7().to_string(), "enlisted": [] });
+    let (status, answer) = call(&node, "/v1/commit", &unknown).await;
+    assert_eq!((status, &answer["error"]["reason"]), (404, &json!("TRANSACTION_NOT_FOUND")));
+    node.coordinator.kill();
+}
+
 #[tokio::test]
 async fn a_transaction_is_aborted_with_its_reason() {
     let node = Node::start().await;
@@ -138,6 +219,12 @@ async fn what_is_no_call_is_refused_with_a_reason() {
         ("/v1/begin", JSON, "{\"nam\": \"x\"}", 400, "unknown field `nam`"),
         ("/v1/commit", JSON, "{\"transaction\": \"x\", \"enlisted\": []}", 400, "needed"),
         ("/v1/commit", JSON, "{\"transaction\": \"x\"}", 400, "missing field `enlisted`"),
+        ("/v1/begin", JSON, "{} {}", 400, "body: trailing characters"),
+        ("/v1/begin", JSON, r#"{"timeout_seconds": "30"}"#, 400, "timeout_seconds: invalid type"),
+        ("/v1/begin", JSON, r#"{"timeout_seconds": -1}"#, 400, "timeout_seconds: it must not be negative"),
+        ("/v1/begin", JSON, r#"{"labels": {"order": 4711}}"#, 400, "labels.order: invalid type"),
+        ("/v1/submit", JSON, r#"{"operations": [{"resource": 1}]}"#, 400, "operations[0].resource: invalid"),
+        ("/v1/ask", JSON, r#"{"transaction": "0199c3"}"#, 400, "whole gid is needed"),
     ];
     for (path, headers, body, expected, said) in cases {
         let (status, answer) = send(&node, path, headers, body).await;

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::ports::{self, Calls};
+use super::tls;
 use crate::attach::SessionContext;
 use crate::config::Config;
 use crate::examine::Examiner;
@@ -22,11 +23,11 @@ use crate::lifecycle::Lifecycle;
 use crate::metrics::{History, Metrics, Monitoring, not_ready};
 use crate::outbox::{BATCH_MESSAGES_MAX, OutboxLimits};
 use crate::registry::Registry;
-use crate::service::STREAM_BYTES_MAX;
 use crate::service::admin::{Admin, Latest, Trail};
 use crate::service::participants::Participants;
 use crate::service::pipeline::PipelineContext;
 use crate::service::transactions::Transactions;
+use crate::service::{STREAM_BYTES_MAX, http};
 use crate::shard::history::STEPS_MAX;
 use crate::shard::{Admission, Backlog, Gauge, Owners, Shard, Shards, TransactionProgress};
 use crate::tasks::Tasks;
@@ -206,8 +207,9 @@ impl Parts {
     }
 
     /// The calls of applications without gRPC.
-    pub(super) fn http(&self, config: &Config) -> axum::Router {
-        crate::service::http::routes(self.transactions(config))
+    pub(super) fn http(&self, config: &Config, tls: Option<&tls::Current>) -> axum::Router {
+        let (log, authorities) = (Arc::clone(&self.journal.log), tls.map(tls::Current::authorities));
+        http::routes(http::Owners::new(self.transactions(config), log, authorities, config))
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use pactum_console::saved_text::Stamp;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -27,6 +27,7 @@ use crate::connection::{Connection, Connections};
 use crate::journal::chain;
 use crate::metrics::Metrics;
 use crate::seldom::Seldom;
+use crate::service::http::Authorities;
 
 /// How often to look whether the files have changed.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -42,6 +43,8 @@ const LAST_WORD: Duration = Duration::from_secs(1);
 pub(super) struct Files {
     certificates: Vec<(&'static str, Purpose, Certificate)>,
     server: Arc<ServerConfig>,
+    /// Those that signed our own certificate. The other coordinators' are expected to have the same.
+    authorities: Vec<TrustAnchor<'static>>,
 }
 
 impl Files {
@@ -58,7 +61,8 @@ impl Files {
         let mut server = server(files, &certificate, &key, client_ca.as_deref(), tokens)?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let certificates = certificates(&certificate, client_ca.as_deref());
-        Ok(Self { certificates, server: Arc::new(server) })
+        let authorities = certificate::authorities(&certificate, client_ca.as_deref());
+        Ok(Self { certificates, server: Arc::new(server), authorities })
     }
 }
 
@@ -99,6 +103,12 @@ impl Current {
 
     fn now(&self) -> Arc<Files> {
         Arc::clone(&self.now.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The authorities for connections to other coordinators, as the files say at that time.
+    pub(super) fn authorities(&self) -> Authorities {
+        let this = self.clone();
+        Arc::new(move || this.now().authorities.clone())
     }
 
     fn stamps(&self) -> [Option<Stamp>; 3] {

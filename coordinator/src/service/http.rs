@@ -1,32 +1,43 @@
 //! The calls of applications as plain HTTP with JSON, for languages without an SDK. docs/http.md describes them.
 //!
-//! Each call is turned into the one of the gRPC service, so that all rules and limits are the same. A browser must not be
-//! able to make these calls for a page of somebody else: so they need the content type of JSON, and are refused if there is
-//! an `Origin`, which every browser sends.
+//! Each call is turned into the one of the gRPC service, so that all rules and limits are the same. Unlike an SDK, the
+//! caller does not know which coordinator owns a transaction: see [`owners`].
+//!
+//! A browser must not be able to make these calls for a page of somebody else: so they need the content type of JSON, and
+//! are refused if there is an `Origin`, which every browser sends.
 
-use std::collections::HashMap;
+mod answers;
+mod owners;
+mod payload;
+mod requests;
+
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
-use axum::extract::{Extension, Request as HttpRequest, State};
+use axum::extract::{Request as HttpRequest, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use http::header::{CONTENT_TYPE, ORIGIN, RETRY_AFTER};
+use axum::{Json, Router};
+use http::header::{CONTENT_TYPE, LOCATION, ORIGIN};
+use http::request::Parts;
 use http::{StatusCode, Version};
 use pactum_core::id::TransactionId;
 use pactum_proto::error::{ErrorCode, ErrorFacts, invalid_argument, status};
 use pactum_proto::frames::transactions_service_server::TransactionsService as _;
-use pactum_proto::headers::{EnlistedHeader, format_context, parse_context, parse_enlisted};
+use pactum_proto::headers::EnlistedHeader;
 use pactum_proto::v1;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use pactum_proto::v1::pipeline_call::Call;
 use serde_json::json;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
-use super::transactions::Transactions;
+pub(crate) use self::answers::refused;
+use self::answers::{Refusal, name, outcome};
+use self::owners::Heard;
+pub(crate) use self::owners::{Authorities, Owners};
+use self::requests::{Abort, Ask, Begin, Commit, Draw, Submit, details, enlisted_in, read};
 use crate::access::Caller;
+use crate::given_id::GivenId;
 
 /// Limit of a request's body. The payloads of a transaction have at most 256 KiB, and JSON may double that.
 const BODY_BYTES_MAX: usize = 512 * 1024;
@@ -40,7 +51,7 @@ pub(crate) fn is_call(path: &str) -> bool {
 }
 
 /// The calls.
-pub(crate) fn routes(transactions: Transactions) -> Router {
+pub(crate) fn routes(owners: Owners) -> Router {
     Router::new()
         .route("/v1/draw", post(draw))
         .route("/v1/begin", post(begin))
@@ -48,7 +59,7 @@ pub(crate) fn routes(transactions: Transactions) -> Router {
         .route("/v1/commit", post(commit))
         .route("/v1/abort", post(abort))
         .route("/v1/ask", post(ask))
-        .with_state(transactions)
+        .with_state(owners)
 }
 
 /// Puts these calls beside the gRPC services, which only speak HTTP/2. A call must arrive `within` this time.
@@ -82,314 +93,109 @@ async fn only_programs(State(within): State<Duration>, request: HttpRequest, nex
     refused(&invalid_argument("body", &problem))
 }
 
-type Answer = Result<axum::Json<serde_json::Value>, Refusal>;
-type Sender = Option<Extension<Caller>>;
-
-/// A call that failed.
-struct Refusal(Box<Status>);
-
-impl From<Status> for Refusal {
-    fn from(status: Status) -> Self {
-        Self(Box::new(status))
-    }
-}
-
-impl axum::response::IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        refused(&self.0)
-    }
-}
-
-/// Something that is said about the transaction, for operators.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Begin {
-    name: String,
-    labels: HashMap<String, String>,
-    timeout_seconds: Option<u32>,
-    request_id: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Submit {
-    transaction: String,
-    operations: Vec<Operation>,
-    #[serde(default)]
-    name: String,
-    #[serde(default)]
-    labels: HashMap<String, String>,
-    timeout_seconds: Option<u32>,
-    #[serde(default)]
-    wait: Wait,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Operation {
-    resource: String,
-    name: String,
-    #[serde(default)]
-    payload: serde_json::Value,
-}
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Wait {
-    #[default]
-    Finished,
-    Decision,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Commit {
-    transaction: String,
-    enlisted: Vec<String>,
-    #[serde(default)]
-    wait: Wait,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Abort {
-    transaction: String,
-    #[serde(default)]
-    enlisted: Vec<String>,
-    #[serde(default)]
-    message: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Ask {
-    transaction: String,
-    #[serde(default)]
-    enlisted: Vec<String>,
-}
+type Answer = Result<Response, Refusal>;
 
 /// Names a transaction and starts nothing.
-async fn draw(State(transactions): State<Transactions>, from: Sender, body: Bytes) -> Answer {
-    #[derive(Default, Deserialize)]
-    #[serde(default, deny_unknown_fields)]
-    struct Nothing {}
-    let Nothing {} = read(body)?;
-    let id = transactions.draw(from.map(|Extension(caller)| caller).as_ref());
-    let id = id.map_err(Status::from)?;
-    Ok(axum::Json(json!({ "transaction": name(&id) })))
+async fn draw(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
+    let Draw {} = read(&body)?;
+    let id = owners.here.draw(from.extensions.get()).map_err(Status::from)?;
+    Ok(Json(json!({ "transaction": name(&id) })).into_response())
 }
 
-async fn begin(State(transactions): State<Transactions>, from: Sender, body: Bytes) -> Answer {
-    let Begin { name, labels, timeout_seconds, request_id } = read(body)?;
-    let details = Some(details(name, labels));
-    let request = v1::BeginRequest { details, timeout: timeout(timeout_seconds), request_id };
-    let begun = transactions.begin(with(request, from)).await?.into_inner();
+async fn begin(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
+    let Begin { name, labels, timeout_seconds: timeout, request_id } = read(&body)?;
+    let mut request =
+        Request::new(v1::BeginRequest { details: Some(details(name, labels)), timeout, request_id });
+    if let Some(caller) = from.extensions.get::<Caller>() {
+        request.extensions_mut().insert(caller.clone());
+    }
+    let begun = owners.here.begin(request).await?.into_inner();
     let (transaction, _) = begun.context.rsplit_once('-').unwrap_or((&begun.context, ""));
-    Ok(axum::Json(json!({ "transaction": transaction, "context": begun.context })))
+    Ok(Json(json!({ "transaction": transaction, "context": begun.context })).into_response())
 }
 
-async fn submit(State(transactions): State<Transactions>, from: Sender, body: Bytes) -> Answer {
-    let Submit { transaction, operations, name, labels, timeout_seconds, wait } = read(body)?;
-    let id = id_of(&transaction)?;
-    let operation = |(branch, operation): (u64, Operation)| {
-        let payload = match operation.payload.as_str() {
-            Some(text) => text.to_owned(),
-            None if operation.payload.is_null() => String::new(),
-            None => operation.payload.to_string(),
-        };
-        let payload = payload.into_bytes();
-        v1::Operation { branch, resource: operation.resource, name: operation.name, payload }
+async fn submit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
+    let Submit { transaction, operations, name, labels, timeout_seconds: timeout, wait } = read(&body)?;
+    let id = id_of(&owners, &transaction, &from).await?;
+    let details = Some(details(name, labels));
+    let call = |form| {
+        let operations = requests::operations(&operations, form)?;
+        let (id, details) = (Some(id.into()), details.clone());
+        Ok::<_, Status>(Call::Submit(v1::SubmitRequest {
+            id,
+            operations,
+            details,
+            timeout,
+            wait: wait.into(),
+        }))
     };
-    let request = v1::SubmitRequest {
-        id: Some(id.into()),
-        operations: (1..).zip(operations).map(operation).collect(),
-        details: Some(details(name, labels)),
-        timeout: timeout(timeout_seconds),
-        wait: wait.into(),
-    };
-    let answer = transactions.submit(with(request, from)).await?;
-    Ok(outcome(&id, answer.into_inner().outcome))
+    let mut heard = owners.outcome(id, call(payload::exact)?, &from).await;
+    // An older coordinator may have run this request, and stored the digest of its rounded numbers. The gid has been
+    // used, so the second call starts nothing.
+    let differs =
+        |status: &Status| ErrorFacts::from_status(status).known() == Some(ErrorCode::RequestDiffers);
+    if heard.as_ref().is_err_and(differs)
+        && !owners.is_own(id)
+        && let Ok(rounded) = call(payload::rounded)
+    {
+        heard = owners.outcome(id, rounded, &from).await;
+    }
+    Ok(answer(id, heard?, &from))
 }
 
-async fn commit(State(transactions): State<Transactions>, from: Sender, body: Bytes) -> Answer {
-    let Commit { transaction, enlisted, wait } = read(body)?;
-    let id = id_of(&transaction)?;
+async fn commit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
+    let Commit { transaction, enlisted, wait } = read(&body)?;
+    let id = id_of(&owners, &transaction, &from).await?;
     let EnlistedHeader { branches, more, too_many } = enlisted_in(&enlisted)?;
     if more || too_many {
         let problem = "other branches may have enlisted, so nothing can be committed: abort the transaction";
         return Err(invalid_argument("enlisted", problem).into());
     }
-    let request = v1::CommitRequest {
+    let call = Call::Commit(v1::CommitRequest {
         id: Some(id.into()),
         branches: branches.into_iter().map(Into::into).collect(),
         wait: wait.into(),
         ..v1::CommitRequest::default()
-    };
-    let answer = transactions.commit(with(request, from)).await?;
-    Ok(outcome(&id, answer.into_inner().outcome))
+    });
+    Ok(answer(id, owners.outcome(id, call, &from).await?, &from))
 }
 
-async fn abort(State(transactions): State<Transactions>, from: Sender, body: Bytes) -> Answer {
-    let Abort { transaction, enlisted, message } = read(body)?;
-    let id = id_of(&transaction)?;
+async fn abort(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
+    let Abort { transaction, enlisted, message } = read(&body)?;
+    let id = id_of(&owners, &transaction, &from).await?;
     let branches = enlisted_in(&enlisted)?.branches.into_iter().map(Into::into).collect();
-    let request = v1::AbortRequest { id: Some(id.into()), branches, message };
-    let answer = transactions.abort(with(request, from)).await?;
-    Ok(outcome(&id, answer.into_inner().outcome))
+    let call = Call::Abort(v1::AbortRequest { id: Some(id.into()), branches, message });
+    Ok(answer(id, owners.outcome(id, call, &from).await?, &from))
 }
 
-async fn ask(State(transactions): State<Transactions>, from: Sender, body: Bytes) -> Answer {
-    let Ask { transaction, enlisted } = read(body)?;
-    let id = id_of(&transaction)?;
+async fn ask(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
+    let Ask { transaction, enlisted } = read(&body)?;
+    let id = id_of(&owners, &transaction, &from).await?;
     let branches = enlisted_in(&enlisted)?.branches.into_iter().map(Into::into).collect();
-    let request = v1::GetTransactionRequest { id: Some(id.into()), branches };
-    let answer = transactions.get_transaction(with(request, from)).await?;
-    Ok(outcome(&id, answer.into_inner().outcome))
+    let call = Call::GetTransaction(v1::GetTransactionRequest { id: Some(id.into()), branches });
+    Ok(answer(id, owners.outcome(id, call, &from).await?, &from))
 }
 
-fn read<T: DeserializeOwned>(body: Bytes) -> Result<T, Refusal> {
-    let body = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
-    serde_json::from_slice(&body).map_err(|error| invalid_argument("body", &error.to_string()).into())
-}
-
-/// The gRPC request, from whoever sent this one.
-fn with<T>(request: T, from: Sender) -> Request<T> {
-    let mut request = Request::new(request);
-    if let Some(Extension(caller)) = from {
-        request.extensions_mut().insert(caller);
-    }
-    request
-}
-
-/// A transaction's name: its context without the time left.
-fn name(id: &TransactionId) -> String {
-    let context = format_context(id, Duration::ZERO);
-    context.trim_end_matches("-0").to_owned()
-}
-
-/// Reads a transaction's name. A whole context is accepted, too.
-fn id_of(transaction: &str) -> Result<TransactionId, Refusal> {
-    let whole =
-        if transaction.split('-').count() == 2 { format!("{transaction}-0") } else { transaction.to_owned() };
-    let read = parse_context(&whole);
-    read.map(|(id, _)| id).map_err(|error| invalid_argument("transaction", error.rule).into())
-}
-
-/// The branches in `pactum-enlisted` headers.
-fn enlisted_in(headers: &[String]) -> Result<EnlistedHeader, Refusal> {
-    let mut all = EnlistedHeader::default();
-    for header in headers {
-        let enlisted = parse_enlisted(header).map_err(|error| invalid_argument("enlisted", error.rule))?;
-        all.more |= enlisted.more;
-        all.too_many |= enlisted.too_many;
-        let new = enlisted.branches.into_iter().filter(|branch| !all.branches.contains(branch));
-        let new: Vec<_> = new.collect();
-        all.branches.extend(new);
-    }
-    Ok(all)
-}
-
-fn details(name: String, labels: HashMap<String, String>) -> v1::Details {
-    v1::Details { name, labels: labels.into_iter().collect(), traceparent: String::new() }
-}
-
-fn timeout(seconds: Option<u32>) -> Option<prost_types::Duration> {
-    seconds.map(|seconds| prost_types::Duration { seconds: seconds.into(), nanos: 0 })
-}
-
-impl From<Wait> for i32 {
-    fn from(wait: Wait) -> Self {
-        match wait {
-            Wait::Finished => v1::Wait::Finished.into(),
-            Wait::Decision => v1::Wait::Decision.into(),
+/// Reads the field `transaction`. A part of a gid is for people: it could match another transaction by chance.
+async fn id_of(owners: &Owners, transaction: &str, from: &Parts) -> Result<TransactionId, Status> {
+    match transaction.parse() {
+        Ok(GivenId::Whole(id)) => Ok(id),
+        Ok(GivenId::Gid(gid)) => owners.complete(gid, from).await,
+        Ok(GivenId::Part(_) | GivenId::Ends(..)) | Err(_) => {
+            Err(invalid_argument("transaction", "its name, its context or its whole gid is needed"))
         }
     }
 }
 
-/// An outcome as JSON.
-fn outcome(id: &TransactionId, outcome: Option<v1::Outcome>) -> axum::Json<serde_json::Value> {
-    #[derive(Serialize)]
-    struct Outcome {
-        transaction: String,
-        state: String,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        reason: Option<Reason>,
-        read_only: bool,
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        unfinished: Vec<String>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        heuristic: Option<String>,
-    }
-    #[derive(Serialize)]
-    struct Reason {
-        kind: String,
-        message: String,
-    }
-    let outcome = outcome.unwrap_or_default();
-    let reason = outcome.reason.as_ref().map(|reason| Reason {
-        kind: word(reason.closest_kind().as_str_name(), "ABORT_KIND_"),
-        message: reason.message.clone(),
-    });
-    let heuristic = outcome.heuristic();
-    let outcome = Outcome {
-        transaction: name(id),
-        state: word(outcome.state().as_str_name(), "OUTCOME_STATE_"),
-        reason,
-        read_only: outcome.read_only,
-        unfinished: outcome.unfinished.iter().map(|branch| branch.resource.clone()).collect(),
-        heuristic: (heuristic != v1::BranchOutcome::Unspecified)
-            .then(|| word(heuristic.as_str_name(), "BRANCH_OUTCOME_")),
-    };
-    axum::Json(json!(outcome))
-}
-
-/// `OUTCOME_STATE_NO_RECORD` as `no_record`.
-fn word(name: &str, prefix: &str) -> String {
-    name.trim_start_matches(prefix).to_lowercase()
-}
-
-/// An error as JSON.
-pub(crate) fn refused(error: &Status) -> Response {
-    let ErrorFacts { grpc, message, reason, code, retry_after } = ErrorFacts::from_status(error);
-    let status = match grpc {
-        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
-        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::AlreadyExists | Code::Aborted | Code::FailedPrecondition => StatusCode::CONFLICT,
-        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
-        Code::Ok
-        | Code::Cancelled
-        | Code::Unknown
-        | Code::Unimplemented
-        | Code::Internal
-        | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    let after = retry_after.map(|after| after.as_millis());
-    let body =
-        json!({ "error": { "code": code, "reason": reason, "message": message, "retry_after_ms": after } });
-    let mut response = (status, axum::Json(body)).into_response();
-    if let Some(after) = retry_after {
-        let seconds = after.as_secs() + u64::from(after.subsec_nanos() > 0);
-        response.headers_mut().insert(RETRY_AFTER, seconds.into());
-    }
-    response
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_call_that_may_be_repeated_says_when() {
-        let overloaded =
-            status(ErrorCode::Overloaded, "too many transactions", Some(Duration::from_millis(2500)));
-        let response = refused(&overloaded);
-        assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
-        assert_eq!(response.headers()[RETRY_AFTER], "3");
-        let unknown = refused(&status(ErrorCode::InvalidArgument, "", None));
-        assert!(!unknown.headers().contains_key(RETRY_AFTER));
+/// The outcome. If only its owner can tell, it is *pending*, and the caller is sent there.
+fn answer(id: TransactionId, heard: Heard, from: &Parts) -> Response {
+    let pending = v1::Outcome { state: v1::OutcomeState::Pending.into(), ..v1::Outcome::default() };
+    match heard {
+        Heard::Outcome(told) => outcome(&id, &told).into_response(),
+        Heard::OwnerAway => outcome(&id, &pending).into_response(),
+        Heard::OwnerAt(url) => {
+            let location = [(LOCATION, format!("{url}{}", from.uri.path()))];
+            (StatusCode::TEMPORARY_REDIRECT, location, outcome(&id, &pending)).into_response()
+        }
     }
 }

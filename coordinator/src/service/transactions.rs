@@ -55,7 +55,7 @@ impl Transactions {
 
     /// Handles any call that returns an outcome. It cannot be cancelled half-way: the shard gets the request before
     /// this waits, and carries it out even if the caller has gone.
-    async fn outcome(
+    pub(super) async fn outcome(
         &self,
         call: v1::pipeline_call::Call,
         caller: Option<Caller>,

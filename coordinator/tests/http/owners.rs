@@ -1,0 +1,217 @@
+//! Calls that arrive at another coordinator than the owner, as they do behind a load balancer.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pactum_coordinator::config::Tls;
+use pactum_coordinator::decision_log::DecisionLog as _;
+use pactum_coordinator::decision_log::memory::MemoryLog;
+use pactum_coordinator::{Config, Coordinator, Listeners};
+use pactum_proto::headers::parse_context;
+use pactum_proto::v1;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::pki_types::{PrivateKeyDer, ServerName};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::{JSON, call, send, submit_of};
+use crate::common::{Node, Participant, soon, until};
+
+/// No coordinator is taken for dead on a busy machine.
+fn config() -> Config {
+    Config {
+        lease: Duration::from_mins(1),
+        finished_bound: Duration::from_millis(200),
+        ..crate::common::config()
+    }
+}
+
+/// An owner, and another coordinator that knows of it from its start.
+async fn two(config: Config) -> (Node, Node) {
+    let log = MemoryLog::new();
+    (Node::with(config.clone(), log.clone()).await, Node::with(config, log).await)
+}
+
+/// Begins a transaction with one branch. Returns it, and the body for `commit` and `ask`.
+async fn begun(owner: &Node, bank: &mut Participant) -> (v1::TransactionId, v1::Branch, Value) {
+    let (_, begun) = send(owner, "/v1/begin", JSON, "").await;
+    let id = parse_context(begun["context"].as_str().unwrap()).unwrap().0.into();
+    let branch = bank.enlist(&id, 1).await;
+    let header = format!("{:016x}:bank-a:{}:0", branch.id, bank.instance.simple());
+    (id, branch, json!({ "transaction": begun["transaction"], "enlisted": [header] }))
+}
+
+fn gid(id: &v1::TransactionId) -> Value {
+    json!({ "transaction": uuid::Uuid::from_slice(&id.gid).unwrap().to_string() })
+}
+
+#[tokio::test]
+async fn every_call_gets_the_owners_answer_at_another_coordinator() {
+    let (owner, other) = two(config()).await;
+    let mut bank = owner.participant("bank-a").await;
+
+    let (id, branch, named) = begun(&owner, &mut bank).await;
+    assert_eq!(call(&other, "/v1/ask", &named).await.1["state"], "pending", "a question aborts nothing");
+    let (answer, _) = tokio::join!(call(&other, "/v1/commit", &named), async {
+        bank.vote_commit().await;
+        bank.ack_commit(&id, &branch).await
+    });
+    assert_eq!((answer.0, &answer.1["state"]), (200, &json!("committed")), "{}", answer.1);
+    assert_eq!(call(&other, "/v1/ask", &gid(&id)).await.1["state"], "committed");
+
+    let (id, branch, named) = begun(&owner, &mut bank).await;
+    let (answer, ()) = tokio::join!(call(&other, "/v1/abort", &named), bank.ack_abort(&id, &branch));
+    assert_eq!(answer.1["state"], "aborted", "{}", answer.1);
+    assert_eq!(call(&other, "/v1/ask", &gid(&id)).await.1["transaction"], named["transaction"]);
+
+    // The log has no record of a deadline that has passed.
+    let (_, late) = call(&owner, "/v1/begin", &json!({ "timeout_seconds": 0.01 })).await;
+    let late = json!({ "transaction": late["transaction"] });
+    until("the abort", async || call(&other, "/v1/ask", &late).await.1["state"] == "aborted").await;
+
+    let (_, drawn) = send(&owner, "/v1/draw", JSON, "").await;
+    let submit = |payload| submit_of(&drawn["transaction"], payload);
+    let (first, differing) = (submit("5"), submit("6"));
+    let (answer, ()) = tokio::join!(send(&other, "/v1/submit", JSON, &first), async {
+        let prepare = bank.prepare().await;
+        assert_eq!(
+            send(&other, "/v1/submit", JSON, &differing).await.1["error"]["reason"],
+            "REQUEST_DIFFERS"
+        );
+        bank.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
+    });
+    assert_eq!(answer.1["state"], "committed", "{}", answer.1);
+}
+
+#[tokio::test]
+async fn a_commit_whose_owner_has_died_gets_its_answer_from_the_log() {
+    let (owner, other) = two(config()).await;
+    let mut bank = owner.participant("bank-a").await;
+    let (id, _, named) = begun(&owner, &mut bank).await;
+    let (answer, ()) = tokio::join!(call(&other, "/v1/commit", &named), async {
+        bank.prepare().await;
+        owner.coordinator.kill();
+        let incarnation = pactum_core::id::Incarnation::from_slice(&id.incarnation).unwrap();
+        other.log.end_incarnation(incarnation).await.unwrap();
+    });
+    assert_eq!((answer.0, &answer.1["state"]), (200, &json!("aborted")), "{}", answer.1);
+}
+
+/// The stranger knows nothing of the transaction, which is open.
+#[tokio::test]
+async fn a_coordinator_of_another_log_at_the_owners_address_is_not_asked() {
+    let (stranger, log) = (Node::start().await, MemoryLog::new());
+    let advertise = Some(stranger.coordinator.public_addr().to_string());
+    let owner = Node::with(Config { advertise, ..config() }, log.clone()).await;
+    let other = Node::with(config(), log).await;
+    let (_, begun) = send(&owner, "/v1/begin", JSON, "").await;
+    let (status, asked) = call(&other, "/v1/ask", &json!({ "transaction": begun["transaction"] })).await;
+    assert_eq!((status, &asked["state"]), (200, &json!("pending")));
+}
+
+/// An older coordinator rounds the numbers before it makes the digest.
+#[tokio::test]
+async fn a_submit_that_an_older_coordinator_committed_may_be_repeated() {
+    let (older, newer) = two(config()).await;
+    let mut bank = older.participant("bank-a").await;
+    let (_, drawn) = send(&older, "/v1/draw", JSON, "").await;
+    let submit = |payload| submit_of(&drawn["transaction"], payload);
+    let rounded = submit("[1.5, 100000000000000.0]");
+    tokio::join!(send(&older, "/v1/submit", JSON, &rounded), bank.vote_commit());
+    older.coordinator.kill();
+    let name = format!("{}-0", drawn["transaction"].as_str().unwrap());
+    let incarnation = parse_context(&name).unwrap().0.incarnation;
+    newer.log.end_incarnation(incarnation).await.unwrap();
+    until("the takeover", async || newer.coordinator.transactions_open() == 1).await;
+    let (_, answer) = send(&newer, "/v1/submit", JSON, &submit("[1.50, 99999999999999.99]")).await;
+    assert_eq!(answer["state"], "committed", "{answer}");
+    let (_, answer) = send(&newer, "/v1/submit", JSON, &submit("[1.6, 99999999999999.99]")).await;
+    assert_eq!(answer["error"]["reason"], "REQUEST_DIFFERS", "{answer}");
+}
+
+const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+/// Settings with TLS and identities, and clients without and with a certificate.
+fn secured(directory: &Path) -> (Config, [Arc<rustls::ClientConfig>; 2]) {
+    let mut authority = CertificateParams::new([]).unwrap();
+    authority.distinguished_name.push(DnType::CommonName, "everyone");
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let issue = |name: &str| {
+        let key = KeyPair::generate().unwrap();
+        (CertificateParams::new([name.to_owned()]).unwrap().signed_by(&key, &authority).unwrap(), key)
+    };
+    let written = |name: &str, text: String| {
+        std::fs::write(directory.join(name), text).unwrap();
+        directory.join(name)
+    };
+    let (server, shop) = (issue("127.0.0.1"), issue("shop"));
+    let tls = Some(Tls {
+        certificate: written("server.pem", server.0.pem()),
+        key: written("server.key", server.1.serialize_pem()),
+        client_ca: Some(written("ca.pem", authority.pem())),
+    });
+    let hash = Sha256::digest(TOKEN).iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+    let listed = format!(
+        "[[identity]]\nname = \"shop\"\napplication = true\ncertificate = \"shop\"\nsha256 = \"{hash}\""
+    );
+    let client = || {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(authority.der().clone()).unwrap();
+        let builder =
+            rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots)
+    };
+    let key = PrivateKeyDer::try_from(shop.1.serialize_der()).unwrap();
+    let clients =
+        [client().with_no_client_auth(), client().with_client_auth_cert(vec![shop.0.into()], key).unwrap()];
+    (Config { tls, identities: Some(written("identities.toml", listed)), ..config() }, clients.map(Arc::new))
+}
+
+/// Makes a call with TLS. Returns the head and the JSON of the answer.
+async fn call_securely(
+    at: &Coordinator,
+    (client, headers): (&Arc<rustls::ClientConfig>, &str),
+    path: &str,
+    body: &Value,
+) -> (String, Value) {
+    let stream = TcpStream::connect(at.public_addr()).await.unwrap();
+    let connector = tokio_rustls::TlsConnector::from(Arc::clone(client));
+    let mut stream = connector.connect(ServerName::try_from("127.0.0.1").unwrap(), stream).await.unwrap();
+    let length = body.to_string().len();
+    let request = format!(
+        "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n{JSON}{headers}\r\n{body}"
+    );
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = Vec::new();
+    // The answer is complete even if the connection is closed without a TLS goodbye.
+    drop(soon("the answer", stream.read_to_end(&mut answer)).await);
+    let (head, body) = str::from_utf8(&answer).unwrap().split_once("\r\n\r\n").unwrap();
+    (head.to_owned(), serde_json::from_str(body).unwrap())
+}
+
+#[tokio::test]
+async fn with_tls_a_token_is_passed_on_and_a_certificate_is_sent_to_the_owner() {
+    let (directory, log) = (tempfile::tempdir().unwrap(), Arc::new(MemoryLog::new()));
+    let (config, [without, with]) = secured(directory.path());
+    let start = async || {
+        let listeners = Listeners::bind(&config).await.unwrap();
+        let coordinator = Coordinator::start(listeners, log.clone(), config.clone()).unwrap();
+        soon("an incarnation", coordinator.ready()).await;
+        coordinator
+    };
+    let (owner, other) = (start().await, start().await);
+    let token = format!("Authorization: Bearer {TOKEN}\r\n");
+    let (by_token, by_certificate) = ((&without, token.as_str()), (&with, ""));
+    let (_, begun) = call_securely(&owner, by_token, "/v1/begin", &json!({})).await;
+    let commit = json!({ "transaction": begun["transaction"], "enlisted": [] });
+
+    let (head, answer) = call_securely(&other, by_certificate, "/v1/commit", &commit).await;
+    assert!(head.starts_with("HTTP/1.1 307") && answer["state"] == "pending", "{head} {answer}");
+    assert!(head.contains(&format!("location: {}/v1/commit", owner.public_url())), "{head}");
+    let (head, answer) = call_securely(&other, by_token, "/v1/commit", &commit).await;
+    assert!(head.starts_with("HTTP/1.1 200") && answer["state"] == "committed", "{head} {answer}");
+}
