@@ -22,14 +22,13 @@ use axum::response::Response;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::header::{AUTHORIZATION, HeaderMap};
 use pactum_console::calls::{self, Needed};
-use pactum_console::identities::{Identities, Known};
+use pactum_console::identities::{Admitted, Identities};
 use pactum_core::id::{Gid, ResourceName};
 use pactum_proto::error::ErrorCode;
 use uuid::Uuid;
 
 pub(crate) use self::usage::Place;
 use self::usage::{Kind, Usage};
-use crate::certificate::now;
 use crate::config::Config;
 use crate::connection::{Connections, Peer};
 use crate::error::ServiceError;
@@ -37,9 +36,6 @@ use crate::seldom::Seldom;
 
 /// How much of a path is logged. Ours are shorter.
 const PATH_CHARS_MAX: usize = 80;
-
-/// How often a stream checks that its caller is still let in.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Access control for one address.
 #[derive(Debug)]
@@ -52,10 +48,7 @@ pub(crate) struct Gate {
 /// The caller of a request, who was recognised. It is an extension of the request.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
-    known: Known,
-    identities: Arc<Identities>,
-    /// When its certificate expires, in seconds since 1970.
-    until: Option<i64>,
+    admitted: Admitted,
     /// Counts a stream until it ends.
     _place: Option<Arc<Place>>,
 }
@@ -69,13 +62,14 @@ impl Gate {
     fn admit(&self, request: &Request) -> Result<Option<Caller>, ServiceError> {
         let needed = calls::needed(request.uri().path());
         let peer = request.extensions().get::<Peer>();
-        let (known, until) = match self.recognise(request.headers(), peer) {
+        let admitted = match self.recognise(request.headers(), peer) {
             Err(_nobody) if needed == Some(Needed::Nothing) => return Ok(None),
             recognised => recognised?,
         };
-        let name = &known.identity.name;
+        let identity = &admitted.known().identity;
+        let name = &identity.name;
         let is_stream = match needed {
-            Some(needed) if !needed.is_met_by(&known.identity) => return Err(denied(name, needed)),
+            Some(needed) if !needed.is_met_by(identity) => return Err(denied(name, needed)),
             // The router answers requests for paths that do not exist.
             Some(_) | None => {
                 request.uri().path().ends_with("/Pipeline") || needed == Some(Needed::Participant)
@@ -89,31 +83,17 @@ impl Gate {
             drop(peer.counted.set(place));
         }
         let place = is_stream.then(|| self.usage.take(name, Kind::Stream)).transpose()?.map(Arc::new);
-        Ok(Some(Caller { known, identities: Arc::clone(&self.identities), until, _place: place }))
+        Ok(Some(Caller { admitted, _place: place }))
     }
 
-    fn recognise(
-        &self,
-        headers: &HeaderMap,
-        peer: Option<&Peer>,
-    ) -> Result<(Known, Option<i64>), ServiceError> {
-        if let Some(given) = headers.get(AUTHORIZATION) {
+    fn recognise(&self, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Admitted, ServiceError> {
+        let token = headers.get(AUTHORIZATION).map(|given| {
             let token = given.to_str().ok().and_then(|given| given.split_once(' '));
-            let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-            let known = token.and_then(|(_, token)| self.identities.by_token(token.trim()));
-            return known.map(|known| (known, None)).ok_or_else(|| unknown("the token is not known"));
-        }
-        let Some(certificate) = peer.and_then(|peer| peer.certificate.as_deref()) else {
-            return Err(unknown("a client certificate or a token is needed"));
-        };
-        let name = certificate.name.as_ref().map_err(|why| unknown(why))?;
-        if certificate.until < now() {
-            return Err(unknown("the client certificate has expired since the connection was opened"));
-        }
-        let known = self.identities.by_certificate(name);
-        let known = known
-            .ok_or_else(|| unknown(&format!("no identity has the client certificate's name, {name}")))?;
-        Ok((known, Some(certificate.until)))
+            token
+                .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+                .map_or("", |(_, token)| token.trim())
+        });
+        self.identities.admit(token, peer.and_then(|peer| peer.certificate.as_ref())).map_err(unknown)
     }
 }
 
@@ -144,7 +124,7 @@ pub(crate) async fn guard(State(gate): State<Arc<Gate>>, mut request: Request, n
 impl Caller {
     /// The identity's name.
     pub(crate) fn name(&self) -> &str {
-        &self.known.identity.name
+        &self.admitted.known().identity.name
     }
 
     /// Checks that a participant may answer for these resources.
@@ -155,7 +135,7 @@ impl Caller {
         &self,
         resources: impl IntoIterator<Item = &'a ResourceName>,
     ) -> Result<(), ServiceError> {
-        match resources.into_iter().find(|name| !self.known.identity.speaks_for(name.as_str())) {
+        match resources.into_iter().find(|name| !self.admitted.known().identity.speaks_for(name.as_str())) {
             Some(other) => Err(ServiceError::Denied {
                 code: ErrorCode::PermissionDenied,
                 message: format!("{} may not speak for the resource {other}", self.name()),
@@ -166,7 +146,7 @@ impl Caller {
 
     /// The mark of its transactions.
     pub(crate) fn mark(&self) -> [u8; 3] {
-        self.known.identity.mark
+        self.admitted.known().identity.mark
     }
 
     /// Checks that a transaction is its own. Gids without a mark are those of older applications, or were made before
@@ -177,7 +157,7 @@ impl Caller {
     pub(crate) fn owns(&self, gid: Gid) -> Result<(), ServiceError> {
         let [.., first, second, third] = *gid.as_uuid().as_bytes();
         let mark = [first, second, third];
-        if mark == self.mark() || !self.identities.is_mark(mark) {
+        if mark == self.mark() || !self.admitted.identities().is_mark(mark) {
             return Ok(());
         }
         let message = format!("{gid} is a transaction of another application than {}", self.name());
@@ -189,19 +169,6 @@ impl Caller {
         let mut bytes = *gid.as_uuid().as_bytes();
         bytes[13..].copy_from_slice(&self.mark());
         Gid::from_uuid(Uuid::from_bytes(bytes))
-    }
-
-    /// Waits until it is no longer let in, or has other rights. Then its streams end.
-    async fn ended(&self) -> ServiceError {
-        loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            if self.until.is_some_and(|until| until < now()) {
-                return unknown("the client certificate has expired");
-            }
-            if !self.identities.still_knows(&self.known) {
-                return unknown(&format!("the identity {} was removed or changed", self.name()));
-            }
-        }
     }
 }
 
@@ -224,13 +191,14 @@ pub(crate) fn expect_callers(connections: Connections, within: Duration) -> Conn
 /// Waits until the caller of a stream is no longer let in. Without identities, for ever.
 pub(crate) async fn ended(caller: Option<&Caller>) -> ServiceError {
     match caller {
-        Some(caller) => caller.ended().await,
+        Some(caller) => unknown(caller.admitted.ended().await),
         None => std::future::pending().await,
     }
 }
 
-fn unknown(message: &str) -> ServiceError {
-    ServiceError::Denied { code: ErrorCode::Unauthenticated, message: message.to_owned() }
+/// The error for a caller who is not recognised, or no longer.
+pub(crate) fn unknown(message: String) -> ServiceError {
+    ServiceError::Denied { code: ErrorCode::Unauthenticated, message }
 }
 
 fn denied(name: &str, needed: Needed) -> ServiceError {

@@ -1,6 +1,6 @@
 //! Certificates in PEM files: how long each is valid, and what makes TLS peers refuse it.
 
-use pactum_console::identities::name;
+use pactum_console::identities::{Holder, name};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, TrustAnchor};
@@ -26,42 +26,31 @@ pub struct Certificate {
     pub is_authority: bool,
 }
 
-/// Whose certificate it is, as its identity is compared.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Holder {
-    /// The one name that counts, or why there is none.
-    pub(crate) name: Result<String, String>,
-    /// End of validity, in seconds since 1970.
-    pub(crate) until: i64,
-}
-
-impl Holder {
-    /// Reads a client certificate.
-    pub(crate) fn of(certificate: &[u8]) -> Self {
-        let unreadable = |error: &dyn std::fmt::Display| Self {
-            name: Err(format!("the client certificate cannot be read: {error}")),
-            until: 0,
-        };
-        let certificate = match x509_cert::Certificate::from_der(certificate) {
-            Ok(certificate) => certificate,
-            Err(error) => return unreadable(&error),
-        };
-        let certificate = certificate.tbs_certificate();
-        let names = match certificate.get_extension::<SubjectAltName>() {
-            Ok(names) => names.map(|(_, SubjectAltName(names))| names).unwrap_or_default(),
-            Err(error) => return unreadable(&error),
-        };
-        let (mut uris, mut dns_names) = (Vec::new(), Vec::new());
-        for name in &names {
-            if let GeneralName::UniformResourceIdentifier(uri) = name {
-                uris.push(uri.as_str());
-            } else if let GeneralName::DnsName(name) = name {
-                dns_names.push(name.as_str());
-            }
+/// Reads whose client certificate this is.
+pub(crate) fn holder(certificate: &[u8]) -> Holder {
+    let unreadable = |error: &dyn std::fmt::Display| Holder {
+        names: Err(format!("the client certificate cannot be read: {error}")),
+        until: 0,
+    };
+    let certificate = match x509_cert::Certificate::from_der(certificate) {
+        Ok(certificate) => certificate,
+        Err(error) => return unreadable(&error),
+    };
+    let certificate = certificate.tbs_certificate();
+    let names = match certificate.get_extension::<SubjectAltName>() {
+        Ok(names) => names.map(|(_, SubjectAltName(names))| names).unwrap_or_default(),
+        Err(error) => return unreadable(&error),
+    };
+    let (mut uris, mut dns_names) = (Vec::new(), Vec::new());
+    for name in &names {
+        if let GeneralName::UniformResourceIdentifier(uri) = name {
+            uris.push(uri.as_str());
+        } else if let GeneralName::DnsName(name) = name {
+            dns_names.push(name.as_str());
         }
-        let until = certificate.validity().not_after.to_unix_duration().as_secs().cast_signed();
-        Self { name: name::of_certificate(uris, dns_names), until }
     }
+    let until = certificate.validity().not_after.to_unix_duration().as_secs().cast_signed();
+    Holder { names: name::all_of_certificate(uris, dns_names), until }
 }
 
 /// How a certificate is used.

@@ -25,6 +25,10 @@ pub use self::ranges::allowed;
 pub use self::settings::{DEFAULT_ORIGIN, Setting};
 pub use pactum_console::saved_text::{line_at, read_text, to_text};
 
+/// Begins a key that a running coordinator reports beside its settings, if a file has changed and cannot be used. The key
+/// ends with `identities` or `tls`, and its value is the cause.
+pub const RELOAD_FAILED: &str = "reload_failed.";
+
 /// Settings of one coordinator.
 ///
 /// Times never affect an outcome (law 6). A badly chosen one costs waiting time, not consistency.

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use pactum_console::identities::Holder;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -26,7 +27,6 @@ use tonic::Request;
 use tonic::transport::server::Connected;
 
 use crate::access::Place;
-use crate::certificate::{Holder, now};
 
 /// A connection must send this many bytes in time. A server needs them to tell HTTP/2 from HTTP/1.1, and only then do the
 /// limits of these protocols apply: pings, and 30 s for the head of a request.
@@ -97,11 +97,9 @@ pub(crate) fn peer_in(extensions: &http::Extensions) -> Option<SocketAddr> {
     extensions.get::<Peer>().map(|peer| peer.address)
 }
 
-/// The name in the client certificate of a request's connection, if it has exactly one. `None` if the certificate has
-/// expired since the connection was opened.
-pub(crate) fn certificate_in(extensions: &http::Extensions) -> Option<String> {
-    let holder = extensions.get::<Peer>()?.certificate.as_ref()?;
-    if holder.until < now() { None } else { holder.name.clone().ok() }
+/// Whose client certificate a request's connection has.
+pub(crate) fn holder_in(extensions: &http::Extensions) -> Option<Arc<Holder>> {
+    extensions.get::<Peer>()?.certificate.clone()
 }
 
 /// A connection of any transport, with or without TLS.
@@ -375,16 +373,5 @@ mod tests {
         guarded.write_all(b"answered").await.unwrap();
         let error = guarded.write_all(b"more").await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-    }
-
-    #[test]
-    fn an_expired_certificate_names_nobody_on_an_open_connection() {
-        for (until, name) in [(now() + 60, Some("olga".to_owned())), (now() - 60, None)] {
-            let holder = Holder { name: Ok("olga".to_owned()), until };
-            let peer = Peer::at(([127, 0, 0, 1], 1).into(), CancellationToken::new());
-            let mut extensions = http::Extensions::new();
-            extensions.insert(Peer { certificate: Some(Arc::new(holder)), ..peer });
-            assert_eq!(certificate_in(&extensions), name);
-        }
     }
 }

@@ -20,6 +20,7 @@ mod exposition;
 mod health;
 mod histogram;
 mod history;
+mod reloads;
 mod resources;
 mod scrape;
 mod shards;
@@ -34,6 +35,7 @@ use pactum_core::outcome::{Decision, HeuristicOutcome};
 
 pub(crate) use health::{Recovery, not_ready};
 pub(crate) use history::History;
+pub(crate) use reloads::Reloads;
 pub(crate) use resources::{Call, ResourceMeter};
 pub(crate) use scrape::{Monitoring, routes};
 pub(crate) use shards::{Ended, Phase, ShardMeter};
@@ -65,6 +67,7 @@ struct Counted {
     overruled: [AtomicU64; 2],
     /// When the first certificate expires, in seconds since 1970; the largest number if there is none.
     certificate_ends: AtomicU64,
+    reloads: Reloads,
 }
 
 impl Default for Counted {
@@ -85,6 +88,7 @@ impl Default for Counted {
             acts: Mutex::default(),
             overruled: Default::default(),
             certificate_ends: AtomicU64::new(u64::MAX),
+            reloads: Reloads::default(),
         }
     }
 }
@@ -208,6 +212,11 @@ impl Metrics {
     /// An operator ended a branch by hand, with this end.
     pub(crate) fn overruled(&self, end: Decision) {
         add(&self.0.overruled[usize::from(end == Decision::Abort)], 1);
+    }
+
+    /// The files that are read again.
+    pub(crate) fn reloads(&self) -> &Reloads {
+        &self.0.reloads
     }
 
     /// Reports when the first configured certificate expires, in seconds since 1970.

@@ -223,6 +223,22 @@ fn usable(config: &Config) -> Result<Named, ServeError> {
     Ok(Named { tls, identities })
 }
 
+/// Keeps the TLS files up to date, and lets the metrics report on all files that are read again.
+fn follow_files(
+    config: &Config,
+    tls: Option<tls::Files>,
+    identities: Option<&Arc<Identities>>,
+    metrics: &Metrics,
+    tasks: &Tasks,
+) -> Option<tls::Current> {
+    if let Some(identities) = identities {
+        metrics.reloads().follow(identities);
+    }
+    let tls = tls::Current::new(config, tls)?;
+    tasks.spawn(tls.clone().follow(metrics.clone()));
+    Some(tls)
+}
+
 impl Coordinator {
     /// Checks whether a coordinator could start with these settings, without using its log or binding its addresses.
     /// [`start`](Self::start) makes the same checks.
@@ -299,10 +315,7 @@ impl Coordinator {
             ..WriterConfig::default()
         };
         let metrics = Metrics::default();
-        let tls = tls::Current::new(&config, tls);
-        if let Some(tls) = &tls {
-            tasks.spawn(tls.clone().follow(metrics.clone()));
-        }
+        let tls = follow_files(&config, tls, identities.as_ref(), &metrics, &tasks);
         let writer = LogWriter::start_measured(Arc::clone(&log), writer_config, metrics.log_meter());
         let finisher = Finisher::start(Arc::clone(&log), FinisherConfig::default());
         let journal = Journal::start(Arc::clone(&log), writer, finisher, &tasks);

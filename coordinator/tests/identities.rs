@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use crate::common::{Node, Participant, config, soon};
+use crate::common::{Node, Participant, config, soon, until};
 use pactum_console::calls::needed;
 use pactum_console::identities::Identities;
 use pactum_coordinator::Config;
@@ -277,6 +277,50 @@ async fn streams_end_when_their_identity_is_removed_and_others_stay() {
     guarded.end().await;
 }
 
+/// Reads a stream until its error.
+async fn end_of<T>(mut stream: tonic::Streaming<T>) -> Status {
+    loop {
+        match soon("the end of the stream", stream.message()).await {
+            Ok(Some(_)) => {}
+            Ok(None) => panic!("the stream ended without a reason"),
+            Err(status) => return status,
+        }
+    }
+}
+
+#[tokio::test]
+async fn watches_and_waiting_pipelines_end_when_their_identity_is_removed() {
+    let guarded = Guarded::start(|_| {}).await;
+    let mut bank = guarded.speak_as("bank-a").participant("bank-a").await;
+    let id = guarded.begun().await;
+    let branches = vec![bank.enlist(&id, 1).await];
+    // It sends no more calls, and waits for the answer to a commit whose participant does not vote.
+    let timeout = Some(prost_types::Duration { seconds: 3600, nanos: 0 });
+    let commit = v1::CommitRequest { id: Some(id.clone()), branches, timeout, ..Default::default() };
+    let calls = vec![v1::PipelineCall { call_id: 1, call: Some(v1::pipeline_call::Call::Commit(commit)) }];
+    let calls = tokio_stream::iter([v1::PipelineRequest { calls }]);
+    let pipeline = guarded.speak_as("shop").application().pipeline(calls).await.unwrap().into_inner();
+    bank.prepare().await;
+    let mut admin = guarded.speak_as("vera").admin.clone();
+    let gid = Uuid::from_slice(&id.gid).unwrap().to_string();
+    let one = admin.watch_transaction(v1::WatchTransactionRequest { gid }).await.unwrap().into_inner();
+    let list = admin.watch_transactions(v1::WatchTransactionsRequest::default()).await.unwrap().into_inner();
+    guarded.speak_as("olga");
+    let mut stays =
+        admin.watch_transactions(v1::WatchTransactionsRequest::default()).await.unwrap().into_inner();
+
+    std::fs::write(guarded.file.path(), listed(&[WHO[1], WHO[2], WHO[5]])).unwrap();
+    for (status, name) in
+        [(end_of(one).await, "vera"), (end_of(list).await, "vera"), (end_of(pipeline).await, "shop")]
+    {
+        assert_eq!(status.code(), Code::Unauthenticated, "{status:?}");
+        assert!(status.message().contains(&format!("{name} was removed or changed")), "{status:?}");
+    }
+    guarded.speak_as("orders").application().begin(v1::BeginRequest::default()).await.unwrap();
+    while soon("the longer list", stays.message()).await.unwrap().unwrap().transactions.len() < 2 {}
+    guarded.node.coordinator.kill();
+}
+
 #[tokio::test]
 async fn one_identity_at_its_limits_leaves_room_for_others() {
     let guarded = Guarded::start(|config| {
@@ -300,6 +344,17 @@ async fn one_identity_at_its_limits_leaves_room_for_others() {
     assert_eq!(second.map(|_| ()).unwrap_err().code(), Code::ResourceExhausted);
     guarded.speak_as("bank-b").participant("bank-b").await;
     guarded.node.coordinator.kill();
+}
+
+#[tokio::test]
+async fn a_metric_says_that_the_changed_file_is_not_in_force() {
+    let guarded = Guarded::start(|_| {}).await;
+    for (text, value) in [("[[identity", 1), (&listed(&WHO), 0)] {
+        std::fs::write(guarded.file.path(), text).unwrap();
+        let sample = format!("pactum_reload_failed{{file=\"identities\"}} {value}");
+        until("the metric", async || guarded.node.coordinator.metrics().contains(&sample)).await;
+    }
+    guarded.end().await;
 }
 
 #[tokio::test]

@@ -201,3 +201,12 @@ groups:
           summary: "A certificate at {{ $labels.instance }} expires within two weeks"
           description: After that, TLS clients can no longer connect to the coordinator.
           runbook: docs/monitoring/runbooks.md#alert-pactum-certificate-expires
+
+      - alert: PactumReloadFailed
+        expr: pactum_reload_failed > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A change of {{ $labels.file }} at {{ $labels.instance }} is not in force"
+          description: Removed identities keep access, and the coordinator would not start with it.
+          runbook: docs/monitoring/runbooks.md#alert-pactum-reload-failed

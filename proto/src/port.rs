@@ -22,6 +22,29 @@ pub const SPEAKS_TLS: &str = "this port speaks TLS: its address begins with http
 /// The error if we spoke TLS.
 pub const SPEAKS_NO_TLS: &str = "this port does not speak TLS: its address begins with http://";
 
+/// What a coordinator's TLS alert in an error's text means. The handshake has succeeded for us by then, and the library reports only the
+/// alert's name.
+pub fn refused_certificate(problem: &str) -> Option<&'static str> {
+    const ALERTS: [(&str, &str); 5] = [
+        (
+            "CertificateExpired",
+            "the coordinator refused our certificate: it has expired, or is not valid yet",
+        ),
+        (
+            "UnknownCA",
+            "the coordinator refused our certificate: it does not know the authority that signed it",
+        ),
+        (
+            "UnsupportedCertificate",
+            "the coordinator refused our certificate: it is not for clients (extendedKeyUsage)",
+        ),
+        ("CertificateRequired", "the coordinator needs a client certificate"),
+        ("BadCertificate", "the coordinator refused our certificate: it is not valid"),
+    ];
+    let (_, alert) = problem.split_once("received fatal alert: ")?;
+    ALERTS.iter().find(|(name, _)| alert.starts_with(name)).map(|(_, meaning)| *meaning)
+}
+
 /// Whether the other side of a connection spoke TLS. Clones share it. An error of the connection does not tell
 /// this: it may be that of a write which failed because the other side had hung up.
 #[derive(Clone, Debug, Default)]

@@ -56,7 +56,11 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
             issue(&[], |params| params.distinguished_name.push(DnType::CommonName, "shop")),
             "no SPIFFE id and no DNS name",
         ),
-        ("two DNS names", issue(&["shop", "orders"], |_| {}), "more than one DNS name"),
+        (
+            "DNS names of no identity",
+            issue(&["shop", "orders"], |_| {}),
+            "certificate's name, shop or orders",
+        ),
         (
             "two URIs",
             issue(&[], |params| {

@@ -1,11 +1,12 @@
 //! Calls to the admin address of a running coordinator: the connection, the token, timeouts, and error messages.
 
 mod page;
+mod reloads;
+mod tls;
 mod token;
 
 use std::error::Error;
 use std::future::Future;
-use std::path::Path;
 use std::time::Duration;
 
 use http::StatusCode;
@@ -14,14 +15,14 @@ use pactum_proto::port::{Heard, Tcp};
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use serde::Deserialize;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, StableCode};
 use crate::global::Global;
-use crate::typed::{meant, unquoted};
+use crate::typed::unquoted;
 use token::Token;
 
 /// A client that sends the token, if there is one, with each call.
@@ -36,6 +37,8 @@ pub(crate) struct Admin {
     channel: Channel,
     token: Token,
     heard: Heard,
+    /// Why our client certificate is not valid now.
+    invalid: Option<String>,
 }
 
 /// The largest answer that is accepted, enough for the largest page.
@@ -73,12 +76,13 @@ impl Admin {
         };
         let mut endpoint =
             Endpoint::from_shared(server.clone()).map_err(|error| malformed().because(&error))?;
+        let mut invalid = None;
         endpoint = match (endpoint.uri().scheme_str(), endpoint.uri().host()) {
             (Some("http"), Some(_)) => endpoint,
             (Some("https"), Some(_)) => {
-                let tls = client_tls(global).await?;
+                invalid = tls::invalid_now(global);
                 endpoint
-                    .tls_config(tls)
+                    .tls_config(tls::client_tls(global).await?)
                     .map_err(|error| Failure::usage("the TLS files cannot be used").because(&error))?
             }
             _ => return Err(malformed()),
@@ -110,7 +114,8 @@ impl Admin {
                 let failure = Failure::new(Exit::CannotConnect, format!("no connection to {server}"));
                 return Err(match heard.mismatch() {
                     Some(mismatch) => failure.code(ErrorCode::CannotConnect).cause(mismatch),
-                    None => cannot_connect().because(&error),
+                    // It may not run at all, so only its alert counts.
+                    None => tls::refused(cannot_connect().because(&error), None),
                 });
             }
             Err(elapsed) => {
@@ -122,7 +127,7 @@ impl Admin {
         // A page of a thousand transactions with all their steps can exceed the default limit of 4 MiB.
         let client = AdminServiceClient::with_interceptor(channel.clone(), token.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        Ok(Self { client, timeout: global.timeout, server, channel, token, heard })
+        Ok(Self { client, timeout: global.timeout, server, channel, token, heard, invalid })
     }
 
     /// Waits for the answer to a call, at most for `--timeout`.
@@ -156,7 +161,12 @@ impl Admin {
     async fn page(&self, path: &str) -> Result<(StatusCode, String), Failure> {
         let asked = tokio::time::timeout(self.timeout, page::get(self.channel.clone(), &self.token, path));
         match asked.await {
-            Ok(answer) => answer.map_err(|problem| self.unreadable(path, problem)),
+            Ok(answer) => answer.map_err(|error| {
+                tls::refused(
+                    self.unreadable(path, error.to_string()).because(&*error),
+                    self.invalid.as_deref(),
+                )
+            }),
             Err(_elapsed) => Err(self.deadline(Effect::None)),
         }
     }
@@ -255,7 +265,8 @@ impl Admin {
             )
             .code(ErrorCode::OutcomeUnknown),
         };
-        failure.because(status).next("run the same command again: repeating it is safe")
+        let failure = failure.because(status).next("run the same command again: repeating it is safe");
+        tls::refused(failure, self.invalid.as_deref())
     }
 }
 
@@ -279,22 +290,4 @@ fn transport_error(status: &Status) -> bool {
         next = error.source();
     }
     false
-}
-
-async fn client_tls(global: &Global) -> Result<ClientTlsConfig, Failure> {
-    let Some(ca) = &global.tls_ca else {
-        return Err(Failure::usage("an https server needs --tls-ca")
-            .next("give the CA certificates (PEM) to verify the server with, by --tls-ca or PACTUM_TLS_CA"));
-    };
-    let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem(ca).await?));
-    if let (Some(cert), Some(key)) = (&global.tls_cert, &global.tls_key) {
-        tls = tls.identity(Identity::from_pem(pem(cert).await?, pem(key).await?));
-    }
-    Ok(tls)
-}
-
-async fn pem(path: &Path) -> Result<Vec<u8>, Failure> {
-    tokio::fs::read(meant(path))
-        .await
-        .map_err(|error| Failure::usage(format!("{} cannot be read", path.display())).because(&error))
 }

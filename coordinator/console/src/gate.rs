@@ -1,5 +1,5 @@
 //! Access control for the admin address: one layer in front of gRPC and pages. It adds an [`Operator`] to each request
-//! that it lets through.
+//! that it lets through. A call also gets its [`Admitted`], with which a stream must end.
 //!
 //! It checks in this order: the host name is ours ([`hosts`](super::hosts)); no page of another site sent the request;
 //! who sent it (a token, a session opened with one, or a client certificate; without a file of identities, anyone who
@@ -21,7 +21,7 @@ use tonic::Status;
 
 use super::calls::{self, Needed};
 use super::hosts::{self, Hosts};
-use super::identities::{Credential, Identities, Known};
+use super::identities::{Admitted, Credential, Holder, Identities, Known};
 use super::sessions::{Failures, Forms, SESSION_LASTS, Secret, Sessions};
 use crate::operator::{Operator, Role};
 
@@ -48,7 +48,8 @@ pub struct Access {
     pub advertised: Option<String>,
     /// Finds the peer's address among a request's extensions.
     pub peer: fn(&http::Extensions) -> Option<SocketAddr>,
-    /// The same for the name in the peer's client certificate, which the connection has checked.
+    /// The same for the name in the peer's client certificate, which the connection has checked. For certificates with
+    /// several names, and to notice that one expires, use [`Gate::with_holders`] instead.
     pub certificate: fn(&http::Extensions) -> Option<String>,
 }
 
@@ -61,6 +62,7 @@ pub struct Gate {
     tls: bool,
     peer: fn(&http::Extensions) -> Option<SocketAddr>,
     certificate: fn(&http::Extensions) -> Option<String>,
+    holder: fn(&http::Extensions) -> Option<Arc<Holder>>,
     sessions: Sessions,
     failures: Failures,
     forms: Forms,
@@ -78,8 +80,8 @@ pub(super) struct Visitor {
     pub(super) seal: String,
     /// Whether the user logged in, and so can log out.
     pub(super) session: bool,
-    /// Who was recognised without a session.
-    known: Option<Known>,
+    /// Who was recognised; `None` if nobody must be.
+    pub(super) admitted: Option<Admitted>,
 }
 
 impl Gate {
@@ -92,12 +94,19 @@ impl Gate {
             tls: access.tls,
             peer: access.peer,
             certificate: access.certificate,
+            holder: |_| None,
             sessions: Sessions::default(),
             failures: Failures::default(),
             forms: Forms::new(),
             cookie_suffix: access.bound.port().to_string(),
             loopback: access.bound.ip().is_loopback(),
         }
+    }
+
+    /// Sets how to find the peer's client certificate among a request's extensions.
+    #[must_use]
+    pub fn with_holders(self, holder: fn(&http::Extensions) -> Option<Arc<Holder>>) -> Self {
+        Self { holder, ..self }
     }
 
     /// The address that a request came from.
@@ -149,12 +158,8 @@ impl Gate {
 
     /// Whether the browser still has access. Its session may have ended meanwhile, or its identity changed.
     pub(super) fn still_lets_in(&self, headers: &HeaderMap, visitor: &Visitor) -> bool {
-        self.identities.as_ref().is_none_or(|identities| {
-            visitor
-                .known
-                .as_ref()
-                .map_or_else(|| self.session(headers).is_some(), |known| identities.still_knows(known))
-        })
+        visitor.admitted.as_ref().and_then(Admitted::lapsed).is_none()
+            && (!visitor.session || self.session(headers).is_some())
     }
 
     fn failed(&self, peer: IpAddr, now: Instant) {
@@ -190,20 +195,27 @@ impl Gate {
             .and_then(|(_, value)| Secret::from_text(value))
     }
 
-    fn session(&self, headers: &HeaderMap) -> Option<(Secret, Known)> {
+    fn session(&self, headers: &HeaderMap) -> Option<(Secret, Admitted)> {
         let secret = self.held(headers, "session")?;
         let hash = self.sessions.token(&secret, Instant::now())?;
-        let known = self.identities.as_ref()?.by_hash(&hash)?;
-        known.identity.role.is_some().then_some((secret, known))
+        let identities = self.identities.as_ref()?;
+        let known = identities.by_hash(&hash)?;
+        known.identity.role.is_some().then(|| (secret, identities.admitted(known)))
     }
 
-    /// Who sent a request, by a token in its header or else by the certificate of its connection.
-    fn known(&self, request: &Request) -> Option<Known> {
-        let identities = self.identities.as_ref()?;
-        match bearer(request.headers()) {
-            Some(token) => identities.by_token(token),
-            None => identities.by_certificate(&(self.certificate)(request.extensions())?),
-        }
+    /// Who sent a request, or why that is not known. `None` without identities.
+    fn recognise(&self, request: &Request) -> Result<Option<Admitted>, String> {
+        let Some(identities) = &self.identities else { return Ok(None) };
+        let holder = (self.holder)(request.extensions()).or_else(|| {
+            let name = (self.certificate)(request.extensions())?;
+            Some(Arc::new(Holder { names: Ok(vec![name]), until: i64::MAX }))
+        });
+        identities.admit(bearer(request.headers()), holder.as_ref()).map(Some)
+    }
+
+    /// Why the client certificate of a connection is not recognised; `None` if it is, or if there is none.
+    pub(super) fn refused_certificate(&self, extensions: &http::Extensions) -> Option<String> {
+        self.identities.as_ref()?.admit(None, Some(&(self.holder)(extensions)?)).err()
     }
 
     fn role(&self, role: Role) -> Role {
@@ -222,8 +234,8 @@ impl Gate {
         }
     }
 
-    /// Checks whether a gRPC call is allowed. Returns its operator.
-    fn admit_call(&self, request: &Request, known_host: bool) -> Result<Option<Operator>, Status> {
+    /// Checks whether a gRPC call is allowed. Adds its operator to the request.
+    fn admit_call(&self, request: &mut Request, known_host: bool) -> Result<(), Status> {
         let denied = |message: &str| public::status(ErrorCode::PermissionDenied, message, None);
         let headers = request.headers();
         // Only browsers send these headers, and our pages never call gRPC.
@@ -232,41 +244,30 @@ impl Gate {
             return Err(denied("calls from web pages are refused"));
         }
         let needed = match calls::needed(request.uri().path()) {
-            Some(Needed::Nothing) => return Ok(None),
+            Some(Needed::Nothing) => return Ok(()),
             Some(Needed::Identity) => Role::Viewer,
             Some(Needed::Role(role)) => role,
             Some(Needed::Application | Needed::Participant) | None => {
                 // The router answers requests for paths that do not exist.
-                return match &self.identities {
-                    Some(_) if self.known(request).is_none() => Err(unauthenticated()),
-                    _ => Ok(None),
-                };
+                return self.recognise(request).map(drop).map_err(|why| unauthenticated(&why));
             }
         };
         let peer = self.peer(request.extensions());
-        let known = match &self.identities {
-            Some(_) => {
-                let known = self.known(request);
-                if known.is_none()
-                    && headers.contains_key(header::AUTHORIZATION)
-                    && let Some(peer) = peer
-                {
-                    self.failed(peer.ip(), Instant::now());
-                }
-                Some(known.ok_or_else(unauthenticated)?)
+        let admitted = self.recognise(request).map_err(|why| {
+            if let Some(peer) = peer.filter(|_| headers.contains_key(header::AUTHORIZATION)) {
+                self.failed(peer.ip(), Instant::now());
             }
-            None if self.loopback && !known_host => {
-                return Err(denied(
-                    "the call is addressed to a host name that this coordinator does not have",
-                ));
-            }
-            None => None,
-        };
-        let has_role = known.as_ref().is_none_or(|known| known.identity.role.is_some());
-        let operator = self.operator(known.as_ref(), peer, "grpc");
+            unauthenticated(&why)
+        })?;
+        if admitted.is_none() && self.loopback && !known_host {
+            return Err(denied("the call is addressed to a host name that this coordinator does not have"));
+        }
+        let known = admitted.as_ref().map(Admitted::known);
+        let has_role = known.is_none_or(|known| known.identity.role.is_some());
+        let operator = self.operator(known, peer, "grpc");
         if !has_role || operator.role < needed {
             let why = if !has_role {
-                "this identity has no role on the admin address"
+                NO_ROLE
             } else if self.read_only {
                 "the admin address is read-only"
             } else {
@@ -281,7 +282,11 @@ impl Gate {
             );
             return Err(denied(why));
         }
-        Ok(Some(operator))
+        request.extensions_mut().insert(operator);
+        if let Some(admitted) = admitted {
+            request.extensions_mut().insert(admitted);
+        }
+        Ok(())
     }
 }
 
@@ -293,6 +298,8 @@ pub(super) enum LoginError {
     TooOften,
 }
 
+const NO_ROLE: &str = "this identity has no role on the admin address";
+
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 fn bearer(headers: &HeaderMap) -> Option<&str> {
@@ -300,10 +307,11 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-fn unauthenticated() -> Status {
-    let message =
-        "the admin address needs a token (authorization: Bearer …), or a client certificate that is listed";
-    public::status(ErrorCode::Unauthenticated, message, None)
+const WAYS_IN: &str =
+    "the admin address needs a token (authorization: Bearer …), or a client certificate that is listed";
+
+fn unauthenticated(why: &str) -> Status {
+    public::status(ErrorCode::Unauthenticated, format!("{why}; {WAYS_IN}"), None)
 }
 
 /// Whether a request that changes something came from a page of that host. Browsers say so in at least one of two
@@ -327,27 +335,25 @@ pub(super) async fn guard(State(gate): State<Arc<Gate>>, request: Request, next:
     let authority = hosts::authority(&parts);
     let known_host = authority.as_ref().is_some_and(|authority| gate.hosts.is_ours(authority));
     let mut request = Request::from_parts(parts, body);
-    let path = request.uri().path();
-    if calls::is_call(path) {
-        return match gate.admit_call(&request, known_host) {
-            Ok(operator) => {
-                if let Some(operator) = operator {
-                    request.extensions_mut().insert(operator);
-                }
-                next.run(request).await
-            }
+    if calls::is_call(request.uri().path()) {
+        return match gate.admit_call(&mut request, known_host) {
+            Ok(()) => next.run(request).await,
             Err(status) => status.into_http::<Body>(),
         };
     }
     // Probes use any host name, and learn nothing but the health.
-    if path.starts_with("/health/") {
+    if request.uri().path().starts_with("/health/") {
         return next.run(request).await;
     }
-    let known = gate.known(&request).filter(|known| known.identity.role.is_some());
+    let admitted = gate.recognise(&request).and_then(|admitted| match admitted {
+        Some(admitted) if admitted.known().identity.role.is_none() => Err(NO_ROLE.to_owned()),
+        admitted => Ok(admitted),
+    });
+    let is_by_token = matches!(&admitted, Ok(Some(admitted)) if admitted.known().is_by_token());
     let host = match authority {
         // A foreign page cannot know a token, so a request with a valid one is not forged. Browsers add certificates by
         // themselves.
-        Some(authority) if known_host || known.as_ref().is_some_and(Known::is_by_token) => authority,
+        Some(authority) if known_host || is_by_token => authority,
         other => return misdirected(other.as_ref().map_or("", |authority| authority.as_str())),
     };
     let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
@@ -357,7 +363,7 @@ pub(super) async fn guard(State(gate): State<Arc<Gate>>, request: Request, next:
             "this request came from a page of another site and was refused\n",
         );
     }
-    let mut response = match enter(&gate, known, &mut request) {
+    let mut response = match enter(&gate, admitted, &mut request) {
         Ok(set_cookie) => {
             let request = match collected(request, changes).await {
                 Ok(request) => request,
@@ -378,18 +384,16 @@ pub(super) async fn guard(State(gate): State<Arc<Gate>>, request: Request, next:
 /// Identifies the user. Also returns a cookie to set, if the browser has none to bind forms to.
 fn enter(
     gate: &Gate,
-    known: Option<Known>,
+    admitted: Result<Option<Admitted>, String>,
     request: &mut Request,
 ) -> Result<Option<HeaderValue>, Box<Response>> {
     let session = gate.session(request.headers());
     let is_session = session.is_some();
-    let (held, known, by_itself) = match (session, known) {
-        (Some((secret, known)), _) => (Some(secret), Some(known), None),
-        (None, known) => (gate.held(request.headers(), "form"), known.clone(), known),
+    let (held, admitted) = match (session, admitted) {
+        (Some((secret, admitted)), _) => (Some(secret), Some(admitted)),
+        (None, Err(why)) if !is_open(request.uri().path()) => return Err(Box::new(ask_in(request, &why))),
+        (None, admitted) => (gate.held(request.headers(), "form"), admitted.ok().flatten()),
     };
-    if gate.asks() && known.is_none() && !is_open(request.uri().path()) {
-        return Err(Box::new(ask_in(request)));
-    }
     let (held, set_cookie) = if let Some(held) = held {
         (held, None)
     } else {
@@ -397,9 +401,10 @@ fn enter(
         let cookie = gate.cookie("form", drawn.as_str(), SESSION_LASTS);
         (drawn, Some(cookie))
     };
-    let operator = gate.operator(known.as_ref(), gate.peer(request.extensions()), "console");
+    let operator =
+        gate.operator(admitted.as_ref().map(Admitted::known), gate.peer(request.extensions()), "console");
     let seal = gate.forms.seal(&held);
-    let visitor = Visitor { operator, seal, session: is_session, known: by_itself };
+    let visitor = Visitor { operator, seal, session: is_session, admitted };
     request.extensions_mut().insert(visitor);
     // Only pages contain forms.
     let page = !request.uri().path().starts_with("/assets/") && request.uri().path() != "/metrics";
@@ -407,14 +412,14 @@ fn enter(
 }
 
 /// Sends browsers to the login page; tells programs what is missing.
-fn ask_in(request: &Request) -> Response {
+fn ask_in(request: &Request, why: &str) -> Response {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     if request.method() == Method::GET && accept.is_some_and(|accept| accept.contains("text/html")) {
         let next = request.uri().path_and_query().map_or("/", |path| path.as_str());
         let next = super::link::encode(next);
         return Redirect::to(&format!("/login?next={next}")).into_response();
     }
-    let mut response = plain(StatusCode::UNAUTHORIZED, "a token is needed: authorization: Bearer …\n");
+    let mut response = plain(StatusCode::UNAUTHORIZED, format!("{why}; {WAYS_IN}\n"));
     response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     response
 }

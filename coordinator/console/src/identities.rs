@@ -3,7 +3,7 @@
 //! ```toml
 //! [[identity]]
 //! name = "shop"
-//! certificate = "spiffe://example.org/shop" # the one SPIFFE id, or else the one DNS name, of its certificate
+//! certificate = "spiffe://example.org/shop" # the SPIFFE id, or else a DNS name, of its certificate
 //! application = true                        # may begin, commit and abort transactions of its own
 //! resources = ["orders", "stock"]           # may answer for these as a participant
 //!
@@ -17,9 +17,10 @@
 //! `[[token]]` is an older name for the same table, with a token and a role.
 //!
 //! The file is read at start, and again when it changes. An identity that was removed is refused from the next request
-//! on, and its sessions and streams end. If the changed file is invalid, an error is logged and the old content stays
-//! valid, so that a typing error does not lock everyone out.
+//! on, and its sessions and streams end. If the changed file is invalid, the old content stays valid, so that a
+//! typing error does not lock everyone out. [`Identities::problem`] then says why, until the file is valid again.
 
+mod admitted;
 mod file;
 pub mod name;
 
@@ -31,6 +32,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
+pub use self::admitted::{Admitted, Holder};
 pub use self::file::IdentitiesError;
 use self::file::{read, warn_of_mode};
 use crate::operator::Role;
@@ -114,6 +116,7 @@ pub struct Identities {
     now: RwLock<Arc<[Arc<Identity>]>>,
     /// The marks of all applications since the start. A transaction stays its owner's after that was removed.
     marks: RwLock<BTreeSet<[u8; 3]>>,
+    problem: RwLock<Option<String>>,
 }
 
 impl Identities {
@@ -128,7 +131,12 @@ impl Identities {
         if all.is_empty() {
             tracing::warn!(path = %path.display(), "there is no identity in the file: nobody is let in");
         }
-        let this = Arc::new(Self { path: path.to_owned(), now: RwLock::default(), marks: RwLock::default() });
+        let this = Arc::new(Self {
+            path: path.to_owned(),
+            now: RwLock::default(),
+            marks: RwLock::default(),
+            problem: RwLock::default(),
+        });
         this.set(all);
         let watched = Arc::downgrade(&this);
         let watch = move || {
@@ -152,17 +160,31 @@ impl Identities {
             return;
         }
         seen.read = stamp;
-        match read(&self.path) {
+        let problem = match read(&self.path) {
             Ok(all) => {
                 tracing::info!(path = %self.path.display(), identities = all.len(), "the identities were read again");
                 warn_of_mode(&self.path);
                 self.set(all);
+                None
             }
             Err(error) => {
-                let why = std::error::Error::source(&error).map(ToString::to_string);
-                tracing::error!(%error, why, "the identities cannot be read again: the previous ones stay valid");
+                let problem = match std::error::Error::source(&error) {
+                    Some(why) => format!("{error}: {why}"),
+                    None => error.to_string(),
+                };
+                tracing::error!(
+                    error = problem,
+                    "the identities cannot be read again: the previous ones stay valid"
+                );
+                Some(problem)
             }
-        }
+        };
+        *self.problem.write().unwrap_or_else(PoisonError::into_inner) = problem;
+    }
+
+    /// Why the file as it is now cannot be used; `None` if it is in force.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn set(&self, all: Arc<[Arc<Identity>]>) {

@@ -388,6 +388,14 @@ impl Monitoring {
             "When the first of the certificates that are set expires, in seconds since 1970; 0 without TLS.",
             if certificate_ends == u64::MAX { 0.0 } else { to_float(certificate_ends) },
         )?;
+        page.gauges(
+            "pactum_reload_failed",
+            "Whether a file has changed and cannot be used, so that its previous content is still in force.",
+            self.metrics
+                .reloads()
+                .problems()
+                .map(|(file, problem)| ([("file", file)], flag(problem.is_some()))),
+        )?;
         let log = self.journal.log.kind();
         page.gauges(
             "pactum_build_info",

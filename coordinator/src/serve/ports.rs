@@ -23,7 +23,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use super::{Fatal, ServeError, tls};
 use crate::access;
 use crate::config::Config;
-use crate::connection::{Connections, Limits, Socket, certificate_in, peer_in};
+use crate::connection::{Connections, Limits, Socket, holder_in, peer_in};
 use crate::service::UNARY_BYTES_MAX;
 use crate::service::admin::Admin;
 use crate::service::participants::Participants;
@@ -164,9 +164,9 @@ pub(super) fn gate(config: &Config, bound: SocketAddr, identities: Option<Arc<Id
         hosts: config.admin_hosts.clone(),
         advertised: config.advertise.clone(),
         peer: peer_in,
-        certificate: certificate_in,
+        certificate: |_| None,
     };
-    Gate::new(&access)
+    Gate::new(&access).with_holders(holder_in)
 }
 
 /// Limit of a request's headers. Ours have a few hundred bytes.

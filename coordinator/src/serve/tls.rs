@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 
 use super::ServeError;
-use crate::certificate::{self, Certificate, Holder, Purpose};
+use crate::certificate::{self, Certificate, Purpose};
 use crate::config::{Config, Tls, to_text};
 use crate::connection::{Connection, Connections};
 use crate::journal::chain;
@@ -124,16 +124,24 @@ impl Current {
             tokio::time::sleep(LOOK_AGAIN).await;
             looks += 1;
             let stamps = self.stamps();
-            if stamps != seen {
+            if stamps == seen {
+                // A link may lead to the previous files again.
+                failures = 0;
+                metrics.reloads().tls_read(None);
+            } else {
                 match Files::of(&self.files, self.tokens) {
                     Ok(files) => {
                         *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(files);
                         tracing::info!("the TLS files were read again");
                         (seen, failures, looks) = (stamps, 0, WARN_AGAIN);
+                        metrics.reloads().tls_read(None);
                     }
                     Err(error) => {
                         failures = failures.saturating_add(1);
                         // A certificate and its key are replaced one after the other.
+                        if failures >= 3 {
+                            metrics.reloads().tls_read(Some(chain(&error)));
+                        }
                         if failures == 3 {
                             tracing::error!(
                                 error = %chain(&error),
@@ -198,7 +206,7 @@ async fn shake_hands(
     match acceptor.accept(connection).into_fallible().await {
         Ok(stream) => {
             let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let holder = certificate.map(|certificate| Holder::of(certificate));
+            let holder = certificate.map(|certificate| certificate::holder(certificate));
             Ok(Connection::secured(peer, stream, holder, within))
         }
         Err((error, mut connection)) => {

@@ -97,7 +97,8 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::WatchTransactionRequest>,
     ) -> Result<Response<Self::WatchTransactionStream>, Status> {
-        Ok(Response::new(self.watch_one(&request.into_inner().gid).await?))
+        let states = self.watch_one(&request.get_ref().gid).await?;
+        Ok(Response::new(watch::while_admitted(states, &request)))
     }
 
     async fn get_waiting(
@@ -112,7 +113,7 @@ impl AdminService for Admin {
         &self,
         _request: Request<v1::GetConfigRequest>,
     ) -> Result<Response<v1::GetConfigResponse>, Status> {
-        Ok(Response::new(config::told(&self.settings)))
+        Ok(Response::new(config::told(&self.settings, self.metrics.reloads())))
     }
 
     async fn get_history(
@@ -170,7 +171,8 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::WatchTransactionsRequest>,
     ) -> Result<Response<Self::WatchTransactionsStream>, Status> {
-        Ok(Response::new(self.watch_list(request.into_inner()).await?))
+        let states = self.watch_list(request.get_ref().clone()).await?;
+        Ok(Response::new(watch::while_admitted(states, &request)))
     }
 
     async fn list_participants(

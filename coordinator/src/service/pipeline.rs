@@ -2,8 +2,6 @@
 //!
 //! `in_flight.rs` limits the calls in flight.
 
-use std::pin::pin;
-
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use pactum_core::coordinator::RequestId;
@@ -55,38 +53,36 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    async fn serve(self, mut inbound: Streaming<Frame>) {
+    async fn serve(self, inbound: Streaming<Frame>) {
+        // A pipeline also ends while it waits for room, or for its last answers.
+        let error = tokio::select! {
+            biased;
+            denied = access::ended(self.caller.as_ref()) => Some(denied),
+            result = self.converse(inbound) => result.err(),
+        };
+        self.outbox.close(error);
+    }
+
+    async fn converse(&self, mut inbound: Streaming<Frame>) -> Result<(), ServiceError> {
         let mut standing = self.transactions.lifecycle.subscribe();
         let mut open = self.welcome(&standing.borrow_and_update());
-        let mut error = None;
-        let mut ended = pin!(access::ended(self.caller.as_ref()));
         while open {
             tokio::select! {
-                denied = &mut ended => {
-                    error = Some(denied);
-                    open = false;
-                }
                 Ok(()) = standing.changed() => {
                     open = self.welcome(&standing.borrow_and_update());
                 }
-                batch = inbound.message() => match batch {
-                    Ok(Some(batch)) => {
-                        error = self.batch(&batch).await.err();
-                        open = error.is_none() && !self.outbox.is_closed();
+                batch = inbound.message() => match batch.map_err(|status| ServiceError::from_stream(&status))? {
+                    Some(batch) => {
+                        self.batch(&batch).await?;
+                        open = !self.outbox.is_closed();
                     }
-                    Ok(None) => open = false,
-                    Err(status) => {
-                        error = Some(ServiceError::from_stream(&status));
-                        open = false;
-                    }
+                    None => open = false,
                 },
             }
         }
-        if error.is_none() {
-            // The application sends no more calls. Those in flight are still answered.
-            self.answered().await;
-        }
-        self.outbox.close(error);
+        // The application sends no more calls. Those in flight are still answered.
+        self.answered().await;
+        Ok(())
     }
 
     async fn answered(&self) {

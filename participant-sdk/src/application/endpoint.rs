@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::HeaderValue;
-use pactum_proto::port::{Heard, Tcp};
+use pactum_proto::port::{Heard, Tcp, refused_certificate};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::connector::Connector;
@@ -257,29 +257,6 @@ fn secured(endpoint: Endpoint, tls: &Tls) -> Result<(Endpoint, Option<HeaderValu
         .tls_config(tls.config()?)
         .map_err(|error| ConnectError::InvalidTls { problem: chain(&error) })?;
     Ok((endpoint, tls.authorization()?))
-}
-
-/// What a coordinator's TLS alert means. The handshake has succeeded for us by then, and the library reports only the
-/// alert's name.
-fn refused_certificate(problem: &str) -> Option<&'static str> {
-    const ALERTS: [(&str, &str); 5] = [
-        (
-            "CertificateExpired",
-            "the coordinator refused our certificate: it has expired, or is not valid yet",
-        ),
-        (
-            "UnknownCA",
-            "the coordinator refused our certificate: it does not know the authority that signed it",
-        ),
-        (
-            "UnsupportedCertificate",
-            "the coordinator refused our certificate: it is not for clients (extendedKeyUsage)",
-        ),
-        ("CertificateRequired", "the coordinator needs a client certificate"),
-        ("BadCertificate", "the coordinator refused our certificate: it is not valid"),
-    ];
-    let (_, alert) = problem.split_once("received fatal alert: ")?;
-    ALERTS.iter().find(|(name, _)| alert.starts_with(name)).map(|(_, meaning)| *meaning)
 }
 
 /// An error and all its causes in one line, since a transport's own text says little.

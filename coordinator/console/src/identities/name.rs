@@ -1,4 +1,4 @@
-//! The name in a client certificate: one SPIFFE id or, without any, one DNS name. It is compared as a whole.
+//! The names in a client certificate: one SPIFFE id or, without any, its DNS names. Each is compared as a whole.
 
 /// Longest SPIFFE id (SPIFFE-ID, section 2.3).
 const SPIFFE_BYTES_MAX: usize = 2048;
@@ -20,7 +20,41 @@ pub fn read(text: &str) -> Result<String, String> {
     }
 }
 
-/// The name that a certificate gives its holder, from its alternative names.
+/// The names that a certificate gives its holder, from its alternative names. DNS names that no identity can have, such
+/// as those with `*`, are left out.
+///
+/// # Errors
+/// There is none, or more than one URI. The text says why.
+pub fn all_of_certificate<'a>(
+    uris: impl IntoIterator<Item = &'a str>,
+    dns_names: impl IntoIterator<Item = &'a str>,
+) -> Result<Vec<String>, String> {
+    let mut uris = uris.into_iter();
+    match (uris.next(), uris.next()) {
+        (Some(_), Some(_)) => {
+            return Err("the certificate has more than one URI, so it is no SPIFFE identity".to_owned());
+        }
+        (Some(uri), None) => {
+            return read(uri).map(|id| vec![id]).map_err(|why| format!("the certificate's URI {why}"));
+        }
+        (None, _) => {}
+    }
+    let mut problem =
+        "the certificate has no SPIFFE id and no DNS name (subjectAltName); its common name does not count"
+            .to_owned();
+    let mut names = Vec::new();
+    for name in dns_names {
+        match read(name) {
+            // A DNS name never stands for a SPIFFE id.
+            Ok(name) if name.contains(':') || names.contains(&name) => {}
+            Ok(name) => names.push(name),
+            Err(why) => problem = format!("the certificate's DNS name {why}"),
+        }
+    }
+    if names.is_empty() { Err(problem) } else { Ok(names) }
+}
+
+/// As [`all_of_certificate`], for a certificate with one name.
 ///
 /// # Errors
 /// There is none, or more than one. The text says why.
@@ -28,22 +62,9 @@ pub fn of_certificate<'a>(
     uris: impl IntoIterator<Item = &'a str>,
     dns_names: impl IntoIterator<Item = &'a str>,
 ) -> Result<String, String> {
-    let (mut uris, mut dns_names) = (uris.into_iter(), dns_names.into_iter());
-    match (uris.next(), uris.next()) {
-        (Some(_), Some(_)) => {
-            return Err("the certificate has more than one URI, so it is no SPIFFE identity".to_owned());
-        }
-        (Some(uri), None) => return read(uri).map_err(|why| format!("the certificate's URI {why}")),
-        (None, _) => {}
-    }
-    match (dns_names.next(), dns_names.next()) {
-        (Some(name), None) => read(name).map_err(|why| format!("the certificate's DNS name {why}")),
-        (Some(_), Some(_)) => Err("the certificate has more than one DNS name, and no SPIFFE id".to_owned()),
-        (None, _) => {
-            Err("the certificate has no SPIFFE id and no DNS name (subjectAltName); its common name \
-                          does not count"
-                .to_owned())
-        }
+    match <[String; 1]>::try_from(all_of_certificate(uris, dns_names)?) {
+        Ok([name]) => Ok(name),
+        Err(_several) => Err("the certificate has more than one DNS name, and no SPIFFE id".to_owned()),
     }
 }
 

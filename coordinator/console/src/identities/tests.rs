@@ -164,3 +164,25 @@ fn one_token_replaces_another_without_a_gap() {
     look_again(&identities);
     assert!(!identities.still_knows(&old) && identities.by_token(OTHER).is_some());
 }
+
+#[test]
+fn a_certificate_counts_while_it_is_valid_and_names_exactly_one_identity() {
+    let with = |names: &[&str]| {
+        let table =
+            |name| format!("[[identity]]\nname = \"{name}\"\ncertificate = \"{name}\"\nrole = \"viewer\"\n");
+        names.iter().map(table).collect::<Vec<_>>().concat()
+    };
+    let file = written(&with(&["shop.prod"]));
+    let identities = Identities::open(file.path()).unwrap();
+    let names = name::all_of_certificate([], ["shop", "*.shop", "shop.prod", "Shop.Prod", SPIFFE]);
+    assert_eq!(names.as_ref().unwrap(), &["shop", "shop.prod"]);
+    let holder = Arc::new(Holder { names, until: i64::MAX });
+    let admitted = identities.admit(None, Some(&holder)).unwrap();
+    assert_eq!((admitted.known().identity.name.as_str(), admitted.lapsed()), ("shop.prod", None));
+    // On a connection that was opened in time.
+    let expired = Arc::new(Holder { until: 1, ..Holder::clone(&holder) });
+    assert!(identities.admit(None, Some(&expired)).unwrap_err().contains("has expired"));
+    std::fs::write(file.path(), with(&["shop.prod", "shop"])).unwrap();
+    look_again(&identities);
+    assert!(admitted.lapsed().unwrap().contains("more than one identity: shop and shop.prod"));
+}

@@ -14,6 +14,7 @@ use tonic::Status;
 
 use super::{Frame, failed, render};
 use crate::gate::Visitor;
+use crate::identities::Admitted;
 use crate::live::Live;
 use crate::sessions::hex;
 use crate::{Console, json, link, text};
@@ -124,6 +125,10 @@ fn all(
         let (console, visitor) = (console.clone(), visitor.clone());
         async move {
             let Some(after) = after else { return Ok(None) };
+            // The reader sets the pace, so this can last as long as any other stream.
+            if let Some(why) = visitor.admitted.as_ref().and_then(Admitted::lapsed) {
+                return Err(Status::unauthenticated(why));
+            }
             let request = v1::ListAuditRequest { page_size: READ, after: Some(after), before: None };
             let entries = console.service.list_audit(visitor.ask(request)).await?.into_inner().entries;
             let next = entries.last().map(|last| last.number);

@@ -25,23 +25,26 @@ pub(super) struct LoginQuery {
 struct Page {
     frame: Frame,
     next: String,
-    problem: &'static str,
+    problem: String,
 }
 
 pub(super) async fn page(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
     Query(query): Query<LoginQuery>,
+    request: Request,
 ) -> Response {
     if !console.gate.asks() || visitor.session {
         return Redirect::to(own_path(&query.next)).into_response();
     }
-    show(&console, &visitor, query.next, "")
+    let refused = console.gate.refused_certificate(request.extensions());
+    let problem = refused.map(|why| format!("Your certificate was refused: {why}.")).unwrap_or_default();
+    show(&console, &visitor, query.next, &problem)
 }
 
-fn show(console: &Console, visitor: &Visitor, next: String, problem: &'static str) -> Response {
+fn show(console: &Console, visitor: &Visitor, next: String, problem: &str) -> Response {
     let frame = Frame::still(console, visitor, "", "Log in");
-    render(&Page { frame, next, problem })
+    render(&Page { frame, next, problem: problem.to_owned() })
 }
 
 #[derive(Deserialize)]

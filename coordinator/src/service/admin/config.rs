@@ -2,17 +2,23 @@
 
 use pactum_proto::v1;
 
-use crate::config::Setting;
+use crate::config::{RELOAD_FAILED, Setting};
+use crate::metrics::Reloads;
 
-/// The settings as a message. They do not change while a coordinator runs.
-pub(super) fn told(settings: &[Setting]) -> v1::GetConfigResponse {
-    let settings = settings
-        .iter()
-        .map(|setting| v1::Setting {
-            key: setting.key.clone(),
-            value: setting.value.clone(),
-            origin: setting.origin.clone(),
+/// The settings as a message. They do not change while a coordinator runs, but the files that they name may. Those that
+/// are not in force come first.
+pub(super) fn told(settings: &[Setting], reloads: &Reloads) -> v1::GetConfigResponse {
+    let failed = reloads.problems().into_iter().filter_map(|(file, problem)| {
+        Some(v1::Setting {
+            key: format!("{RELOAD_FAILED}{file}"),
+            value: problem?,
+            origin: "reload".to_owned(),
         })
-        .collect();
-    v1::GetConfigResponse { settings }
+    });
+    let settings = settings.iter().map(|setting| v1::Setting {
+        key: setting.key.clone(),
+        value: setting.value.clone(),
+        origin: setting.origin.clone(),
+    });
+    v1::GetConfigResponse { settings: failed.chain(settings).collect() }
 }

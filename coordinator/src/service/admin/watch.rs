@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
+use pactum_console::identities::Admitted;
 use pactum_core::coordinator::Event;
 use pactum_core::id::Gid;
 use pactum_proto::v1;
 use tokio::time::MissedTickBehavior;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::find::Listing;
 use super::{Admin, show};
 use crate::error::ServiceError;
-use crate::wire;
+use crate::{access, wire};
 
 /// Interval of the looks at a watched transaction. A look costs its shard some microseconds.
 const WATCH_LOOK: Duration = Duration::from_millis(50);
@@ -139,6 +140,26 @@ impl Admin {
             };
         }
     }
+}
+
+/// Ends a stream with an error as soon as the sender of the request is no longer let in. States that wait are dropped.
+pub(super) fn while_admitted<T: Send + 'static, R>(
+    states: BoxStream<'static, Result<T, Status>>,
+    request: &Request<R>,
+) -> BoxStream<'static, Result<T, Status>> {
+    let Some(admitted) = request.extensions().get::<Admitted>().cloned() else { return states };
+    let next = |open: Option<(BoxStream<'static, Result<T, Status>>, Admitted)>| async move {
+        let (mut states, admitted) = open?;
+        let state = tokio::select! {
+            why = admitted.ended() => Err(why),
+            state = states.next() => Ok(state?),
+        };
+        Some(match state.and_then(|state| admitted.lapsed().map_or(Ok(state), Err)) {
+            Ok(state) => (state, Some((states, admitted))),
+            Err(why) => (Err(access::unknown(why).into()), None),
+        })
+    };
+    stream::unfold(Some((states, admitted)), next).boxed()
 }
 
 /// Whether two looks at a list differ in more than elapsed time.

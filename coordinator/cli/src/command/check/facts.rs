@@ -16,6 +16,8 @@ pub(super) struct Facts {
     pub(super) waiting: Result<v1::GetWaitingResponse, String>,
     /// Resources with an attached participant.
     pub(super) resources: Result<BTreeSet<String>, String>,
+    /// Files that have changed and are not in force.
+    pub(super) failed_reloads: Result<Vec<String>, String>,
 }
 
 impl Facts {
@@ -31,6 +33,7 @@ impl Facts {
         let resources = participants
             .map(|told| told.participants.into_iter().map(|one| one.resource).collect())
             .map_err(|failure| failure.line());
-        Ok(Self { status: StatusView::from(info), waiting, resources })
+        let failed_reloads = admin.failed_reloads().await.map_err(|failure| failure.line());
+        Ok(Self { status: StatusView::from(info), waiting, resources, failed_reloads })
     }
 }

@@ -102,6 +102,7 @@ pub(super) fn judge(facts: &Facts, limits: &Thresholds) -> Vec<Item> {
         Err(why) => items.push(item("transactions", Level::Unknown, why.clone())),
     }
     items.push(participants(facts, limits));
+    items.extend(files(facts));
     items
 }
 
@@ -262,6 +263,15 @@ fn participants(facts: &Facts, limits: &Thresholds) -> Item {
     item("participants", level, text).count("resources_attached", count)
 }
 
+/// `None` if no problem is reported. Older coordinators report none, so that is not shown as a result.
+fn files(facts: &Facts) -> Option<Item> {
+    match &facts.failed_reloads {
+        Ok(failed) if failed.is_empty() => None,
+        Ok(failed) => Some(item("files", Level::Critical, one_line(&failed.join("; ")))),
+        Err(why) => Some(item("files", Level::Unknown, why.clone())),
+    }
+}
+
 /// `None` if the log is a file.
 fn replication(facts: &Facts, limits: &Thresholds) -> Option<Item> {
     let log = facts.status.log.replication.as_ref()?;
@@ -336,6 +346,7 @@ mod tests {
             status: StatusView::from(info),
             waiting: Ok(v1::GetWaitingResponse::default()),
             resources: Ok(["bank-a".to_owned()].into()),
+            failed_reloads: Ok(Vec::new()),
         }
     }
 

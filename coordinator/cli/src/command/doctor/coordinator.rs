@@ -21,6 +21,16 @@ pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
         }
     };
     let mut findings = of_info(&info);
+    match admin.failed_reloads().await {
+        Ok(failed) => findings.extend(failed.into_iter().map(|found| {
+            Finding::bad(ABOUT, "files", found).next(
+                "correct the file: the coordinator reads it again by itself, and would not start with it",
+            )
+        })),
+        Err(failure) => {
+            findings.push(Finding::warn(ABOUT, "files", format!("not known: {}", failure.sentence())));
+        }
+    }
     match admin.call(Effect::None, client.get_log_status(v1::GetLogStatusRequest {})).await {
         Ok(status) => findings.extend(of_log(&status)),
         Err(failure) => findings.push(
