@@ -54,5 +54,6 @@ pub use config::Config;
 pub use connection::Listener;
 pub use pactum_console::{identities, operator};
 pub use serve::{
-    Coordinator, Listeners, OpenLogError, ServeError, open_log, open_log_for, open_log_with, serve,
+    Coordinator, Listeners, OpenLogError, ServeError, open_log, open_log_for, open_log_with,
+    open_log_with_credentials, serve,
 };

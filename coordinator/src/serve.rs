@@ -27,7 +27,7 @@ use crate::connection::{Listener, Socket};
 use crate::decision_log::finisher::{Finisher, FinisherConfig};
 use crate::decision_log::majority::MajorityLog;
 use crate::decision_log::memory::MemoryLog;
-use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions};
+use crate::decision_log::postgres::{Credentials, PostgresLog, PostgresLogOptions};
 use crate::decision_log::sqlite::SqliteLog;
 use crate::decision_log::writer::{LogWriter, WriterConfig};
 use crate::decision_log::{Access, DecisionLog, DecisionLogError};
@@ -112,12 +112,38 @@ pub async fn open_log_for(
     config: &Config,
     access: Access,
 ) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
+    open(url, config, access, None).await
+}
+
+/// As [`open_log_with`], for a log in PostgreSQL whose user or password may change: `credentials` are asked before each
+/// new connection. Other kinds of log have none.
+///
+/// # Errors
+/// As [`open_log`].
+pub async fn open_log_with_credentials(
+    url: &str,
+    config: &Config,
+    credentials: Credentials,
+) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
+    open(url, config, Access::Serve, Some(credentials)).await
+}
+
+async fn open(
+    url: &str,
+    config: &Config,
+    access: Access,
+    credentials: Option<Credentials>,
+) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
     let options = |url: &str| {
         PostgresLogOptions::from_url(url).map(|options| {
-            options
+            let options = options
                 .with_answer_limit(config.log_answer_limit)
                 .with_standbys_min(config.log_standbys_min)
-                .with_access(access)
+                .with_access(access);
+            match credentials.clone() {
+                Some(credentials) => options.with_credentials(credentials),
+                None => options,
+            }
         })
     };
     if let Some(servers) = LogUrl::new(url).servers() {

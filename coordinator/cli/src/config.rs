@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use pactum_coordinator::Config;
+use pactum_coordinator::decision_log::postgres::Credentials;
 use serde_json::{Map, Value};
 
 use crate::address;
@@ -56,6 +57,13 @@ impl Sources {
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .filter(|(name, _)| name.starts_with("PACTUM_"))
             .collect()
+    }
+
+    /// The credentials in the file with the log's URL, if that is its source. A pipe can be read only once.
+    pub(crate) fn log_credentials(&self) -> Option<Credentials> {
+        let is_overridden = self.flags.iter().any(|(key, _)| key == "log");
+        let path = self.log_file.clone().filter(|path| path.is_file() && !is_overridden)?;
+        Some(Credentials::from_url(move || address::read_file(&path, "the log's URL").ok()))
     }
 
     /// Reads all sources. The result also has the source of each value. Whether a coordinator can be started with these

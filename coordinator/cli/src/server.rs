@@ -8,9 +8,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use pactum_coordinator::config::{ConfigError, LogUrl};
-use pactum_coordinator::decision_log::postgres::{self, Migrated};
+use pactum_coordinator::decision_log::postgres::{self, Credentials, Migrated};
 use pactum_coordinator::decision_log::{DecisionLogError, sqlite};
-use pactum_coordinator::{Config, Coordinator, Listeners, OpenLogError, ServeError, open_log_with};
+use pactum_coordinator::{
+    Config, Coordinator, Listeners, OpenLogError, ServeError, open_log_with, open_log_with_credentials,
+};
 use pactum_proto::error::ErrorCode;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -41,11 +43,23 @@ pub(crate) struct Addresses {
 impl Running {
     /// Starts a coordinator. Returns when it has an incarnation and accepts transactions.
     pub(crate) async fn start(config: Config) -> Result<Self, Failure> {
+        Self::start_with(config, None).await
+    }
+
+    /// As [`start`](Self::start), if the log's credentials may change.
+    pub(crate) async fn start_with(
+        config: Config,
+        credentials: Option<Credentials>,
+    ) -> Result<Self, Failure> {
         let url = check(&config)?.clone();
         // Binds before it opens the log. If a port is in use, the log was not touched.
         let public = bind("listen", config.listen).await?;
         let admin = bind("admin_listen", config.admin_listen).await?;
-        let log = open_log_with(url.reveal(), &config).await.map_err(|error| open_failure(&url, &error))?;
+        let log = match credentials {
+            Some(credentials) => open_log_with_credentials(url.reveal(), &config, credentials).await,
+            None => open_log_with(url.reveal(), &config).await,
+        };
+        let log = log.map_err(|error| open_failure(&url, &error))?;
         let coordinator = Coordinator::start(Listeners { public, admin }, log, config)
             .context("the coordinator could not start")?;
         tokio::select! {

@@ -1,6 +1,8 @@
 //! `pactum log status`, `doubt` and `release`, with a log in a file and with one in PostgreSQL.
 
-use crate::support::{assert_exit, run, stderr, stdout};
+use std::os::unix::fs::PermissionsExt as _;
+
+use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout, until};
 use pactum_postgres_server::PostgresServer;
 
 fn document(args: &[&str]) -> serde_json::Value {
@@ -71,5 +73,37 @@ fn what_is_not_meant_is_refused_before_the_log_is_touched() {
         let refused = run(args);
         assert_exit(&refused, exit);
         assert!(!stderr(&refused).is_empty());
+    }
+}
+
+#[test]
+fn a_coordinator_reads_a_new_password_from_its_files() {
+    let server = PostgresServer::start().unwrap();
+    server.create_database("log").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let (urls, passwords) = (directory.path().join("url"), directory.path().join("pgpass"));
+    let url = |user: &str| format!("postgres://{user}@127.0.0.1:{}/log", server.port());
+    let set = |verb: &str, password: &str| {
+        std::fs::write(&urls, url(&format!("one:{password}"))).unwrap();
+        std::fs::write(&passwords, format!("*:*:*:two:{password}\n")).unwrap();
+        std::fs::set_permissions(&passwords, std::fs::Permissions::from_mode(0o600)).unwrap();
+        for role in ["one", "two"] {
+            server.psql("log", &format!("{verb} ROLE {role} SUPERUSER LOGIN PASSWORD '{password}'")).unwrap();
+        }
+    };
+    set("CREATE", "first");
+    let coordinators = [["--log-file", urls.to_str().unwrap()], ["--log", &url("two")]].map(|log| {
+        let serve = ["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "-o", "json"];
+        let mut command = pactum(&[&serve[..], &log].concat());
+        command.env("PGPASSFILE", &passwords).env_remove("PGPASSWORD");
+        Coordinator::start(command)
+    });
+
+    set("ALTER", "second");
+    server.restart().unwrap();
+    for coordinator in coordinators {
+        until("it reads the log again", || {
+            coordinator.ask(&["audit", "verify"]).status.success().then_some(())
+        });
     }
 }

@@ -18,6 +18,7 @@ mod address;
 mod adoption;
 mod audit;
 mod control;
+mod credentials;
 mod doubt;
 pub(in crate::decision_log) mod healing;
 mod heartbeat;
@@ -53,6 +54,7 @@ use uuid::Uuid;
 
 pub use self::address::{AddressError, connect_options};
 use self::control::Control;
+pub use self::credentials::Credentials;
 use self::ledger::Ledger;
 use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{is_member, make_member};

@@ -141,3 +141,28 @@ async fn reading_a_database_without_a_log_changes_nothing_and_says_so() {
     assert!(status.absent_doubted && status.events[0].detail.contains("timeline 99"), "{status:?}");
     assert_eq!(server().psql(name, "select switches from pactum.log_state").unwrap(), "0");
 }
+
+#[tokio::test]
+async fn each_connection_uses_the_current_credentials() {
+    let url = new_database();
+    let name = url.rsplit('/').next().unwrap();
+    let role = format!("changing_{name}");
+    server().psql(name, &format!("CREATE ROLE {role} SUPERUSER LOGIN PASSWORD 'first'")).unwrap();
+    let password = Arc::new(std::sync::Mutex::new(Some("first")));
+    let current = Arc::clone(&password);
+    let credentials = postgres::Credentials::new(move |options| {
+        let password = *current.lock().unwrap();
+        async move { Ok(options.password(password.ok_or("the vault is closed")?)) }
+    });
+    let url = format!("postgres://{role}@127.0.0.1:{}/{name}", server().port());
+    let config = pactum_coordinator::Config::default();
+    let log = pactum_coordinator::open_log_with_credentials(&url, &config, credentials).await.unwrap();
+
+    server().psql(name, &format!("ALTER ROLE {role} PASSWORD 'second'")).unwrap();
+    log.open_writer().await.unwrap_err();
+    *password.lock().unwrap() = None;
+    let refused = format!("{:?}", log.open_writer().await.unwrap_err());
+    assert!(refused.contains("the vault is closed"), "{refused}");
+    *password.lock().unwrap() = Some("second");
+    log.open_writer().await.unwrap();
+}

@@ -44,7 +44,7 @@ pub(crate) struct Settings {
                 three independent servers [env: PACTUM_LOG]"
     )]
     log: Vec<String>,
-    /// File that contains the log's URL; this keeps its password out of the command line
+    /// File that contains the log's URL; this keeps its password out of the command line, and lets it change
     #[arg(long, env = "PACTUM_LOG_FILE", value_name = "FILE", conflicts_with = "log")]
     log_file: Option<PathBuf>,
     #[arg(
@@ -78,8 +78,10 @@ impl Serve {
         let started = Started::now();
         let ready_file = self.ready_file.clone();
         let spans = self.otlp.start()?;
-        let config = Config { tracer: spans.tracer(), ..self.settings.sources(self.config, global)?.read()? };
-        let running = Running::start(config).await?;
+        let sources = self.settings.sources(self.config, global)?;
+        let credentials = sources.log_credentials();
+        let config = Config { tracer: spans.tracer(), ..sources.read()? };
+        let running = Running::start_with(config, credentials).await?;
         if output.for_people() {
             output.text(format_args!("applications and participants  {}", running.public_url()))?;
             output.text(format_args!("operators                      {}", running.admin_url()))?;

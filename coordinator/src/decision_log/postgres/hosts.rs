@@ -14,6 +14,8 @@ use futures::stream::FuturesUnordered;
 use sqlx::postgres::PgConnectOptions;
 
 use super::address::connect_options;
+use super::credentials::Credentials;
+use super::parameters;
 use crate::decision_log::DecisionLogError;
 
 /// The head start of each host before the next one is tried. Longer than a connection usually takes, and too short to
@@ -26,7 +28,11 @@ const HOSTS_MAX: usize = 16;
 /// The hosts of one log. Clones share the knowledge of the last primary.
 #[derive(Clone)]
 pub(super) struct Hosts {
-    candidates: Vec<PgConnectOptions>,
+    /// The URL of each host, and its options when it was first read.
+    candidates: Vec<(String, PgConnectOptions)>,
+    /// The name of the connections in `pg_stat_activity`.
+    name: String,
+    pub(super) credentials: Option<Credentials>,
     /// The index of the last known primary.
     latest: Arc<AtomicUsize>,
 }
@@ -41,13 +47,20 @@ impl fmt::Debug for Hosts {
 impl fmt::Display for Hosts {
     /// `host:port/database` of each.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, options) in self.candidates.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
-            let database = options.get_database().unwrap_or_else(|| options.get_username());
-            write!(f, "{comma}{}:{}/{database}", options.get_host(), options.get_port())?;
-        }
-        Ok(())
+        let places: Vec<String> = self.candidates.iter().map(|(_, options)| place(options)).collect();
+        f.write_str(&places.join(","))
     }
+}
+
+/// `host:port/database`.
+pub(super) fn place(options: &PgConnectOptions) -> String {
+    let database = options.get_database().unwrap_or_else(|| options.get_username());
+    format!("{}:{}/{database}", options.get_host(), options.get_port())
+}
+
+/// The options of each host in a URL that can be read. Does not warn of unknown parameters again.
+pub(super) fn options_of_each(url: &str) -> Vec<PgConnectOptions> {
+    one_each(&parameters::known(url).0).iter().filter_map(|url| connect_options(url).ok()).collect()
 }
 
 impl Hosts {
@@ -61,18 +74,27 @@ impl Hosts {
                 remedy: "give at most 16",
             });
         }
-        let parse =
-            |url: &String| connect_options(url).map_err(|error| DecisionLogError::Database(error.into()));
-        let candidates = urls.iter().map(parse).collect::<Result<_, _>>()?;
-        Ok(Self { candidates, latest: Arc::default() })
+        let parse = |url: String| match connect_options(&url) {
+            Ok(options) => Ok((url, options)),
+            Err(error) => Err(DecisionLogError::Database(error.into())),
+        };
+        let candidates = urls.into_iter().map(parse).collect::<Result<_, _>>()?;
+        Ok(Self { candidates, name: "pactum log".into(), credentials: None, latest: Arc::default() })
     }
 
     #[must_use]
-    pub(super) fn called(mut self, name: &str) -> Self {
-        for candidate in &mut self.candidates {
-            *candidate = candidate.clone().application_name(name);
+    pub(super) fn called(self, name: &str) -> Self {
+        Self { name: name.to_owned(), ..self }
+    }
+
+    /// The options for a new connection to one host. Its URL is read again, and with it PostgreSQL's password file.
+    async fn current(&self, place: usize) -> Result<PgConnectOptions, DecisionLogError> {
+        let (url, first) = &self.candidates[place];
+        let mut options = options_of_each(url).pop().unwrap_or_else(|| first.clone());
+        if let Some(credentials) = &self.credentials {
+            options = credentials.current(options).await?;
         }
-        self
+        Ok(options.application_name(&self.name))
     }
 
     /// Calls `connect` for one host after the other until one succeeds. If all fail, returns the most useful error: a
@@ -89,8 +111,12 @@ impl Hosts {
         let connect = &connect;
         let attempt = |step: usize| {
             let place = (latest + step) % count;
-            let options = self.candidates[place].clone();
-            async move { (place, connect(options).await) }
+            async move {
+                match self.current(place).await {
+                    Ok(options) => (place, connect(options).await),
+                    Err(error) => (place, Err(error)),
+                }
+            }
         };
         let mut running = FuturesUnordered::from_iter([attempt(0)]);
         let (mut begun, mut failure) = (1, None);
@@ -120,7 +146,9 @@ impl Hosts {
     where
         F: Future<Output = Option<T>>,
     {
-        let all = self.candidates.iter().cloned().map(look);
+        let look = &look;
+        let all = (0..self.candidates.len())
+            .map(|place| async move { look(self.current(place).await.ok()?).await });
         futures::future::join_all(all).await.into_iter().flatten().collect()
     }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::credentials::Credentials;
 use super::hosts::Hosts;
 use super::seat::Seat;
 use crate::decision_log::{Access, DecisionLogError};
@@ -36,7 +37,7 @@ impl PostgresLogOptions {
     /// # Errors
     /// The URL is malformed.
     pub fn from_url(url: &str) -> Result<Self, DecisionLogError> {
-        let hosts = Hosts::from_url(url)?.called("pactum log");
+        let hosts = Hosts::from_url(url)?;
         Ok(Self {
             hosts,
             answer_limit: Self::ANSWER_LIMIT,
@@ -50,6 +51,13 @@ impl PostgresLogOptions {
     #[must_use]
     pub fn with_access(self, access: Access) -> Self {
         Self { access, ..self }
+    }
+
+    /// Asks `credentials` before each new connection. Default: those in the URL, or in PostgreSQL's password file.
+    #[must_use]
+    pub fn with_credentials(mut self, credentials: Credentials) -> Self {
+        self.hosts.credentials = Some(credentials);
+        self
     }
 
     /// For one of several servers of a log.
