@@ -56,6 +56,12 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The addresses of those [`servers`](Self::servers) that share one PostgreSQL server with another, and so fail
+    /// together.
+    fn servers_together(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Starts a new incarnation, whose commits are accepted from then on. Durable on return. A crash before that may
     /// leave an unused row, which is harmless.
     ///
@@ -262,11 +268,30 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
         Ok(BTreeSet::new())
     }
 
+    /// The records of these gids that some of the log's servers hold, but too few of those that answer. A look-up settles
+    /// such a record by writing, so it answers *unknown* in a log that is opened for [reading](Access::Read). Empty in all
+    /// other logs.
+    ///
+    /// # Errors
+    /// The log could not be read.
+    async fn unsettled(&self, gids: &[Gid]) -> Result<Vec<DecisionRecord>, DecisionLogError> {
+        let _ = gids;
+        Ok(Vec::new())
+    }
+
     /// Up to `limit` entries of the audit.
     ///
     /// # Errors
     /// Any; nothing is known. An entry that cannot be read is an error, never skipped.
     async fn audit(&self, page: AuditPage, limit: u32) -> Result<Vec<AuditEntry>, DecisionLogError>;
+
+    /// As [`audit`](Self::audit), for readers that must not miss an entry. The default is for a log on one server.
+    ///
+    /// # Errors
+    /// As [`audit`](Self::audit); or one of the log's servers does not answer.
+    async fn whole_audit(&self, after: u64, limit: u32) -> Result<Vec<AuditEntry>, DecisionLogError> {
+        self.audit(AuditPage::After(after), limit).await
+    }
 
     /// Acts that were begun and have no end, although their coordinator's incarnation has ended or has no row. The
     /// coordinator died, or was taken for dead and may still write the end. Oldest first, at most 100. Acts of a
@@ -469,9 +494,9 @@ pub enum DecisionLogError {
         remedy: &'static str,
     },
     /// The log's schema is missing or of another version, and this role may not change it.
-    #[error("the log's schema is not ready: {problem}; run `pactum log migrate --log URL` as its owner")]
+    #[error("{}{problem}", ServerState::NOT_READY)]
     SchemaNotReady {
-        /// What is wrong with it.
+        /// What is wrong with it and, after a semicolon, what to do.
         problem: String,
     },
     /// Another process holds an embedded log.
@@ -529,5 +554,5 @@ use listing::{PageFilter, page_filter, whole_gids};
 pub use schema::{schema_version, schema_version_of_several};
 pub use status::{
     DoubtedIncarnation, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,
-    SURVIVES, ServerIdentity, ServerState, standbys_required,
+    SURVIVES, ServerIdentity, ServerState, standbys_required, waits_for_release,
 };

@@ -6,6 +6,7 @@ mod founding;
 mod growing;
 mod healing;
 mod identity;
+mod records;
 mod surviving;
 
 use fixture::Fixture;

@@ -204,9 +204,10 @@ pub(crate) async fn migrate(url: &LogUrl) -> Result<Migrated, Failure> {
     let text = url.reveal();
     if let Some(servers) = url.servers() {
         let mut all = Migrated { applied: Vec::new(), version: 0 };
-        for server in servers {
-            let migrated = postgres::migrate_as_member(server.reveal()).await;
-            let migrated = migrated.map_err(|error| log_failure(&server, &error))?;
+        // A server that is down must not keep the others from their schema.
+        let each = servers.iter().map(|server| postgres::migrate_as_member(server.reveal()));
+        for (server, migrated) in servers.iter().zip(futures::future::join_all(each).await) {
+            let migrated = migrated.map_err(|error| log_failure(server, &error))?;
             all.version = migrated.version;
             all.applied.extend(
                 migrated.applied.into_iter().filter(|step| !all.applied.contains(step)).collect::<Vec<_>>(),
@@ -244,7 +245,15 @@ pub(crate) fn log_failure(url: &LogUrl, error: &DecisionLogError) -> Failure {
         DecisionLogError::SchemaNotReady { .. } => (Exit::Failed, ErrorCode::SchemaNotReady),
         DecisionLogError::Corrupt { .. } => (Exit::Failed, ErrorCode::LogCorrupt),
     };
-    Failure::new(exit, format!("the decision log {url} cannot be used")).because(error).code(code)
+    let failure =
+        Failure::new(exit, format!("the decision log {url} cannot be used")).because(error).code(code);
+    // The code's own remedy does not fit every cause.
+    if let DecisionLogError::SchemaNotReady { problem } = error
+        && let Some((_, remedy)) = problem.rsplit_once("; ")
+    {
+        return failure.next(remedy);
+    }
+    failure
 }
 
 async fn bind(key: &str, address: SocketAddr) -> Result<TcpListener, Failure> {

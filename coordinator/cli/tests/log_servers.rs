@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Output;
 
-use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout, until};
+use crate::support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until};
 use pactum_postgres_server::PostgresServer;
 use serde_json::Value;
 
@@ -128,6 +128,11 @@ fn operators_see_which_server_of_the_log_is_gone() {
         (&status["servers"][1]["answers"], &status["servers"][2]["answers"]),
         (&false.into(), &true.into())
     );
+    for command in ["export", "verify"] {
+        let refused = scene.coordinator.ask(&["audit", command]);
+        assert!(!refused.status.success() && stderr(&refused).contains(&gone), "{refused:?}");
+    }
+    assert_exit(&scene.coordinator.ask(&["audit", "list"]), 0);
     let metrics = scene.page("/metrics");
     for (place, up) in [(0, 1), (1, 0), (2, 1)] {
         let sample = format!("pactum_log_server_up{{server=\"{}\"}} {up}", scene.address(place));
@@ -179,6 +184,23 @@ fn a_log_on_one_server_grows_to_three() {
     // Nobody can go on with the old server alone.
     let old = run(&["log", "status", "--log", &urls[0]]);
     assert!(!old.status.success() && stderr(&old).contains("one of the servers of a log"), "{old:?}");
+    assert!(
+        stderr(&old).contains("next:    give each with --log") && !stderr(&old).contains("migrate"),
+        "{old:?}"
+    );
+
+    assert!(
+        stdout(&run(&["doctor", "--no-coordinator", "--log", &urls[0]]))
+            .contains("the others are not checked")
+    );
+
+    // All three would fail together.
+    let doctor = run(&[&["doctor", "--no-coordinator"], &*logs(&urls)].concat());
+    let check = Coordinator::start(serve(&urls.join(" "), &[])).ask(&["check"]);
+    assert_exit(&check, 1);
+    for output in [doctor, check] {
+        assert!(stdout(&output).contains("are databases of one PostgreSQL server"), "{output:?}");
+    }
 }
 
 #[test]
@@ -209,5 +231,64 @@ fn operators_see_a_server_that_is_refused() {
 
     second.psql("postgres", "DROP DATABASE log WITH (FORCE)").unwrap();
     second.create_database("log").unwrap();
+    scene.checked(0);
+}
+
+#[test]
+fn a_server_that_hangs_or_is_read_only_is_not_shown_as_well() {
+    let scene = Scene::start();
+    scene.checked(0);
+    scene.servers[0].pause().unwrap();
+    let status = json(&scene.with_log(&["log", "status", "-o", "json"]));
+    scene.servers[0].resume().unwrap();
+    let answers = [0, 1, 2].map(|place| status["servers"][place]["answers"] == true);
+    assert_eq!(answers, [false, true, true], "{status}");
+
+    scene.servers[1].psql("postgres", "ALTER DATABASE log SET default_transaction_read_only = on").unwrap();
+    let doctor = scene.with_log(&["doctor", "--no-coordinator", "-o", "json"]);
+    assert_eq!(problems(&doctor), [(format!("log {}", scene.address(1)), "bad".to_owned())]);
+}
+
+/// The coordinator's role may not make tables.
+#[test]
+fn the_advice_for_an_empty_replacement_works() {
+    let servers: [PostgresServer; 3] = std::array::from_fn(|_| PostgresServer::start().unwrap());
+    let owner: [String; 3] = std::array::from_fn(|place| servers[place].create_database("log").unwrap());
+    let migrate = || assert_exit(&run(&[&["log", "migrate"], &*logs(&owner)].concat()), 0);
+    let (_, grants) = include_str!("../../../migrations/README.md").split_once("```sql\n").unwrap();
+    let (grants, _) = grants.split_once("```").unwrap();
+    migrate();
+    for server in &servers {
+        server.psql("log", "CREATE ROLE serving_role LOGIN PASSWORD 'serving'").unwrap();
+        server.psql("log", grants).unwrap();
+        // The rights on the audit are passed on by an upgrade.
+        let (_, undo) = include_str!("../../../docs/majority.md").split_once("```sql\n").unwrap();
+        server.psql("log", undo.split_once("```").unwrap().0).unwrap();
+    }
+    migrate();
+    let urls = servers
+        .each_ref()
+        .map(|server| format!("postgres://serving_role:serving@127.0.0.1:{}/log", server.port()));
+    assert_exit(&run(&[&["log", "status"], &*logs(&urls)].concat()), 0);
+    let scene = Scene { coordinator: Coordinator::start(serve(&urls.join(" "), &[])), servers, urls };
+    scene.checked(0);
+    assert_exit(&scene.coordinator.ask(&["audit", "verify"]), 0);
+
+    let advises = |advice: &str| until(advice, || scene.checked(1).contains(advice).then_some(()));
+    scene.servers[1].psql("postgres", "DROP DATABASE log WITH (FORCE)").unwrap();
+    scene.servers[1].create_database("log").unwrap();
+    advises("run `pactum log migrate` with all addresses");
+    migrate();
+    until("it asks for the rights", || {
+        let check = scene.checked(1);
+        (check.contains("grant this role what migrations/README.md lists")
+            && !check.contains("may not make it"))
+        .then_some(())
+    });
+    scene.servers[1].psql("log", grants).unwrap();
+    until("every server votes", || {
+        let status = scene.with_log(&["log", "status"]);
+        (stdout(&status).lines().filter(|line| line.ends_with("votes")).count() == 3).then_some(())
+    });
     scene.checked(0);
 }

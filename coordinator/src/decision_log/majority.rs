@@ -14,7 +14,7 @@
 //!
 //! * **A server that lost something has no vote** on the incarnations that it had known or may have known. It went back
 //!   in time, or was replaced by an empty one. Its records still count, since they say what it accepted once. When these
-//!   incarnations have ended, it copies their commits and gets a vote again (`healing.rs`, `copying.rs`).
+//!   incarnations have ended, it copies their decisions and gets a vote again (`healing.rs`, `copying.rs`).
 //! * **A database votes at one address only.** Each new connection is checked for that (`postgres/seat.rs`).
 //! * **The start of an incarnation is sent to a server at most once.** Otherwise a server that lost it would get its vote
 //!   back. One that was away gets it when it returns (`owners.rs`).
@@ -22,14 +22,17 @@
 //! * **If no majority votes**, a commit that some server still has waits for an operator (`surviving.rs`, `releasing.rs`).
 //! * **Finish marks** go to every server. One that misses some gets the sum of them later (`finishing.rs`).
 //! * **The floor** is raised only while all servers answer. So nothing is forgotten while one is away.
-//! * **The audit** is kept on the first server that answers. Its numbers tell from which server an entry is.
+//! * **Heuristic outcomes and the audit** are on a majority, too (`heuristics.rs`, `auditing.rs`).
 
+mod auditing;
 mod closing;
 mod copying;
 mod finishing;
 mod founding;
 mod growing;
 mod healing;
+mod health;
+mod heuristics;
 mod merging;
 mod operators;
 mod owners;
@@ -46,18 +49,18 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::majority::{Reading, read};
-use pactum_core::outcome::LookUpResult;
+use pactum_core::outcome::{DecisionRecord, LookUpResult};
 
-pub use self::founding::check_independent;
+pub use self::founding::servers_together;
 pub use self::growing::found;
 use self::healing::Healing;
 use self::owners::Owners;
-use self::server::Servers;
+use self::server::{Servers, Told};
 use self::writer::MajorityWriter;
 use super::postgres::votes::{Asked, Vote};
 use super::postgres::{PostgresLog, PostgresLogOptions};
 use super::{
-    AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
+    Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
     HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, ServerState,
     StoredHeuristic, StoredTransaction, UndecidedRecord,
 };
@@ -65,6 +68,9 @@ use super::{
 /// How long to wait for more answers when a majority has answered and they do not agree. The write of a live owner needs
 /// less.
 const SETTLING: Duration = Duration::from_millis(100);
+
+/// How long a command waits for the state of the last server. A server's own limits end sooner.
+const EVERY_ANSWER: Duration = Duration::from_secs(15);
 
 /// The decision log on several servers.
 #[derive(Debug)]
@@ -94,7 +100,7 @@ impl MajorityLog {
             let asked = asked.clone();
             async move { server.votes(asked).await }
         };
-        let is_clear = |votes: &[server::Told<Vec<Option<Vote>>>]| {
+        let is_clear = |votes: &[Told<Vec<Option<Vote>>>]| {
             (0..count).all(|place| {
                 let answers: Vec<_> = votes
                     .iter()
@@ -103,7 +109,9 @@ impl MajorityLog {
                 !matches!(read(servers, &answers), Reading::Silent | Reading::Unclear | Reading::Doubted)
             })
         };
-        let told = self.servers.ask_until(ask, is_clear, SETTLING).await?;
+        // A reader cannot settle what stays unclear.
+        let settling = if self.servers.access() == Access::Read { closing::MORE } else { SETTLING };
+        let told = self.servers.read(ask, || Some(vec![Some(Vote::NONE); count]), is_clear, settling).await?;
         Ok(by_transaction(count, told.into_iter().map(|told| told.answer)))
     }
 
@@ -138,7 +146,7 @@ impl MajorityLog {
         }
         // If the owner was not named, every server has answered as if it had a vote.
         let surviving = surviving::among(&self.servers, &unclear).await?;
-        unclear.retain(|id| !surviving.contains(id));
+        unclear.retain(|id| !surviving.contains(id) && self.servers.access() != Access::Read);
         let surviving: BTreeSet<Gid> = surviving.iter().map(|id| id.gid).collect();
         let settled = closing::settle(&self.servers, unclear).await;
         for (gid, result) in gids.iter().zip(&mut results) {
@@ -177,6 +185,15 @@ impl DecisionLog for MajorityLog {
         self.servers.states()
     }
 
+    fn servers_together(&self) -> Vec<String> {
+        self.servers
+            .all()
+            .iter()
+            .filter(|server| server.seat.shares_its_server())
+            .map(ToString::to_string)
+            .collect()
+    }
+
     async fn start_incarnation(&self, address: &str) -> Result<Incarnation, DecisionLogError> {
         self.owners.start(&self.servers, address).await
     }
@@ -185,8 +202,13 @@ impl DecisionLog for MajorityLog {
         finishing::catch_up(&self.servers);
         self.owners.introduce(&self.servers).await;
         let voters = self.owners.voters(incarnation);
-        let told =
-            self.servers.ask(move |server, _| async move { server.heartbeat(incarnation).await }).await?;
+        let beat =
+            move |server: Arc<PostgresLog>, _| async move { server.heartbeat(incarnation).await.map(Some) };
+        let told = self.servers.read(beat, || Some(None), |_| true, closing::MORE).await?;
+        let told: Vec<_> = told
+            .into_iter()
+            .filter_map(|Told { place, answer }| Some(Told { place, answer: answer? }))
+            .collect();
         let live = merging::live(&told);
         let mut view = merging::views(self.servers.count(), incarnation, told);
         self.servers.note_live(&live);
@@ -240,6 +262,22 @@ impl DecisionLog for MajorityLog {
         surviving::among(&self.servers, ids).await
     }
 
+    async fn unsettled(&self, gids: &[Gid]) -> Result<Vec<DecisionRecord>, DecisionLogError> {
+        if gids.is_empty() || self.servers.access() != Access::Read {
+            return Ok(Vec::new());
+        }
+        let votes = self.votes(gids.iter().map(|gid| (*gid, None)).collect()).await?;
+        let unsettled = |votes: &Vec<Vote>| {
+            let answers: Vec<_> = votes.iter().map(Vote::above_floor).collect();
+            let (_, newest) = answers
+                .iter()
+                .filter_map(|answer| answer.holds.as_ref())
+                .max_by_key(|(ballot, _)| *ballot)?;
+            (read(self.servers.count(), &answers) == Reading::Unclear).then(|| newest.record.clone())
+        };
+        Ok(votes.iter().filter_map(unsettled).collect())
+    }
+
     async fn unrecovered_incarnations(&self) -> Result<Vec<Incarnation>, DecisionLogError> {
         recovering::incarnations(&self.servers).await
     }
@@ -291,11 +329,19 @@ impl DecisionLog for MajorityLog {
 
     async fn status(&self) -> Result<LogStatus, DecisionLogError> {
         // If the first answers differ in what is in doubt, the slower servers decide that.
-        let agree = |told: &[server::Told<LogStatus>]| {
-            told.iter().all(|other| merging::doubted(&other.answer) == merging::doubted(&told[0].answer))
+        let agree = |told: &[Told<Option<LogStatus>>]| {
+            let doubted = |told: &Told<Option<LogStatus>>| told.answer.as_ref().map(merging::doubted);
+            told.iter().all(|other| doubted(other) == doubted(&told[0]))
         };
-        let ask = |server: Arc<PostgresLog>, _| async move { server.status().await };
-        let told = self.servers.ask_until(ask, agree, closing::MORE).await?;
+        let ask = |server: Arc<PostgresLog>, _| async move { server.status().await.map(Some) };
+        let told = match self.servers.access() {
+            Access::Serve => self.servers.read(ask, || None, agree, closing::MORE).await?,
+            // A command has no heartbeats that would tell how each server is.
+            Access::Change | Access::Read => {
+                self.servers.read(ask, || Some(None), |_| false, EVERY_ANSWER).await?
+            }
+        };
+        let told = merging::with_empty(told);
         let live = |status: &LogStatus| {
             status.incarnations.iter().filter(|seen| seen.live).map(|seen| seen.incarnation).collect()
         };
@@ -330,11 +376,11 @@ impl DecisionLog for MajorityLog {
             let heuristics = heuristics.clone();
             async move { server.record_heuristics(&heuristics).await }
         };
-        self.servers.ask(ask).await.map(drop)
+        self.servers.ask_patiently(ask).await.map(drop)
     }
 
     async fn heuristics(&self, gids: &[Gid]) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
-        operators::heuristics(&self.servers, gids).await
+        heuristics::of(&self.servers, gids).await
     }
 
     async fn list_heuristics(
@@ -342,15 +388,19 @@ impl DecisionLog for MajorityLog {
         before: Option<Gid>,
         limit: u32,
     ) -> Result<Vec<StoredHeuristic>, DecisionLogError> {
-        operators::list_heuristics(&self.servers, before, limit).await
+        heuristics::page(&self.servers, before, limit).await
     }
 
     async fn audit(&self, page: AuditPage, limit: u32) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        operators::audit(&self.servers, page, limit).await
+        auditing::page(&self.servers, page, limit).await
+    }
+
+    async fn whole_audit(&self, after: u64, limit: u32) -> Result<Vec<AuditEntry>, DecisionLogError> {
+        auditing::whole(&self.servers, after, limit).await
     }
 
     async fn unended_audits(&self) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        operators::unended_audits(&self.servers).await
+        auditing::unended(&self.servers).await
     }
 
     async fn probe(&self) -> Result<LogProbe, DecisionLogError> {
@@ -375,16 +425,14 @@ impl DecisionLog for MajorityLog {
     }
 
     async fn forget_heuristics(&self, gid: Gid) -> Result<u64, DecisionLogError> {
-        let told =
-            self.servers.ask(move |server, _| async move { server.forget_heuristics(gid).await }).await?;
-        Ok(told.into_iter().map(|told| told.answer).max().unwrap_or(0))
+        heuristics::forget(&self.servers, gid).await
     }
 
     async fn clear_agreeing_heuristics(&self) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
-        operators::clear_agreeing_heuristics(&self.servers).await
+        heuristics::clear_agreeing(&self.servers).await
     }
 
     async fn append_audit(&self, draft: &AuditDraft) -> Result<AuditEntry, DecisionLogError> {
-        operators::append_audit(&self.servers, draft).await
+        auditing::append(&self.servers, draft).await
     }
 }

@@ -26,6 +26,12 @@ pub struct Migrated {
 /// The first of the steps that only a server of a log on several servers has.
 const VOTES: i64 = 5;
 
+/// The remedy for a schema that is missing or old.
+const MIGRATE: &str = "run `pactum log migrate --log URL` as its owner";
+
+/// The same for one of several servers. With only its address, the command would make a log of its own there.
+const MIGRATE_ALL: &str = "run `pactum log migrate` with all addresses as its owner, and grant this role what migrations/README.md lists";
+
 /// The migrations of the PostgreSQL log. `is_member` for one of several servers.
 pub(super) fn postgres(is_member: bool) -> Migrator {
     let log = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0001_log.sql"));
@@ -34,6 +40,7 @@ pub(super) fn postgres(is_member: bool) -> Migrator {
     let objects = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0004_objects.sql"));
     let votes = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0005_votes.sql"));
     let bound = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0006_voters.sql"));
+    let copies = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0007_copies.sql"));
     let mut steps = vec![
         step(1, "log", log),
         step(2, "doubt", doubt),
@@ -41,7 +48,7 @@ pub(super) fn postgres(is_member: bool) -> Migrator {
         step(4, "objects", objects),
     ];
     if is_member {
-        steps.extend([step(VOTES, "votes", votes), step(6, "voters", bound)]);
+        steps.extend([step(VOTES, "votes", votes), step(6, "voters", bound), step(7, "copies", copies)]);
     }
     let mut migrator = Migrator::with_migrations(steps);
     migrator.dangerous_set_table_name(POSTGRES_TABLE);
@@ -95,14 +102,20 @@ pub(super) fn missing(
         let Some(ours) = migrator.iter().find(|ours| ours.version == found.version) else {
             let version = found.version;
             if version == VOTES && migrator.iter().any(|ours| ours.version == VOTES - 1) {
-                let problem = "it is one of the servers of a log, and all of them are needed: give each with --log, \
+                let problem = "it is one of the servers of a log, and all of them are needed; give each with --log, \
                                or one on each line of the file";
                 return Err(not_ready(problem.to_owned()));
             }
-            return Err(not_ready(format!("it has version {version}, which is newer than this program")));
+            return Err(not_ready(format!(
+                "it has version {version}, which is newer than this program; upgrade the program"
+            )));
         };
         if ours.checksum != found.checksum {
-            return Err(not_ready(format!("its migration {} was made from another file", found.version)));
+            let remedy = "use the program that made it";
+            return Err(not_ready(format!(
+                "its migration {} was made from another file; {remedy}",
+                found.version
+            )));
         }
     }
     let is_applied = |version: i64| applied.iter().any(|found| found.version == version);
@@ -124,10 +137,14 @@ pub(super) fn needed(
         (Access::Serve, _) | (Access::Change, Some(_)) => Ok(missing),
         (Access::Read, Some(version)) if version >= READABLE_FROM => Ok(Vec::new()),
         (Access::Read, Some(version)) => Err(DecisionLogError::SchemaNotReady {
-            problem: format!("it has version {version}, and the oldest that can be read is {READABLE_FROM}"),
+            problem: format!(
+                "it has version {version}, and the oldest that can be read is {READABLE_FROM}; {MIGRATE}"
+            ),
         }),
         (Access::Change | Access::Read, None) => Err(DecisionLogError::SchemaNotReady {
-            problem: "there is no decision log here, so check the address; to make a new one".into(),
+            problem: format!(
+                "there is no decision log here; check the address, or to make a new one {MIGRATE}"
+            ),
         }),
     }
 }
@@ -138,14 +155,21 @@ pub(super) fn done(migrator: &Migrator, missing: Vec<i64>) -> Migrated {
 }
 
 /// Converts an error of a migration. `denied` says whether the database refused because of a missing right.
-pub(super) fn failed(error: MigrateError, denied: impl Fn(&sqlx::Error) -> bool) -> DecisionLogError {
+pub(super) fn failed(
+    error: MigrateError,
+    denied: impl Fn(&sqlx::Error) -> bool,
+    is_member: bool,
+) -> DecisionLogError {
     let is_denied = if let MigrateError::Execute(inner) | MigrateError::ExecuteMigration(inner, _) = &error {
         denied(inner)
     } else {
         false
     };
     if is_denied {
-        return DecisionLogError::SchemaNotReady { problem: format!("this role may not make it ({error})") };
+        let remedy = if is_member { MIGRATE_ALL } else { MIGRATE };
+        return DecisionLogError::SchemaNotReady {
+            problem: format!("this role may not make it ({error}); {remedy}"),
+        };
     }
     DecisionLogError::Database(Box::new(error))
 }

@@ -8,6 +8,11 @@ use pactum_core::id::{Cluster, Gid, Incarnation};
 /// What operators are told of a [surviving commit](super::DecisionLog::surviving_commits).
 pub const SURVIVES: &str = "its commit survives on a minority of the log's servers";
 
+/// Whether a transaction cannot be aborted before a release, by the text that says what it waits for.
+pub fn waits_for_release(waits_for: &str) -> bool {
+    waits_for.starts_with("an operator: ") && waits_for.contains("`pactum quarantine release`")
+}
+
 /// How a log is replicated, as reported by its server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replication {
@@ -106,7 +111,7 @@ impl LogStatus {
 pub struct ServerState {
     /// `host:port/database`.
     pub address: String,
-    /// Since when it does not answer this process; `None` if it does.
+    /// Since when it does not answer this process, or does not take its writes; `None` if it does both.
     pub down_since: Option<SystemTime>,
     /// Why it does not answer; empty if it does.
     pub problem: String,
@@ -118,6 +123,9 @@ pub struct ServerState {
 impl ServerState {
     /// How [`problem`](Self::problem) begins if a wrong database answers at the address.
     pub const REFUSED: &str = "refused: ";
+
+    /// How it begins if the database lacks the log's tables, or this role may not use them.
+    pub const NOT_READY: &str = "the log's schema is not ready: ";
 }
 
 /// Identifies a server and its timeline.

@@ -273,7 +273,7 @@ impl Monitoring {
         let servers = self.journal.log.servers();
         page.gauges(
             "pactum_log_server_up",
-            "Whether a server of the log answers this coordinator, if the log is kept on several.",
+            "Whether a server of the log answers this coordinator and takes its writes, if the log is kept on several.",
             servers.iter().map(|one| ([("server", one.address.as_str())], flag(one.down_since.is_none()))),
         )?;
         page.gauges(

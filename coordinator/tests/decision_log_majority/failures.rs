@@ -5,7 +5,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, LogView};
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::{Decision, LookUpResult, ProposalResult};
 
-use crate::decision_log_majority::fixture::{Fixture, look_up, new_databases, open, settled, write};
+use crate::decision_log_majority::fixture::{Fixture, holds, look_up, new_databases, open, settled, write};
 
 #[tokio::test]
 async fn any_one_server_may_be_away() {
@@ -233,4 +233,40 @@ async fn a_start_that_failed_leaves_no_doubt() {
     fixture.whole(old).await;
     assert_eq!(fixture.sql(0, "SELECT count(*) FROM pactum.incarnations WHERE ended_at IS NULL"), "1");
     assert_eq!(settled(async || fixture.log.doubts().await).await, []);
+}
+
+/// Reads succeed on it all the time.
+#[tokio::test]
+async fn a_server_that_refuses_decisions_is_down_until_it_has_written() {
+    let fixture = Fixture::new().await;
+    let (own, mut writer) = fixture.started().await;
+    fixture.whole(own).await;
+    let refuse = |code: &str, rows: &str| {
+        format!(
+            "CREATE OR REPLACE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS \
+             $$ BEGIN RAISE 'no room' USING ERRCODE = '{code}'; END $$;
+             CREATE TRIGGER refuse BEFORE INSERT ON pactum.decisions FOR EACH ROW WHEN ({rows}) EXECUTE FUNCTION refuse()"
+        )
+    };
+    let is_down = |place: usize| fixture.log.servers()[place].problem.contains("no room");
+    let mut number = 0;
+    // On a full disk the small trial write of a new connection may still succeed.
+    for (place, code, rows) in [(0, "read_only_sql_transaction", "true"), (1, "disk_full", "new.number > 0")]
+    {
+        fixture.sql(place, &refuse(code, rows));
+        settled(async || {
+            number += 1;
+            writer.write(own, &[commit(own, gid(number), number)]).await;
+            holds(is_down(place))
+        })
+        .await;
+        for _ in 0..10 {
+            fixture.log.heartbeat(own).await.unwrap();
+            assert!(is_down(place), "{code}: {:?}", fixture.log.servers());
+        }
+        if place == 0 {
+            fixture.sql(place, "DROP TRIGGER refuse ON pactum.decisions");
+            fixture.whole(own).await;
+        }
+    }
 }

@@ -45,3 +45,19 @@ async fn a_log_of_one_server_does_not_become_one_of_three_by_mistake() {
     assert!(refused(&urls).await.contains("pactum log found"));
     single.start_incarnation("here").await.unwrap();
 }
+
+/// Each would be a majority without the other.
+#[tokio::test]
+async fn servers_that_share_no_majority_with_a_running_coordinator_are_refused() {
+    let running = Fixture::new().await;
+    let (own, _) = running.started().await;
+    let (_, mut others) = new_databases();
+    others[0].clone_from(&running.urls[0]);
+    let refused = tokio::select! {
+        refused = refused(&others) => refused,
+        _ = running.beat_until(own, |_| false) => unreachable!("it beats for ever"),
+    };
+    assert!(refused.contains("running coordinator at here"), "{refused}");
+    // Once it has stopped, the new ones take the places of two that may be lost.
+    assert_eq!(open(&others).await.unwrap().cluster(), running.log.cluster());
+}

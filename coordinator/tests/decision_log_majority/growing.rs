@@ -1,6 +1,6 @@
 //! A log on one server that becomes a log on three.
 
-use pactum_coordinator::decision_log::contract::{abort, commit, gid};
+use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::found;
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
@@ -87,4 +87,31 @@ async fn a_repeated_founding_does_not_replace_what_was_decided_since() {
     let stands = |record| LookUpResult::Stands(Box::new(record));
     let found = look_up(&log, &[early.record.id, late.record.id]).await;
     assert_eq!(found, [stands(early.record), stands(late.record)]);
+}
+
+#[tokio::test]
+async fn a_log_stays_as_it_is_if_a_new_server_cannot_be_used() {
+    let (_, urls) = new_databases();
+    let alone = async || PostgresLog::open(options(&urls).remove(0)).await.unwrap();
+    let entry = alone().await.append_audit(&beginning(None, "it")).await.unwrap();
+    let another = Fixture::new().await;
+    for (third, why) in [
+        (format!("{}x", urls[2]), "does not exist"),
+        (urls[0].clone(), "given twice"),
+        (another.urls[2].clone(), "give an empty"),
+    ] {
+        let servers = options(&[urls[0].clone(), urls[1].clone(), third]);
+        let refused = found(servers.clone()).await.unwrap_err();
+        let text = format!("{refused} {refused:?}");
+        assert!(text.contains(why) && text.contains(&servers[2].to_string()), "{text}");
+        alone().await;
+    }
+    found(options(&urls)).await.unwrap();
+    let other_three = [urls[0].clone(), urls[1].clone(), another.urls[2].clone()];
+    found(options(&other_three)).await.unwrap_err();
+
+    let (_, mut without_the_first) = new_databases();
+    without_the_first[1..].clone_from_slice(&urls[1..]);
+    let log = open(&without_the_first).await.unwrap();
+    assert_eq!(settled(async || log.whole_audit(0, 10).await).await, [entry]);
 }

@@ -10,7 +10,7 @@ use pactum_core::outcome::{LookUpResult, ProposalResult};
 use crate::decision_log_majority::fixture::{Fixture, look_up, new_databases, open, settled, write};
 
 /// Ends `old` as if its process had died, with one commit left to finish, and returns the next incarnation.
-async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<&Proposal>) -> Incarnation {
+pub(super) async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<&Proposal>) -> Incarnation {
     let add_stragglers = left.map(|left| left.record.id).into_iter().collect();
     let mark = left.map(|left| (old, left.number));
     let update = FinishUpdate { mark, add_stragglers, ..FinishUpdate::default() };
@@ -21,7 +21,7 @@ async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<&Proposal>)
 }
 
 /// Sends heartbeats until every server votes on this coordinator.
-async fn all_vote_on(fixture: &Fixture, own: Incarnation, old: Incarnation) {
+pub(super) async fn all_vote_on(fixture: &Fixture, own: Incarnation, old: Incarnation) {
     let votes = format!("SELECT count(*) FROM pactum.incarnations WHERE id = '{old}' AND NOT doubted");
     fixture.beat_until(own, |_| (0..3).all(|place| fixture.sql(place, &votes) == "1")).await;
 }

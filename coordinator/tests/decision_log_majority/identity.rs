@@ -1,12 +1,13 @@
 //! Addresses that lead to the wrong database: another server of the log, a copy of one, or a server of another log.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::contract::{beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::{MajorityLog, found};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
+use pactum_coordinator::decision_log::{DecisionLog as _, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
 use pactum_postgres_server::{PostgresServer, Restored};
@@ -161,4 +162,29 @@ async fn a_log_does_not_grow_to_one_new_server_given_twice() {
     PostgresLog::open(options[0].clone()).await.unwrap();
     let refused = found(options.to_vec()).await.unwrap_err().to_string();
     assert!(refused.contains("given twice"), "{refused}");
+}
+
+/// They have the same system identifier, and their tables get the same object ids.
+#[tokio::test]
+async fn servers_from_one_machine_image_are_independent() {
+    let first = server();
+    let image = first.copy().unwrap();
+    let [second, third] = ["second", "third"].map(|name| first.standby(name).unwrap());
+    let servers = [first, second, third];
+    for server in &servers {
+        server.restore(&image, Restored::SameTimeline).unwrap();
+    }
+    let log = open(&servers.each_ref().map(|server| server.url("log"))).await.unwrap();
+    let own = log.start_incarnation("here").await.unwrap();
+    assert_eq!(write(&log, own, &commit(own, gid(1), 1)).await, ProposalResult::Won);
+    assert_eq!(log.servers_together(), [""; 0]);
+    let distinct =
+        |sql: &str| BTreeSet::from(servers.each_ref().map(|server| server.psql("log", sql).unwrap()));
+    assert_eq!(distinct("SELECT system_identifier || objects FROM pactum.log_state").len(), 1);
+
+    // Votes are bound to servers, so these must differ in their identities.
+    settled(async || log.doubt_all("restored").await).await;
+    settled(async || log.release(Release::All, "compared").await).await;
+    let voters = distinct("SELECT count(DISTINCT voter) FROM pactum.incarnations, unnest(voters) voter");
+    assert_eq!(voters, BTreeSet::from(["3".to_owned()]));
 }

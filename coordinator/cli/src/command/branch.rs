@@ -171,6 +171,7 @@ impl Site {
             | LogAnswer::NoRecord(_)
             | LogAnswer::Doubted
             | LogAnswer::Survives
+            | LogAnswer::Unsettled(_)
             | LogAnswer::Forgotten
             | LogAnswer::Unreadable => None,
         };

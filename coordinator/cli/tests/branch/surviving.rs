@@ -18,24 +18,31 @@ use crate::support::{assert_exit, run, stderr, stdout, until};
 
 const SURVIVES: &str = "its commit survives on a minority of the log's servers";
 
-/// A prepared branch, whose commit only the third server still has.
-fn survivor() -> (Scene, PreparedName) {
-    let mut scene = Scene::of_three();
-    let until_one = |scene: &Scene, database, rows: &str| {
-        until(rows, || {
-            drop(scene.wait(scene.log.heartbeat(scene.owner)));
-            scene
-                .server
-                .psql(database, &format!("SELECT count(*) FROM {rows}"))
-                .ok()
-                .filter(|count| count == "1")
-        });
-    };
+const A_IS_AWAY: &str = "ALTER DATABASE log_a ALLOW_CONNECTIONS false; \
+                         SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'log_a'";
+
+fn until_one(scene: &Scene, database: &str, rows: &str) {
+    until(rows, || {
+        drop(scene.wait(scene.log.heartbeat(scene.owner)));
+        scene.server.psql(database, &format!("SELECT count(*) FROM {rows}")).ok().filter(|count| count == "1")
+    });
+}
+
+/// A prepared branch, whose commit all servers have.
+fn committed() -> (Scene, PreparedName) {
+    let scene = Scene::of_three();
     let name = scene.name();
     scene.prepare(&name, 1);
-    until_one(&scene, "log_c", "pactum.incarnations");
+    let on_all = |rows| ["log_a", "log_b", "log_c"].map(|database| until_one(&scene, database, rows));
+    on_all("pactum.incarnations");
     scene.decide_commit(&name);
-    until_one(&scene, "log_c", "pactum.decisions");
+    on_all("pactum.decisions");
+    (scene, name)
+}
+
+/// A prepared branch, whose commit only the third server still has.
+fn survivor() -> (Scene, PreparedName) {
+    let (mut scene, name) = committed();
     for database in ["log_a", "log_b"] {
         scene.server.psql("postgres", &format!("DROP DATABASE {database} WITH (FORCE)")).unwrap();
         scene.server.create_database(database).unwrap();
@@ -78,9 +85,7 @@ fn after_a_release_of_the_log_a_surviving_commit_is_the_decision() {
 #[test]
 fn without_one_of_the_new_servers_the_commands_say_that_they_cannot_tell() {
     let (scene, name) = survivor();
-    let away = "ALTER DATABASE log_a ALLOW_CONNECTIONS false; \
-                SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'log_a'";
-    scene.server.psql("postgres", away).unwrap();
+    scene.server.psql("postgres", A_IS_AWAY).unwrap();
     let refused = scene.finish(&[&gid(&name)]);
     assert!(
         stderr(&refused).contains("too few of its servers can tell") && scene.is_prepared(&name),
@@ -117,10 +122,48 @@ fn a_coordinator_shows_a_surviving_commit_and_never_aborts_it() {
         let bank = Database::attach(&node, "bank-a").await;
         bank.put_execution(&id, 1, &evidence.execution);
         says(&["tx", "show", &gid], 0).await;
+        for command in [&["tx", "show", &gid][..], &["status"]] {
+            let shown = ask(&node, command).await;
+            assert!(!(stdout(&shown) + &stderr(&shown)).contains("tx resolve"), "{shown:?}");
+        }
         says(&["quarantine", "list"], 0).await;
         says(&["tx", "resolve", &gid, "--reason", "it waits", "--yes"], 6).await;
         says(&["quarantine", "release", "--all", "--reason", "two were lost", "--yes"], 0).await;
         node.coordinator.kill();
     });
     assert_eq!(scene.decision(&name).unwrap().decision, Decision::Commit);
+}
+
+#[test]
+fn a_commit_that_one_of_two_answering_servers_has_missed_is_listed_without_a_write() {
+    let (scene, name) = committed();
+    scene.server.psql("log_c", "DELETE FROM pactum.decisions").unwrap();
+    scene.server.psql("postgres", A_IS_AWAY).unwrap();
+    assert_eq!(scene.says(&name), ("unsettled".into(), "leave".into()));
+    let written = std::fs::read_to_string(scene.server.log_path()).unwrap();
+    assert!(!written.contains("read-only transaction"), "{written}");
+    assert_exit(&scene.finish(&[&gid(&name)]), 0);
+    assert_eq!(scene.balance(1), 90);
+}
+
+#[test]
+fn commands_read_a_log_whose_new_servers_no_coordinator_has_seen() {
+    let (mut scene, name) = committed();
+    scene.owner_ends();
+    // Only the commands reach the new databases.
+    let urls = ["new_a", "new_b"].map(|name| scene.server.create_database(name).unwrap());
+    scene.log_url = format!("{} {}", urls.join(" "), scene.server.url("log_c"));
+    let reads = |advice: &str| {
+        assert!(stdout(&scene.pactum(&["list"])).contains(SURVIVES));
+        let status = run(&["log", "status", "--log", &scene.log_url]);
+        assert!(stdout(&status).contains("IN DOUBT") && stderr(&status).contains(advice), "{status:?}");
+    };
+    reads("`pactum log migrate` with all of them");
+    assert_eq!(scene.server.psql("new_a", "SELECT to_regnamespace('pactum') IS NULL").unwrap(), "t");
+    assert_exit(&run(&["log", "migrate", "--log", &scene.log_url]), 0);
+    reads("start a coordinator");
+
+    assert_exit(&run(&["log", "release", "--all", "--reason", "two were lost", "--log", &scene.log_url]), 0);
+    assert_exit(&scene.finish(&[&gid(&name)]), 0);
+    assert_eq!(scene.balance(1), 90);
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::{Gid, TransactionId};
-use pactum_core::majority::{Answer, Choice, Reading, choose, majority, read, together};
+use pactum_core::majority::{Answer, Choice, Reading, choose, read, together};
 use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason};
 
@@ -110,11 +110,16 @@ pub(super) async fn repeat_aborts(servers: &Servers, ids: &[TransactionId]) -> R
 /// The message of phase 2 that a majority has accepted, if it is an abort. Who promised its ballot is not known any more,
 /// so a server that has bound its vote refuses it.
 fn standing_abort(servers: usize, votes: &[Vote]) -> Option<Chosen> {
-    let held = || votes.iter().filter_map(|vote| vote.answer.holds.as_ref());
-    let (ballot, proposal) =
-        held().find(|one| held().filter(|other| other == one).count() >= majority(servers))?;
+    let (ballot, proposal) = standing(servers, votes)?;
     let again = Chosen { proposal: proposal.clone(), ballot: *ballot, promisers: "unknown".into() };
     (proposal.record.decision == Decision::Abort).then_some(again)
+}
+
+/// The record that stands, with its ballot.
+pub(super) fn standing(servers: usize, votes: &[Vote]) -> Option<&(u64, Proposal)> {
+    let held = votes.iter().map(|vote| vote.answer.holds.as_ref().map(|held| (held.0, held)));
+    let answers: Vec<_> = held.map(|holds| Answer { holds, ..Answer::NOTHING }).collect();
+    if let Reading::Stands(held) = read(servers, &answers) { Some(*held) } else { None }
 }
 
 /// The transaction of a record that some server holds.

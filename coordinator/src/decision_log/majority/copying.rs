@@ -1,4 +1,4 @@
-//! Copies the commits of a coordinator that has ended and is recovered to servers that lack them.
+//! Copies the decisions of a coordinator that has ended and is recovered to servers that lack them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,12 +7,14 @@ use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::majority;
 use pactum_core::outcome::Decision;
 
-use super::closing;
 use super::finishing::remove_stragglers;
 use super::server::Servers;
+use super::{by_transaction, closing};
 use crate::decision_log::DecisionLogError;
+use crate::decision_log::codec::{self, DecisionColumns};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::StoredCommit;
+use crate::decision_log::postgres::votes::{Asked, Vote};
 
 /// So many commits are copied at once.
 pub(super) const PAGE: u32 = 1000;
@@ -136,6 +138,87 @@ async fn settled(servers: &Servers, incarnation: Incarnation, after: i64) -> Res
     }
 }
 
+/// Copies all aborts of these coordinators that stand to the servers in the places `to`. `all` names the servers.
+pub(super) async fn copy_aborts(
+    servers: &Servers,
+    which: &[Incarnation],
+    to: &[usize],
+    all: &[String],
+) -> Result<(), DecisionLogError> {
+    for from in servers.all().iter().filter(|server| !to.contains(&server.place())) {
+        let mut next = Some(Gid::NIL);
+        while let Some(after) = next {
+            let (aborts, end) =
+                from.ask(|log| async move { log.aborts_of(which.to_vec(), after).await }).await?;
+            for (owner, aborts) in aborts {
+                for aborts in aborts.chunks(PAGE as usize) {
+                    copy_some_aborts(servers, owner, aborts, to, all).await?;
+                }
+            }
+            next = end;
+        }
+    }
+    Ok(())
+}
+
+/// An abort on too few servers is only a vote. So it is settled first, as a commit is.
+async fn copy_some_aborts(
+    servers: &Servers,
+    owner: Incarnation,
+    aborts: &[StoredCommit],
+    to: &[usize],
+    all: &[String],
+) -> Result<(), DecisionLogError> {
+    let asked: Vec<Asked> = aborts.iter().map(|abort| (abort.gid, Some(owner))).collect();
+    let mut of_servers = votes(servers, asked.clone()).await?;
+    let mut of_each = by_transaction(aborts.len(), of_servers.clone());
+    let unclear =
+        aborts.iter().zip(&of_each).filter(|(_, votes)| closing::standing(servers.count(), votes).is_none());
+    let unclear: Vec<_> =
+        unclear.map(|(abort, _)| TransactionId { incarnation: owner, gid: abort.gid }).collect();
+    if !unclear.is_empty() {
+        if closing::settle(servers, unclear.iter().copied()).await.len() < unclear.len() {
+            return Err(unsettled());
+        }
+        of_servers = votes(servers, asked).await?;
+        of_each = by_transaction(aborts.len(), of_servers.clone());
+    }
+    for place in to.iter().copied() {
+        let mut lacking = Vec::new();
+        for ((abort, votes), own) in aborts.iter().zip(&of_each).zip(&of_servers[place]) {
+            let Some(held @ (ballot, proposal)) = closing::standing(servers.count(), votes) else { continue };
+            let is_there = own.as_ref().is_some_and(|own| own.answer.holds.as_ref() == Some(held));
+            if !is_there
+                && (proposal.record.decision, proposal.record.id.incarnation) == (Decision::Abort, owner)
+            {
+                let columns = DecisionColumns::of(proposal)
+                    .map_err(|problem| codec::corrupt(abort.gid, problem.to_owned()))?;
+                lacking.push(StoredCommit { ballot: ballot.cast_signed(), columns, ..*abort });
+            }
+        }
+        if !lacking.is_empty() {
+            let server = all[place].clone();
+            let store = |log: Arc<PostgresLog>| async move {
+                log.copy_commits(server, owner, lacking, Vec::new()).await
+            };
+            servers.all()[place].ask(store).await?;
+        }
+    }
+    Ok(())
+}
+
+/// What each of the servers holds of these transactions.
+pub(super) async fn votes(
+    servers: &Servers,
+    asked: Vec<Asked>,
+) -> Result<Vec<Vec<Option<Vote>>>, DecisionLogError> {
+    let ask = move |log: Arc<PostgresLog>| {
+        let asked = asked.clone();
+        async move { log.votes(asked).await }
+    };
+    servers.ask_all(ask).await
+}
+
 /// Takes commits off the lists of the servers in the places `to`, on which they were just put, if they have finished in the
 /// meantime.
 pub(super) async fn remove_finished(
@@ -154,5 +237,5 @@ pub(super) async fn remove_finished(
 }
 
 fn unsettled() -> DecisionLogError {
-    DecisionLogError::Database("a commit that is on few servers is not settled yet".into())
+    DecisionLogError::Database("a record that is on few servers is not settled yet".into())
 }

@@ -1,19 +1,23 @@
 //! Turns a log on one server into a log on several: copies it to the others, which must be empty.
 //!
 //! ```text
-//!  1. its coordinators have ended    2. one of several from now on    3. copies    4. all are admitted
+//!  1. the others are usable, and its coordinators have ended    2. one of several from now on    3. copies    4. admitted
 //! ```
 //!
-//! After step 2 no coordinator can use the server alone. If this is interrupted, a coordinator that reaches the first server
-//! does not start until it was repeated. Each copy is written completely or not at all.
+//! If step 1 fails, the log can be used as before. After step 2 no coordinator can use the server alone. If this is
+//! interrupted, a coordinator that reaches the first server does not start until it was repeated. Each copy is written
+//! completely or not at all.
 
 use std::time::Duration;
 
 use pactum_core::id::{Cluster, Incarnation};
 use pactum_proto::audit::CHAIN_STEP;
 
-use crate::decision_log::postgres::seat::Seat;
-use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions, is_member, make_member};
+use super::founding::{self, at};
+use super::server::Servers;
+use super::{MajorityLog, healing};
+use crate::decision_log::postgres::seat::{Seat, given_twice, not_admitted_by_a_reader};
+use crate::decision_log::postgres::{Inspected, PostgresLog, PostgresLogOptions, inspect, make_member};
 use crate::decision_log::{Access, DecisionLog as _, DecisionLogError};
 
 /// How long a coordinator must be silent to count as stopped. Longer than the usual lease.
@@ -25,39 +29,31 @@ const SILENT: Duration = Duration::from_secs(4);
 /// A coordinator is running on it, one of the others is not empty, or a server does not answer.
 pub async fn found(servers: Vec<PostgresLogOptions>) -> Result<Cluster, DecisionLogError> {
     // Checks their number.
-    super::server::Servers::new(servers.clone())?;
-    let refused =
-        |found: String, remedy| Err(DecisionLogError::Refused { setting: "the log", found, remedy });
-    let Some((first, others)) = servers.split_first() else {
-        return refused("none".into(), "give its servers");
-    };
-    let first = first.clone().with_access(Access::Change);
-    if !is_member(&first).await? {
-        let log = PostgresLog::open(first.clone()).await?;
-        if let Some(address) = running(&log).await? {
-            return refused(
-                format!("in use by the coordinator at {address}"),
-                "stop all coordinators of this log, and run this again",
-            );
-        }
-        make_member(&first).await?;
-    }
+    Servers::new(servers.clone())?;
+    let is_member = inspect_all(&servers).await?;
     let seats = Seat::for_each(&servers);
-    let log = PostgresLog::open(first.for_member(&seats[0])).await?;
-    let membership = log.membership().await?;
-    let cluster = membership.cluster;
-    if membership.servers.is_some() {
-        return Ok(cluster);
+    let first = servers[0].clone().with_access(Access::Change);
+    let open_as_member = async || PostgresLog::open(first.clone().for_member(&seats[0])).await;
+    let mut log = if is_member { open_as_member().await? } else { PostgresLog::open(first.clone()).await? };
+    let cluster = log.cluster().clone();
+    if is_member && log.membership().await?.servers.is_some() {
+        return confirm(&servers, &cluster).await.map(|()| cluster);
     }
     let (mut copies, mut is_copied) = (Vec::new(), false);
-    for (other, seat) in others.iter().zip(&seats[1..]) {
-        let copy = PostgresLog::open(other.clone().for_member(seat)).await?;
-        let member = copy.membership().await?;
-        if (member.is_used || member.servers.is_some()) && member.cluster != cluster {
-            return refused(format!("on {other}, too, and another one"), "give an empty database");
-        }
-        is_copied |= member.servers.is_some();
+    for (other, seat) in servers.iter().zip(&seats).skip(1) {
+        let opened = open_empty(other.clone().for_member(seat), &cluster).await;
+        let (copy, is_admitted) = opened.map_err(|error| at(&other.to_string(), error))?;
+        is_copied |= is_admitted;
         copies.push(copy);
+    }
+    if !is_member {
+        if let Some(address) = running(&log).await? {
+            let found = format!("in use by the coordinator at {address}");
+            let remedy = "stop all coordinators of this log, and run this again";
+            return Err(DecisionLogError::Refused { setting: "the log", found, remedy });
+        }
+        make_member(&first).await?;
+        log = open_as_member().await?;
     }
     // None is admitted before all have their copy. Afterwards a majority may have been in use without the first server,
     // and what it has decided must not be replaced by an older copy.
@@ -70,7 +66,56 @@ pub async fn found(servers: Vec<PostgresLogOptions>) -> Result<Cluster, Decision
         copy.admit(&cluster, servers.len(), place * CHAIN_STEP, is_copied).await?;
     }
     log.admit(&cluster, servers.len(), 0, is_copied).await?;
+    // If this is interrupted, the first coordinator does it.
+    healing::copy_records(&MajorityLog::open(servers).await?.servers).await?;
     Ok(cluster)
+}
+
+/// Checks that every address leads to a database of its own, with safe settings. Changes nothing. Returns whether the
+/// first one is one of several servers already.
+async fn inspect_all(servers: &[PostgresLogOptions]) -> Result<bool, DecisionLogError> {
+    let mut found: Vec<Inspected> = Vec::new();
+    for server in servers {
+        let inspected = inspect(server).await.map_err(|error| at(&server.to_string(), error))?;
+        if let Some(other) = found.iter().position(|other| other.database == inspected.database) {
+            return Err(given_twice(&server.to_string(), &servers[other].to_string()));
+        }
+        found.push(inspected);
+    }
+    Ok(found[0].is_member)
+}
+
+/// Opens a database that has no other log than `cluster`, and can be written. Returns whether it was admitted already.
+async fn open_empty(
+    options: PostgresLogOptions,
+    cluster: &Cluster,
+) -> Result<(PostgresLog, bool), DecisionLogError> {
+    let log = PostgresLog::open(options).await?;
+    let member = log.membership().await?;
+    if (member.is_used || member.servers.is_some()) && member.cluster != *cluster {
+        let found = format!("one of the log {}", member.cluster);
+        return Err(DecisionLogError::Refused {
+            setting: "a new server",
+            found,
+            remedy: "give an empty database",
+        });
+    }
+    log.open_voter().await?;
+    Ok((log, member.servers.is_some()))
+}
+
+/// Checks that these are the servers of a log that was founded before. Changes nothing.
+async fn confirm(servers: &[PostgresLogOptions], cluster: &Cluster) -> Result<(), DecisionLogError> {
+    for (server, seat) in servers.iter().zip(Seat::for_each(servers)) {
+        let belongs = async {
+            let log = PostgresLog::open(server.clone().with_access(Access::Read).for_member(&seat)).await?;
+            let member = log.membership().await?;
+            member.servers.ok_or_else(not_admitted_by_a_reader)?;
+            founding::belongs(&member, cluster, servers.len())
+        };
+        belongs.await.map_err(|error| at(&server.to_string(), error))?;
+    }
+    Ok(())
 }
 
 /// Ends the incarnations of coordinators that were killed. Returns the address of one that is running.

@@ -9,6 +9,9 @@
 //! 2. Each commit on any of the servers is settled. All other transactions can only be aborted now.
 //! 3. The other servers copy the commits and the floor, and vote from then on.
 //!
+//! Before that they get the aborts, and the records for operators. So a server that votes on everything lacks nothing that
+//! the loss of another one would take along.
+//!
 //! `proto/core/checks/tests/majority/healing.rs` has a model of this. It needs all servers. The coordinators take turns.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +24,9 @@ use pactum_core::majority::{majority, together};
 use tokio::time::Instant;
 
 use super::server::Servers;
-use super::{closing, copying, recovering, surviving};
+use super::{auditing, closing, copying, heuristics, recovering, surviving};
 use crate::decision_log::postgres::PostgresLog;
+use crate::decision_log::postgres::copies::Releases;
 use crate::decision_log::postgres::healing::{History, Known, includes};
 use crate::decision_log::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
 
@@ -160,16 +164,34 @@ async fn compare(servers: &Servers, heals: bool) -> Result<(), DecisionLogError>
     for (place, incarnation) in unmarked {
         mark_recovered(servers, place, incarnation).await?;
     }
+    copy_records(servers).await?;
     let mut failure = None;
     for (voters, which) in partial {
         let others: Vec<usize> = (0..histories.len()).filter(|place| !voters.contains(place)).collect();
         let group = Group { servers, histories: &histories, voters, others };
         group.end(&which).await?;
+        copying::copy_aborts(servers, &which, &group.others, &group.all()).await?;
         for some in which.chunks(TOGETHER) {
             failure = group.heal(some).await?.or(failure);
         }
     }
     failure.map_or(Ok(()), Err)
+}
+
+/// Gives every server the heuristic outcomes, the audit and the releases that the others have.
+pub(super) async fn copy_records(servers: &Servers) -> Result<(), DecisionLogError> {
+    heuristics::copy(servers).await?;
+    auditing::copy(servers).await?;
+    let held = servers.ask_all(|log| async move { log.releases().await }).await?;
+    let all: Releases = held.iter().flat_map(Releases::clone).collect();
+    for (server, held) in servers.all().iter().zip(held) {
+        let mut lacking = all.clone();
+        lacking.retain(|release, _| !held.contains_key(release));
+        if !lacking.is_empty() {
+            server.ask(|log| async move { log.keep_releases(lacking).await }).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn histories(servers: &Servers) -> Result<Vec<History>, DecisionLogError> {

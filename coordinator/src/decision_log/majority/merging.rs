@@ -75,6 +75,22 @@ pub(super) fn doubted(status: &LogStatus) -> BTreeSet<Incarnation> {
     status.incarnations.iter().filter(|seen| seen.doubted).map(|seen| seen.incarnation).collect()
 }
 
+/// Gives each empty database the state that it will have when it is admitted: it has no vote on any incarnation.
+pub(super) fn with_empty(told: Vec<Told<Option<LogStatus>>>) -> Vec<Told<LogStatus>> {
+    let mut of_empty = told.iter().find_map(|told| told.answer.clone());
+    if let Some(status) = &mut of_empty {
+        status.switches = status.switches.max(1);
+        status.events.clear();
+        for seen in &mut status.incarnations {
+            (seen.live, seen.doubted) = (false, true);
+        }
+    }
+    let fill = |Told { place, answer }: Told<Option<LogStatus>>| {
+        Some(Told { place, answer: answer.or_else(|| of_empty.clone())? })
+    };
+    told.into_iter().filter_map(fill).collect()
+}
+
 /// The state of the whole log. An incarnation has ended or is in doubt if too many servers say so.
 pub(super) fn status(servers: &Servers, cluster: Cluster, told: Vec<Told<LogStatus>>) -> LogStatus {
     let count = servers.count();

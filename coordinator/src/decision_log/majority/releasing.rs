@@ -15,14 +15,14 @@ use std::sync::Arc;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::Decision;
 
-use super::copying::{self, PAGE, Page};
+use super::copying::{self, Page, votes};
 use super::server::Servers;
-use super::{by_transaction, finishing, founding, healing, merging, recovering, surviving};
+use super::{by_transaction, finishing, founding, healing, heuristics, merging, recovering, surviving};
 use crate::decision_log::codec::{self, DecisionColumns};
 use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::{History, StoredCommit};
 use crate::decision_log::postgres::seat::refused;
-use crate::decision_log::postgres::votes::{Asked, Votes};
+use crate::decision_log::postgres::votes::Asked;
 use crate::decision_log::{DecisionLog as _, DecisionLogError, Release};
 
 /// As long as a majority votes on an incarnation, it is not released: a server that has lost votes could contradict the
@@ -57,7 +57,8 @@ pub(super) async fn release(
         }
     }
     copy_aborts(servers, &all, &owners).await?;
-    copy_heuristics(servers, &owners).await?;
+    // Afterwards an outcome on few servers would count as dismissed.
+    heuristics::copy(servers).await?;
     copy_floor(servers).await?;
     for owner in owners.iter().copied() {
         for (server, identity) in each() {
@@ -106,14 +107,6 @@ async fn owners(
     };
     let doubted = servers.ask_all(ask).await?.into_iter().map(Vec::from_iter);
     Ok(merging::by_too_many(servers.count(), doubted).into_iter().collect())
-}
-
-async fn votes(servers: &Servers, asked: Vec<Asked>) -> Result<Vec<Votes>, DecisionLogError> {
-    let ask = move |log: Arc<PostgresLog>| {
-        let asked = asked.clone();
-        async move { log.votes(asked).await }
-    };
-    servers.ask_all(ask).await
 }
 
 /// What each server knows. It must be admitted, since that changes its identity.
@@ -196,26 +189,6 @@ async fn copy_aborts(
                 }
             }
             next = end;
-        }
-    }
-    Ok(())
-}
-
-/// Afterwards an outcome on few servers would count as dismissed.
-async fn copy_heuristics(servers: &Servers, owners: &BTreeSet<Incarnation>) -> Result<(), DecisionLogError> {
-    for from in servers.all() {
-        let mut before = None;
-        loop {
-            let page = from.ask(|log| async move { log.list_heuristics(before, PAGE).await }).await?;
-            let Some(last) = page.last() else { break };
-            before = Some(last.record.id.gid);
-            let records = page.into_iter().map(|stored| stored.record);
-            let records: Vec<_> = records.filter(|record| owners.contains(&record.id.incarnation)).collect();
-            let record = move |log: Arc<PostgresLog>| {
-                let records = records.clone();
-                async move { log.record_heuristics(&records).await }
-            };
-            servers.ask_all(record).await?;
         }
     }
     Ok(())

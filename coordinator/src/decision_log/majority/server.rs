@@ -7,7 +7,7 @@ use std::fmt;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -18,20 +18,18 @@ use tokio::time::Instant;
 
 use super::finishing::Backlog;
 use super::founding;
+use super::health::{AGAIN, Health};
 use super::merging::Live;
 use crate::decision_log::postgres::member::{Membership, NO_SCHEMA, REPLACED};
-use crate::decision_log::postgres::seat::Seat;
+use crate::decision_log::postgres::seat::{self, Seat};
 use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions};
-use crate::decision_log::{DecisionLogError, ServerState};
+use crate::decision_log::{Access, DecisionLogError, ServerState};
 
 /// How soon a server that could not be reached is tried again.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// How long to wait for the other servers once a majority has answered. The caller then knows more, and needs not.
 const LATE: Duration = Duration::from_millis(50);
-
-/// The error of a question that was not asked, because an earlier one had just failed.
-const AGAIN: &str = "the server did not answer a moment ago";
 
 /// The numbers of servers that a log can have. An even one would bear no more failures than the odd one below it.
 const COUNTS: [usize; 3] = [3, 5, 7];
@@ -55,12 +53,16 @@ pub(super) struct Server {
     /// Its place in the settings.
     place: usize,
     options: PostgresLogOptions,
-    seat: Arc<Seat>,
+    pub(super) seat: Arc<Seat>,
     known: Arc<Known>,
     log: tokio::sync::Mutex<Opened>,
     /// Held by the only question to a server that does not answer.
     probe: tokio::sync::Mutex<()>,
-    state: Mutex<State>,
+    /// Why the database that has replaced it cannot be admitted.
+    not_admitted: Mutex<Option<String>>,
+    /// Whether the log is only read, and this database is empty. It then counts as a server without records and votes.
+    is_empty: AtomicBool,
+    pub(super) health: Health,
     pub(super) backlog: Backlog,
 }
 
@@ -68,21 +70,6 @@ pub(super) struct Server {
 struct Opened {
     log: Option<Arc<PostgresLog>>,
     failed_at: Option<Instant>,
-}
-
-#[derive(Default)]
-struct State {
-    down: Option<(SystemTime, String)>,
-    /// On how many live coordinators it has no vote.
-    without_live: u64,
-    /// The same for those that have ended.
-    without_past: u64,
-}
-
-impl State {
-    fn without_vote(&self) -> u64 {
-        self.without_live + self.without_past
-    }
 }
 
 impl fmt::Debug for Server {
@@ -124,6 +111,18 @@ pub(super) struct Told<T> {
     pub(super) answer: T,
 }
 
+impl<T> Told<T> {
+    /// For the result of [`Servers::ask_all`].
+    pub(super) fn of_all(answers: Vec<T>) -> Vec<Self> {
+        answers.into_iter().enumerate().map(|(place, answer)| Self { place, answer }).collect()
+    }
+}
+
+/// The answers without the places.
+pub(super) fn answers<T>(told: Vec<Told<T>>) -> Vec<T> {
+    told.into_iter().map(|told| told.answer).collect()
+}
+
 impl Servers {
     /// Does not connect.
     pub(super) fn new(options: Vec<PostgresLogOptions>) -> Result<Self, DecisionLogError> {
@@ -144,7 +143,9 @@ impl Servers {
                 known: Arc::clone(&known),
                 log: tokio::sync::Mutex::default(),
                 probe: tokio::sync::Mutex::default(),
-                state: Mutex::default(),
+                not_admitted: Mutex::default(),
+                is_empty: AtomicBool::new(false),
+                health: Health::new(),
                 backlog: Backlog::default(),
             })
         };
@@ -172,8 +173,9 @@ impl Servers {
         let mut opening: FuturesUnordered<_> = opening.collect();
         loop {
             // A new log needs all of them. An old one does not wait for a server that hangs, which joins later.
-            let is_old = found.iter().any(|found: &Connected| found.member.servers.is_some());
-            if is_old && found.len() >= self.majority() {
+            if found.iter().filter(|found: &&Connected| found.member.servers.is_some()).count()
+                >= self.majority()
+            {
                 late.get_or_insert_with(|| Instant::now() + RETRY);
             }
             let next = match late {
@@ -184,6 +186,9 @@ impl Servers {
                 Some(Ok(server)) => found.push(server),
                 // It is not known which of the two addresses is the right one.
                 Some(Err((server, error))) if server.seat.is_refused() => return Err(error),
+                Some(Err((server, error @ DecisionLogError::SchemaNotReady { .. }))) => {
+                    failure = Some(founding::at(&server.to_string(), error));
+                }
                 Some(Err((_, error))) => failure = Some(worse(failure, error)),
                 None => break,
             }
@@ -193,11 +198,11 @@ impl Servers {
         for server in &self.all {
             if found.iter().all(|found| found.server.place != server.place) {
                 // It must show later that it belongs to this log.
-                server.log.lock().await.log = None;
+                server.close().await;
             }
         }
         match failure {
-            Some(failure) if found.len() < self.majority() => Err(failure),
+            Some(failure) if found.len() + self.empty().count() < self.majority() => Err(failure),
             failure => Ok((found, failure)),
         }
     }
@@ -205,6 +210,16 @@ impl Servers {
     /// From now on every server must belong to this log, or join it.
     pub(super) fn belong_to(&self, cluster: Cluster) {
         self.all[0].seat.cluster().get_or_init(|| cluster);
+    }
+
+    /// What the log is opened for.
+    pub(super) fn access(&self) -> Access {
+        self.all[0].options.access
+    }
+
+    /// The places of the empty databases, if the log is only read.
+    fn empty(&self) -> impl Iterator<Item = usize> {
+        self.all.iter().filter(|server| server.is_empty.load(Ordering::Relaxed)).map(|server| server.place)
     }
 
     pub(super) fn count(&self) -> usize {
@@ -220,16 +235,14 @@ impl Servers {
     }
 
     pub(super) fn states(&self) -> Vec<ServerState> {
-        self.all.iter().map(|server| server.seen()).collect()
+        self.all.iter().map(|server| server.health.seen(server.to_string())).collect()
     }
 
     /// Remembers how many live incarnations each of these servers has no vote on.
     pub(super) fn note_live(&self, live: &[(usize, Live)]) {
         let all: Live = live.iter().flat_map(|(_, live)| live).copied().collect();
         for (place, own) in live {
-            let without_live = all.difference(own).count() as u64;
-            let known = std::mem::replace(&mut self.all[*place].state().without_live, without_live);
-            if known != without_live {
+            if self.all[*place].health.set_without_live(all.difference(own).count() as u64) {
                 self.known.has_changed.store(true, Ordering::Relaxed);
             }
         }
@@ -237,7 +250,7 @@ impl Servers {
 
     /// Whether some server has no vote on some coordinator.
     pub(super) fn lack_votes(&self) -> bool {
-        self.all.iter().any(|server| server.state().without_vote() > 0)
+        self.all.iter().any(|server| server.health.without_vote() > 0)
     }
 
     /// Whether some server has come back or has other votes, since this was asked.
@@ -248,7 +261,7 @@ impl Servers {
     /// Remembers how many coordinators of the past each server has no vote on yet.
     pub(super) fn note_past(&self, without_vote: &[u64]) {
         for (server, without_vote) in self.all.iter().zip(without_vote) {
-            server.state().without_past = *without_vote;
+            server.health.set_without_past(*without_vote);
         }
     }
 
@@ -276,10 +289,12 @@ impl Servers {
         T: Send + 'static,
         A: Future<Output = Result<T, DecisionLogError>> + Send + 'static,
     {
-        let is_heard = |told: &[Told<T>], server: &Server| told.iter().any(|told| told.place == server.place);
-        let is_enough =
-            |told: &[Told<T>]| self.all.iter().all(|server| is_heard(told, server) || !server.is_up());
-        self.ask_until(ask, is_enough, super::closing::MORE).await
+        self.ask_until(ask, |told| self.are_all_heard(told), super::closing::MORE).await
+    }
+
+    /// Whether all servers that are up have answered.
+    pub(super) fn are_all_heard<T>(&self, told: &[Told<T>]) -> bool {
+        self.all.iter().all(|server| !server.is_up() || told.iter().any(|told| told.place == server.place))
     }
 
     /// As [`ask`](Self::ask). If a majority has answered and this `is_enough`, the others are waited for no longer than
@@ -287,6 +302,22 @@ impl Servers {
     pub(super) async fn ask_until<T, A>(
         &self,
         ask: impl Fn(Arc<PostgresLog>, Arc<Server>) -> A + Clone + Send + Sync + 'static,
+        is_enough: impl Fn(&[Told<T>]) -> bool,
+        more: Duration,
+    ) -> Result<Vec<Told<T>>, DecisionLogError>
+    where
+        T: Send + 'static,
+        A: Future<Output = Result<T, DecisionLogError>> + Send + 'static,
+    {
+        self.read(ask, || None, is_enough, more).await
+    }
+
+    /// As [`ask_until`](Self::ask_until), for what commands ask that only read. They cannot admit an empty database, and
+    /// take `of_empty` as its answer.
+    pub(super) async fn read<T, A>(
+        &self,
+        ask: impl Fn(Arc<PostgresLog>, Arc<Server>) -> A + Clone + Send + Sync + 'static,
+        of_empty: impl Fn() -> Option<T>,
         is_enough: impl Fn(&[Told<T>]) -> bool,
         more: Duration,
     ) -> Result<Vec<Told<T>>, DecisionLogError>
@@ -318,6 +349,12 @@ impl Servers {
                 Some((place, Ok(answer))) => told.push(Told { place, answer }),
                 Some((_, Err(error))) => failure = Some(worse(failure, error)),
                 None => break,
+            }
+        }
+        // Only now, so that empty databases do not end the wait for a server with records.
+        for place in self.empty() {
+            if !told.is_empty() && told.iter().all(|told| told.place != place) {
+                told.extend(of_empty().map(|answer| Told { place, answer }));
             }
         }
         if told.len() >= self.majority() {
@@ -363,7 +400,7 @@ impl Server {
         let answer = match self.log().await {
             Ok(log) => {
                 let answer = ask(Arc::clone(&log)).await;
-                if answer.as_ref().err().is_some_and(is_replaced) {
+                if self.options.access != Access::Read && answer.as_ref().err().is_some_and(is_replaced) {
                     self.admit_again(&log).await;
                 }
                 answer
@@ -377,10 +414,7 @@ impl Server {
     /// Questions to a server that hangs would queue up. So one at a time finds out whether it is back, and the others wait
     /// for that one, but not for long.
     async fn admit_question(&self) -> Result<Option<tokio::sync::MutexGuard<'_, ()>>, DecisionLogError> {
-        let hangs = || {
-            let state = self.state();
-            state.down.as_ref().is_some_and(|(since, _)| since.elapsed().unwrap_or_default() > RETRY)
-        };
+        let hangs = || self.health.down_for().is_some_and(|down_for| down_for > RETRY);
         if !hangs() {
             return Ok(None);
         }
@@ -397,20 +431,21 @@ impl Server {
         let Ok(_opened) = self.log.try_lock() else { return };
         let admit = async {
             log.prepare_again().await?;
-            founding::join(log, cluster, self.seat.count()).await?;
+            founding::join(log, cluster, &self.seat, self.options.access).await?;
             log.bind();
             Ok::<_, DecisionLogError>(())
         };
-        match admit.await {
-            Ok(()) => tracing::warn!(
+        let problem = admit.await.err().map(|error| crate::journal::chain(&error));
+        let before = std::mem::replace(&mut *self.not_admitted(), problem.clone());
+        match problem {
+            None => tracing::warn!(
                 server = %self,
                 "an empty server replaces one of the log's; it gets its votes on earlier coordinators when it has copied their commits"
             ),
-            Err(error) => tracing::error!(
-                server = %self,
-                error = crate::journal::chain(&error),
-                "a server of the log was replaced, and the new one cannot be used"
-            ),
+            Some(error) if before.as_ref() != Some(&error) => {
+                tracing::error!(server = %self, error, "a server of the log was replaced, and the new one cannot be used");
+            }
+            Some(_) => {}
         }
     }
 
@@ -423,82 +458,77 @@ impl Server {
         if opened.failed_at.is_some_and(|at| at.elapsed() < RETRY) {
             return Err(DecisionLogError::Database(AGAIN.into()));
         }
-        match PostgresLog::open(self.options.clone()).await {
-            Ok(log) => {
-                let log = Arc::new(log);
-                if let Some(cluster) = self.seat.cluster().get() {
-                    founding::join(&log, cluster, self.seat.count()).await?;
-                }
-                log.bind();
-                opened.log = Some(Arc::clone(&log));
-                Ok(log)
+        let open = async {
+            let log = PostgresLog::open(self.options.clone()).await?;
+            if let Some(cluster) = self.seat.cluster().get() {
+                founding::join(&log, cluster, &self.seat, self.options.access).await?;
             }
-            Err(error) => {
-                opened.failed_at = Some(Instant::now());
-                Err(error)
-            }
-        }
+            log.bind();
+            Ok::<_, DecisionLogError>(Arc::new(log))
+        };
+        let log = open.await;
+        *opened = Opened { log: log.as_ref().ok().cloned(), failed_at: log.is_err().then(Instant::now) };
+        let is_empty = self.options.access == Access::Read && log.as_ref().is_err_and(seat::is_empty);
+        self.is_empty.store(is_empty, Ordering::Relaxed);
+        log
     }
 
-    /// Whether the error is about the database at this address, and not about the question.
-    pub(super) fn is_wrong(&self, error: &DecisionLogError) -> bool {
-        self.seat.is_refused() || is_replaced(error)
+    /// The next question opens it again, and finds out whether it belongs to the log.
+    pub(super) async fn close(&self) {
+        self.log.lock().await.log = None;
     }
 
     /// Whether it answered the last question.
     pub(super) fn is_up(&self) -> bool {
-        self.state().down.is_none()
+        self.health.down_for().is_none()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn not_admitted(&self) -> MutexGuard<'_, Option<String>> {
+        self.not_admitted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Remembers whether the server answers, and the latest reason why it does not.
     pub(super) fn note(&self, error: Option<&DecisionLogError>) {
-        let mut state = self.state();
         let Some(error) = error else {
             // Some questions succeed without a connection.
-            if let Some((since, _)) = state.down.take_if(|_| !self.seat.is_refused()) {
-                let away = since.elapsed().unwrap_or_default();
-                tracing::info!(server = %self, ?away, "a server of the log answers again");
+            if !self.seat.is_refused()
+                && let Some(away) = self.health.answered()
+            {
+                if self.health.takes_writes() {
+                    tracing::info!(server = %self, ?away, "a server of the log answers again");
+                }
                 self.known.has_changed.store(true, Ordering::Relaxed);
             }
             return;
         };
-        // "The log did not answer" is said of the whole log, and its cause tells more.
-        let why = match error {
+        let why = self.why(error);
+        let before = self.health.failed(&why);
+        if why.starts_with(ServerState::REFUSED) && before.as_ref() != Some(&why) {
+            tracing::error!(server = %self, why, "an address of the log leads to a wrong database, which gets no vote");
+        }
+        if before.is_none() && self.health.takes_writes() {
+            tracing::warn!(server = %self, why, "a server of the log does not answer");
+        }
+    }
+
+    /// What operators are told of an error of this server.
+    pub(super) fn why(&self, error: &DecisionLogError) -> String {
+        match error {
+            // "The log did not answer" is said of the whole log, and its cause tells more.
             DecisionLogError::Database(cause) => crate::journal::chain(&**cause),
             DecisionLogError::Refused { .. } if self.seat.is_refused() => {
                 format!("{}{error}", ServerState::REFUSED)
+            }
+            DecisionLogError::Refused { setting, found, .. } if is_replaced(error) => {
+                // The remedy for missing tables is meant for a log on one server.
+                let text =
+                    if *setting == NO_SCHEMA { format!("{setting} is {found}") } else { error.to_string() };
+                self.not_admitted().clone().unwrap_or(text)
             }
             DecisionLogError::Refused { .. }
             | DecisionLogError::SchemaNotReady { .. }
             | DecisionLogError::InUse { .. }
             | DecisionLogError::Corrupt { .. } => error.to_string(),
-        };
-        if why.starts_with(ServerState::REFUSED)
-            && state.down.as_ref().is_none_or(|(_, latest)| *latest != why)
-        {
-            tracing::error!(server = %self, why, "an address of the log leads to a wrong database, which gets no vote");
-        }
-        if let Some((_, latest)) = &mut state.down {
-            if why != AGAIN {
-                *latest = why;
-            }
-            return;
-        }
-        tracing::warn!(server = %self, why, "a server of the log does not answer");
-        state.down = Some((SystemTime::now(), why));
-    }
-
-    fn seen(&self) -> ServerState {
-        let state = self.state();
-        ServerState {
-            address: self.options.to_string(),
-            down_since: state.down.as_ref().map(|(since, _)| *since),
-            problem: state.down.as_ref().map(|(_, why)| why.clone()).unwrap_or_default(),
-            without_vote: state.without_vote(),
         }
     }
 }

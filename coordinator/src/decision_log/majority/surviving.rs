@@ -16,8 +16,7 @@ use crate::decision_log::postgres::PostgresLog;
 use crate::decision_log::postgres::healing::History;
 use crate::decision_log::postgres::votes::{Asked, Vote, Votes};
 use crate::decision_log::{
-    DecisionLog as _, DecisionLogError, HeuristicRecord, Proposal, StoredState, StoredTransaction,
-    UndecidedRecord,
+    DecisionLog as _, DecisionLogError, Proposal, StoredState, StoredTransaction, UndecidedRecord,
 };
 
 /// The incarnations on which no majority votes.
@@ -28,13 +27,14 @@ pub(super) async fn doubted_of(
     if asked.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let asked = Vec::from_iter(BTreeSet::from_iter(asked));
+    let all = BTreeSet::from_iter(asked);
+    let asked: Vec<Incarnation> = all.iter().copied().collect();
     let ask = move |log: Arc<PostgresLog>, _| {
         let asked = asked.clone();
         async move { log.doubted_of(&asked).await }
     };
     let agree = |told: &[Told<_>]| told.iter().all(|other| other.answer == told[0].answer);
-    let told = servers.ask_until(ask, agree, closing::MORE).await?;
+    let told = servers.read(ask, || Some(all.clone()), agree, closing::MORE).await?;
     let doubted = told.into_iter().map(|told| told.answer.into_iter().collect());
     Ok(merging::by_too_many(servers.count(), doubted).into_iter().collect())
 }
@@ -84,7 +84,8 @@ pub(super) async fn among(
         let asked = asked.clone();
         async move { log.votes(asked).await }
     };
-    let told = servers.ask_patiently(ask).await?;
+    let of_empty = || Some(vec![Some(Vote::NONE); ids.len()]);
+    let told = servers.read(ask, of_empty, |told| servers.are_all_heard(told), closing::MORE).await?;
     Ok(by_votes(servers.count(), ids, told.into_iter().map(|told| told.answer)))
 }
 
@@ -101,18 +102,6 @@ pub(super) fn by_votes(
         kept == Some((*id, Decision::Commit)) && !matches!(read(servers, &answers), Reading::Stands(_))
     };
     ids.into_iter().zip(votes).filter(survives).map(|(id, _)| id).collect()
-}
-
-/// The owners in doubt among those of heuristic outcomes that few servers have. The other servers have lost such an
-/// outcome, and not dismissed it.
-pub(super) async fn owners_of_rare<T>(
-    servers: &Servers,
-    pages: &[Vec<T>],
-    record: fn(&T) -> &HeuristicRecord,
-) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
-    let keys = |page: &Vec<T>| page.iter().map(record).map(|record| (record.id, record.branch.id)).collect();
-    let rare = merging::by_few(servers.count(), pages.iter().map(keys));
-    doubted_of(servers, rare.into_iter().map(|(id, _)| id.incarnation).collect()).await
 }
 
 /// Shows the surviving commits in the servers' pages as undecided, with their branches. Returns which they are.

@@ -20,8 +20,10 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use tokio::sync::{mpsc, watch};
 
 use super::closing;
+use super::health::Lane;
 use super::server::{Server, Servers};
 use crate::decision_log::codec::DecisionColumns;
+use crate::decision_log::postgres::member::is_full;
 use crate::decision_log::postgres::votes::{Inserted, Vote};
 use crate::decision_log::writer::lane::{IDLE_CHECK, RECONNECT};
 use crate::decision_log::{DecisionLogError, DecisionWriter, Proposal, WriterProblem, batch};
@@ -222,9 +224,16 @@ fn too_few() -> DecisionLogError {
 
 /// Serves one lane until its writer is dropped.
 async fn serve(server: Arc<Server>, mut jobs: mpsc::Receiver<Job>, state: watch::Sender<Lanes>) {
-    let mut attempt = 0;
+    let (mut attempt, mut lane) = (0, server.health.lane());
+    let note = |lane: &mut Lane<'_>, error: Option<&DecisionLogError>| match error {
+        Some(error) => lane.failed(&server.why(error), is_full(error)),
+        None if lane.wrote() => tracing::info!(%server, "a server of the log takes writes again"),
+        None => {}
+    };
     loop {
+        // This tries a write.
         let opened = server.ask(|log| async move { log.open_voter().await }).await;
+        note(&mut lane, opened.as_ref().err());
         let Ok(mut writer) = opened else {
             attempt += 1;
             if attempt == 1 {
@@ -256,6 +265,7 @@ async fn serve(server: Arc<Server>, mut jobs: mpsc::Receiver<Job>, state: watch:
                     Ok(()) => continue,
                     Err(error) => {
                         server.note(Some(&error));
+                        note(&mut lane, Some(&error));
                         break;
                     }
                 },
@@ -263,6 +273,7 @@ async fn serve(server: Arc<Server>, mut jobs: mpsc::Receiver<Job>, state: watch:
             let votes = writer.vote(job.incarnation, &job.commits).await;
             let is_spent = votes.is_err();
             server.note(votes.as_ref().err());
+            note(&mut lane, votes.as_ref().err());
             drop(job.answer.send(votes.ok()));
             if is_spent {
                 break;

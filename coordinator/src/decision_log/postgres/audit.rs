@@ -4,6 +4,10 @@
 //! to change rows, which the serving role should not have. If someone inserts an entry by hand without the lock, the
 //! key and the table's trigger protect the chain. Neither the log's state nor an incarnation is locked, so the audit
 //! and batches of decisions never wait for each other.
+//!
+//! One of several servers also has copies of the entries of the others (`decision_log/majority/auditing.rs`).
+
+use std::collections::BTreeMap;
 
 use pactum_core::id::Incarnation;
 use sqlx::postgres::PgRow;
@@ -29,44 +33,129 @@ FROM (SELECT) AS always LEFT JOIN LATERAL (
 /// The number before the first entry on this server, if it is one of several.
 const FROM: &str = "SELECT audit_from FROM pactum.log_state";
 
-/// `$1` numbers of beginnings. Returns those of which this server has the end.
-const ENDED: &str = "SELECT begun FROM pactum.audit WHERE begun = ANY ($1)";
+/// `$1` numbers of beginnings. Returns those of which this server, one of several, has the end.
+const ENDED: &str = "\
+SELECT begun FROM pactum.audit WHERE begun = ANY ($1) UNION SELECT begun FROM pactum.audit_copies WHERE begun = ANY ($1)";
 
-/// `$2` is exact: a double can hold whole microseconds for another two centuries.
-const ADD: &str = "\
-INSERT INTO pactum.audit (number, at, kind, begun, who, origin, act, target, reason, plan, state_before,
-                          state_after, result, incarnation, previous, hash)
-VALUES ($1, timestamptz 'epoch' + $2::int8 * interval '1 microsecond', $3, $4, $5, $6, $7, $8, $9, $10, $11,
-        $12, $13, $14, $15, $16)";
-
-macro_rules! columns {
+/// The columns of a new entry, and their values. `$2` is exact: a double can hold whole microseconds for another two
+/// centuries.
+macro_rules! new_entry {
     () => {
-        "SELECT a.number, (extract(epoch FROM a.at) * 1000000)::int8 AS micros, a.kind, a.begun, a.who,
+        " (number, at, kind, begun, who, origin, act, target, reason, plan, state_before, state_after, result, incarnation,
+   previous, hash)
+SELECT $1, timestamptz 'epoch' + $2::int8 * interval '1 microsecond', $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
+       $15, $16"
+    };
+}
+
+const ADD: &str = concat!("INSERT INTO pactum.audit", new_entry!());
+
+const ADD_COPY: &str = concat!(
+    "INSERT INTO pactum.audit_copies",
+    new_entry!(),
+    " WHERE NOT EXISTS (SELECT FROM pactum.audit a WHERE a.number = $1 AND a.hash = $16) ON CONFLICT DO NOTHING"
+);
+
+/// The entries of a log on one server.
+macro_rules! own {
+    () => {
+        "pactum.audit"
+    };
+}
+
+/// The entries on one of several servers.
+macro_rules! with_copies {
+    () => {
+        "(SELECT * FROM pactum.audit UNION ALL SELECT * FROM pactum.audit_copies)"
+    };
+}
+
+macro_rules! select {
+    ($entries:ident, $($rest:expr),+) => {
+        concat!(
+            "SELECT a.number, (extract(epoch FROM a.at) * 1000000)::int8 AS micros, a.kind, a.begun, a.who,
        a.origin, a.act, a.target, a.reason, a.plan, a.state_before, a.state_after, a.result, a.incarnation,
        a.previous, a.hash
-FROM pactum.audit a "
+FROM ",
+            $entries!(),
+            " a ",
+            $($rest),+
+        )
+    };
+}
+
+/// A statement without and with the copies.
+macro_rules! both {
+    ($rest:literal) => {
+        [select!(own, $rest), select!(with_copies, $rest)]
     };
 }
 
 /// `$1` after this number, `$2` limit.
-const AFTER: &str = concat!(columns!(), "WHERE a.number > $1 ORDER BY a.number LIMIT $2");
+const AFTER: [&str; 2] = both!("WHERE a.number > $1 ORDER BY a.number LIMIT $2");
 
 /// `$1` before this number, `$2` limit.
-const BEFORE: &str = concat!(columns!(), "WHERE a.number < $1 ORDER BY a.number DESC LIMIT $2");
+const BEFORE: [&str; 2] = both!("WHERE a.number < $1 ORDER BY a.number DESC LIMIT $2");
 
-/// `$1` limit. An end has a higher number than its beginning. If an earlier entry refers to this number, the log went
-/// back in time and assigned the number again.
-const UNENDED: &str = concat!(
-    columns!(),
-    "WHERE a.kind = 'begun' AND a.incarnation IS NOT NULL
-  AND NOT EXISTS (SELECT FROM pactum.audit e WHERE e.begun = a.number AND e.number > a.number)
+macro_rules! unended {
+    ($entries:ident, $is_later:literal) => {
+        select!(
+            $entries,
+            "WHERE a.kind = 'begun' AND a.incarnation IS NOT NULL AND NOT EXISTS (SELECT FROM ",
+            $entries!(),
+            " e WHERE e.begun = a.number AND ",
+            $is_later,
+            ")
   AND NOT EXISTS (SELECT FROM pactum.incarnations i WHERE i.id = a.incarnation AND i.ended_at IS NULL)
 ORDER BY a.number LIMIT $1"
-);
+        )
+    };
+}
+
+/// `$1` limit. An end has a higher number than its beginning. If an earlier entry refers to this number, the log went
+/// back in time and assigned the number again. Among several servers, the end may be in a chain with lower numbers.
+const UNENDED: [&str; 2] = [unended!(own, "e.number > a.number"), unended!(with_copies, "true")];
+
+const HAS_COPIES: &str = "SELECT to_regclass('pactum.audit_copies') IS NOT NULL";
+
+/// So many numbers are one *part* of the audit. Servers are compared part by part.
+const PART: i64 = 100;
+
+/// `$1` the size of a part. A digest of each part.
+const DIGESTS: &str = "\
+SELECT a.number / $1, sha256(string_agg(a.hash, ''::bytea ORDER BY a.number, a.hash))
+FROM (SELECT number, hash FROM pactum.audit UNION SELECT number, hash FROM pactum.audit_copies) a GROUP BY 1";
+
+/// `$1` the first number of a part, `$2` its size.
+const OF_PART: &str = select!(with_copies, "WHERE a.number >= $1 AND a.number < $1 + $2 ORDER BY a.number");
 
 impl Session {
     /// Adds an entry; see [`DecisionLog::append_audit`](crate::decision_log::DecisionLog::append_audit).
     pub(super) async fn append_audit(&mut self, draft: AuditDraft) -> Result<AuditEntry, DecisionLogError> {
+        let (last, now) = self.lock_audit().await?;
+        let entry = AuditEntry::after(last, now, draft);
+        self.add_entry(ADD, &entry).await?;
+        self.execute("COMMIT").await?;
+        Ok(entry)
+    }
+
+    /// Stores those of these entries that one of several servers lacks. They are sorted by their numbers. Entries that it
+    /// has lost from its own chain go back there, so that it does not give their numbers again.
+    pub(super) async fn keep_audit(&mut self, entries: &[AuditEntry]) -> Result<(), DecisionLogError> {
+        let (mut last, _) = self.lock_audit().await?;
+        for entry in entries {
+            if last.is_some_and(|(number, hash)| (number + 1, hash) == (entry.number, entry.previous)) {
+                self.add_entry(ADD, entry).await?;
+                last = Some((entry.number, entry.hash));
+            } else {
+                self.add_entry(ADD_COPY, entry).await?;
+            }
+        }
+        Ok(self.execute("COMMIT").await?)
+    }
+
+    /// Begins a transaction that adds entries. Returns the number and hash that the next one follows, and the time.
+    async fn lock_audit(&mut self) -> Result<(Option<(u64, AuditHash)>, i64), DecisionLogError> {
         self.begin_forced().await?;
         self.execute(LOCK).await?;
         let statement = sqlx::query(LAST).fetch_one(&mut self.connection);
@@ -80,9 +169,12 @@ impl Session {
             }
             None => None,
         };
-        let entry = AuditEntry::after(last, get(&row, "micros")?, draft);
+        Ok((last, get(&row, "micros")?))
+    }
+
+    async fn add_entry(&mut self, sql: &'static str, entry: &AuditEntry) -> Result<(), DecisionLogError> {
         let draft = &entry.draft;
-        let statement = sqlx::query(ADD)
+        let statement = sqlx::query(sql)
             .bind(entry.number.cast_signed())
             .bind(entry.at_microseconds)
             .bind(draft.kind.name())
@@ -101,8 +193,32 @@ impl Session {
             .bind(&entry.hash.0[..])
             .execute(&mut self.connection);
         self.notices.watch(self.limit, statement).await?;
-        self.execute("COMMIT").await?;
-        Ok(entry)
+        Ok(())
+    }
+
+    /// Chooses the statement that includes the copies, if there are any. A log that is only read may lack their table.
+    async fn over_all(
+        &mut self,
+        [own, with_copies]: [&'static str; 2],
+    ) -> Result<&'static str, DecisionLogError> {
+        let mut has_copies = self.is_member;
+        if self.is_member && self.reads_only {
+            let statement = sqlx::query_scalar(HAS_COPIES).fetch_one(&mut self.connection);
+            has_copies = self.notices.watch(self.limit, statement).await?;
+        }
+        Ok(if has_copies { with_copies } else { own })
+    }
+
+    /// A digest of each part of the audit, by the part's number.
+    pub(super) async fn audit_digests(&mut self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
+        let statement =
+            sqlx::query_as::<_, (i64, Vec<u8>)>(DIGESTS).bind(PART).fetch_all(&mut self.connection);
+        Ok(self.notices.watch(self.limit, statement).await?.into_iter().collect())
+    }
+
+    pub(super) async fn audit_part(&mut self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
+        let statement = sqlx::query(OF_PART).bind(part * PART).bind(PART).fetch_all(&mut self.connection);
+        self.notices.watch(self.limit, statement).await?.iter().map(entry).collect()
     }
 
     /// Reads a page of the audit.
@@ -117,6 +233,7 @@ impl Session {
         };
         // The column cannot hold greater numbers, so no entry has one.
         let number = i64::try_from(number).unwrap_or(i64::MAX);
+        let sql = self.over_all(sql).await?;
         let statement = sqlx::query(sql).bind(number).bind(i64::from(limit)).fetch_all(&mut self.connection);
         self.notices.watch(self.limit, statement).await?.iter().map(entry).collect()
     }
@@ -131,7 +248,8 @@ impl Session {
 
     /// Reads acts without an end whose coordinator has ended.
     pub(super) async fn unended_audits(&mut self) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        let statement = sqlx::query(UNENDED).bind(i64::from(UNENDED_MAX)).fetch_all(&mut self.connection);
+        let sql = self.over_all(UNENDED).await?;
+        let statement = sqlx::query(sql).bind(i64::from(UNENDED_MAX)).fetch_all(&mut self.connection);
         let found = self.notices.watch(self.limit, statement).await?;
         if !found.is_empty() {
             self.make_known_durable().await?;

@@ -15,10 +15,11 @@ use super::{PostgresLog, uuids};
 use crate::decision_log::codec::DecisionColumns;
 use crate::decision_log::{DecisionLogError, LogEventKind};
 
-/// Who a server is. It is another one after it went back in time, or was replaced.
+/// Who a server is, by the row `s` of `log_state`. It is another one after it went back in time, or was replaced. A log
+/// that is only read may not have the column `token` yet.
 macro_rules! identity {
     () => {
-        "concat_ws('/', system_identifier, timeline, objects, switches)"
+        "concat_ws('/', system_identifier, timeline, objects, switches, to_jsonb(s) ->> 'token')"
     };
 }
 pub(super) use identity;
@@ -37,7 +38,7 @@ FROM pactum.log_state s LEFT JOIN pactum.incarnations i ON true"
 const LOCK_IN_ORDER: &str = "LOCK TABLE pactum.incarnations IN ROW EXCLUSIVE MODE";
 
 /// `$1` identity. Keeps the floor where it is until the transaction ends.
-const IS_MEANT: &str = concat!("SELECT FROM pactum.log_state WHERE ", identity!(), " = $1 FOR SHARE");
+const IS_MEANT: &str = concat!("SELECT FROM pactum.log_state s WHERE ", identity!(), " = $1 FOR SHARE");
 
 /// `$1` incarnations, which have ended and are recovered. Where one is missing, its start can no longer make it live.
 const END_ALL: &str = "\

@@ -3,7 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use pactum_core::id::Gid;
-use sqlx::postgres::PgRow;
+use sqlx::Postgres;
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::query::Query;
 use uuid::Uuid;
 
 use super::rows::{self, get};
@@ -19,17 +21,24 @@ impl Session {
         &mut self,
         records: &[HeuristicRecord],
     ) -> Result<(), DecisionLogError> {
-        let of = || records.iter();
         self.begin_forced().await?;
-        let statement = sqlx::query(sql::RECORD_HEURISTICS)
-            .bind(uuids(of().map(|r| &r.id.gid)))
-            .bind(of().map(|r| codec::branch_number(r.branch.id)).collect::<Vec<i64>>())
-            .bind(of().map(|r| *r.id.incarnation.as_uuid()).collect::<Vec<Uuid>>())
-            .bind(of().map(|r| r.branch.resource.to_string()).collect::<Vec<String>>())
-            .bind(of().map(|r| *r.branch.instance.as_uuid()).collect::<Vec<Uuid>>())
-            .bind(of().map(|r| r.branch.marker).collect::<Vec<bool>>())
-            .bind(of().map(|r| codec::outcome_text(r.outcome)).collect::<Vec<&str>>())
-            .execute(&mut self.connection);
+        let statement = with_records(sql::RECORD_HEURISTICS, records).execute(&mut self.connection);
+        self.notices.watch(self.limit, statement).await?;
+        Ok(self.execute("COMMIT").await?)
+    }
+
+    /// Stores outcomes that other servers have, with their times, unless there is one of that branch already.
+    pub(super) async fn keep_heuristics(
+        &mut self,
+        stored: &[StoredHeuristic],
+    ) -> Result<(), DecisionLogError> {
+        let since_1970 = |stored: &StoredHeuristic| stored.recorded_at.duration_since(SystemTime::UNIX_EPOCH);
+        let seconds: Vec<f64> =
+            stored.iter().map(|stored| since_1970(stored).unwrap_or_default().as_secs_f64()).collect();
+        let records: Vec<HeuristicRecord> = stored.iter().map(|stored| stored.record.clone()).collect();
+        self.begin_forced().await?;
+        let statement =
+            with_records(sql::KEEP_HEURISTICS, &records).bind(seconds).execute(&mut self.connection);
         self.notices.watch(self.limit, statement).await?;
         Ok(self.execute("COMMIT").await?)
     }
@@ -82,6 +91,19 @@ impl Session {
         self.execute("COMMIT").await?;
         cleared.iter().map(rows::heuristic).collect()
     }
+}
+
+/// The statement with the columns of these records as `$1` to `$7`.
+fn with_records(sql: &'static str, records: &[HeuristicRecord]) -> Query<'static, Postgres, PgArguments> {
+    let of = || records.iter();
+    sqlx::query(sql)
+        .bind(uuids(of().map(|r| &r.id.gid)))
+        .bind(of().map(|r| codec::branch_number(r.branch.id)).collect::<Vec<i64>>())
+        .bind(of().map(|r| *r.id.incarnation.as_uuid()).collect::<Vec<Uuid>>())
+        .bind(of().map(|r| r.branch.resource.to_string()).collect::<Vec<String>>())
+        .bind(of().map(|r| *r.branch.instance.as_uuid()).collect::<Vec<Uuid>>())
+        .bind(of().map(|r| r.branch.marker).collect::<Vec<bool>>())
+        .bind(of().map(|r| codec::outcome_text(r.outcome)).collect::<Vec<&str>>())
 }
 
 /// A row of `pactum.heuristics`, with the time and the decision.

@@ -19,10 +19,18 @@ use crate::decision_log::{DecisionLog, DecisionLogError, NumberedCommit};
 /// Whether a write certainly had no effect, because the server has no room or no right for it. Any other error, such as that
 /// of a connection which the server has closed, may have come after the commit.
 pub(in crate::decision_log) fn was_refused(error: &DecisionLogError) -> bool {
+    is_full(error) || has_code(error, "25006")
+}
+
+/// Whether a write failed for lack of disk space.
+pub(in crate::decision_log) fn is_full(error: &DecisionLogError) -> bool {
+    has_code(error, "53100")
+}
+
+fn has_code(error: &DecisionLogError, code: &str) -> bool {
     let DecisionLogError::Database(error) = error else { return false };
     let Some(SessionError::Database(error)) = error.downcast_ref() else { return false };
-    let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
-    code.is_some_and(|code| code == "53100" || code == "25006")
+    error.as_database_error().and_then(sqlx::error::DatabaseError::code).is_some_and(|found| found == code)
 }
 
 /// Who a server belongs to.
@@ -41,7 +49,7 @@ SELECT s.cluster, s.servers, EXISTS (SELECT FROM pactum.progress) AS is_used FRO
 /// `$1` name, `$2` servers, `$3` the number before the first of its audit, `$4` whether the log existed before, so that
 /// this server lacks something. In any case it has no vote on owners whose start has not reached it.
 const ADMIT: &str = "\
-UPDATE pactum.log_state SET cluster = $1, servers = $2, audit_from = $3, absent_doubted = true,
+UPDATE pactum.log_state SET cluster = $1, servers = $2, audit_from = $3, absent_doubted = true, token = gen_random_uuid(),
     switches = CASE WHEN $4 THEN greatest(switches, 1) ELSE switches END
 WHERE servers IS NULL";
 
@@ -194,7 +202,7 @@ impl PostgresLog {
             .await
     }
 
-    /// Replaces everything here by a copy of another server's log, in one transaction. The audit stays where it is.
+    /// Replaces everything here by a copy of another server's log, in one transaction. The audit and the events are left out.
     pub(in crate::decision_log) async fn copy_from(&self, other: &Self) -> Result<(), DecisionLogError> {
         let mut from = other.server.session(Commits::Forced).await?.connection;
         let mut to = self.server.session(Commits::Forced).await?.connection;
@@ -267,13 +275,6 @@ impl PostgresLog {
                 })
             })
             .await
-    }
-
-    pub(in crate::decision_log) async fn ended_audits(
-        &self,
-        numbers: Vec<u64>,
-    ) -> Result<Vec<u64>, DecisionLogError> {
-        self.listings.run(move |session| Box::pin(session.ended_audits(numbers))).await
     }
 
     /// Opens a connection that inserts commits.

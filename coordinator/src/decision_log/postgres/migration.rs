@@ -8,7 +8,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::session::{Commits, Session, SessionError};
-use super::{PostgresLogOptions, pooler};
+use super::{PostgresLogOptions, pooler, seat, sql};
 use crate::decision_log::schema::{self, Migrated};
 use crate::decision_log::{Access, DecisionLogError};
 
@@ -58,6 +58,14 @@ pub(super) async fn prepare(
         Ok(applied) => {
             if is_member {
                 refuse_a_log_of_one_server(session, &applied).await?;
+                let is_empty = match access {
+                    Access::Serve => false,
+                    Access::Change => applied.is_empty(),
+                    Access::Read => !schema::is_member(&applied),
+                };
+                if is_empty {
+                    return Err(seat::empty());
+                }
             }
             schema::needed(&schema::postgres(is_member), &applied, access)?
         }
@@ -69,12 +77,23 @@ pub(super) async fn prepare(
     Ok(())
 }
 
-/// Whether the log at this address is one of several servers.
-pub(in crate::decision_log) async fn is_member(
+/// What is at an address, which need not be a log.
+#[derive(Debug)]
+pub(in crate::decision_log) struct Inspected {
+    /// Whether it is one of several servers.
+    pub(in crate::decision_log) is_member: bool,
+    /// Equal for two addresses if they lead to one database.
+    pub(in crate::decision_log) database: String,
+}
+
+/// Connects and checks the server's settings. Changes nothing.
+pub(in crate::decision_log) async fn inspect(
     options: &PostgresLogOptions,
-) -> Result<bool, DecisionLogError> {
+) -> Result<Inspected, DecisionLogError> {
     let (mut session, _) = checked_session(options).await?;
-    Ok(schema::is_member(&applied(&mut session.connection).await.map_err(not_ready_if_denied)?))
+    let is_member = schema::is_member(&applied(&mut session.connection).await.map_err(not_ready_if_denied)?);
+    let statement = sqlx::query_scalar(sql::DATABASE).fetch_one(&mut session.connection);
+    Ok(Inspected { is_member, database: session.notices.watch(session.limit, statement).await? })
 }
 
 /// Makes a used log one of several servers, so that no coordinator can use it alone any more.
@@ -170,7 +189,7 @@ async fn run_migrations(options: PgConnectOptions, is_member: bool) -> Result<Mi
 }
 
 async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrated, DecisionLogError> {
-    let failed = |error| schema::failed(error, is_denied);
+    let failed = |error| schema::failed(error, is_denied, is_member);
     let mut migrator = schema::postgres(is_member);
     // Without a session's other limits, since a step may take long.
     let mut connection = options.connect().await.map_err(SessionError::from)?;
@@ -207,7 +226,8 @@ fn is_denied(error: &sqlx::Error) -> bool {
 
 pub(super) fn not_ready_if_denied(error: sqlx::Error) -> DecisionLogError {
     if is_denied(&error) {
-        return DecisionLogError::SchemaNotReady { problem: error.to_string() };
+        let remedy = "as its owner, grant this role what migrations/README.md lists";
+        return DecisionLogError::SchemaNotReady { problem: format!("{error}; {remedy}") };
     }
     SessionError::from(error).into()
 }

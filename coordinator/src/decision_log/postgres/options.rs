@@ -15,7 +15,7 @@ pub struct PostgresLogOptions {
     pub(super) hosts: Hosts,
     pub(super) answer_limit: Duration,
     pub(super) standbys_min: u32,
-    pub(super) access: Access,
+    pub(in crate::decision_log) access: Access,
     /// Set if this is one of several servers of a log.
     pub(super) seat: Option<Arc<Seat>>,
 }

@@ -3,21 +3,26 @@
 //! A majority is counted by addresses. That is right only if no database answers at two of them. So each new connection
 //! shows who it has reached, before anything is written or remembered. A database is known by two *names*:
 //!
-//! * where it is: the system identifier and the object ids. Copies of a server's files have the same.
+//! * where it is: the system identifier, the object ids, and when its tables were made. Copies of a server's files have the
+//!   same. Servers from one machine image differ in the time only.
 //! * where its rows come from: when its tables were made, and the numbers of its audit. Dumps have the same, too.
 //!
 //! A name stays with the address at which this process saw it first, since answers from there may still be counted.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use pactum_core::id::Cluster;
+use pactum_proto::audit::CHAIN_STEP;
 
 use super::rows::{self, get};
 use super::session::Session;
 use super::{PostgresLogOptions, migration, sql};
 use crate::decision_log::DecisionLogError;
+
+/// The most chains of audit entries. So their numbers stay below 2^53, and JSON can hold them.
+const CHAINS: u64 = 9000;
 
 /// What the addresses of one log have in common.
 #[derive(Debug)]
@@ -26,6 +31,10 @@ struct Seats {
     cluster: OnceLock<Cluster>,
     /// The place of each name.
     places: Mutex<BTreeMap<String, usize>>,
+    /// The running server that each place has reached last.
+    instances: Mutex<BTreeMap<usize, String>>,
+    /// The highest chain of the audit that this process knows of.
+    last_chain: AtomicU64,
 }
 
 /// One of the addresses of a log.
@@ -40,7 +49,13 @@ impl Seat {
     /// One for each of these servers.
     pub(in crate::decision_log) fn for_each(servers: &[PostgresLogOptions]) -> Vec<Arc<Self>> {
         let addresses = servers.iter().map(ToString::to_string).collect();
-        let all = Arc::new(Seats { addresses, cluster: OnceLock::new(), places: Mutex::default() });
+        let all = Arc::new(Seats {
+            addresses,
+            cluster: OnceLock::new(),
+            places: Mutex::default(),
+            instances: Mutex::default(),
+            last_chain: AtomicU64::new(0),
+        });
         let seat =
             |place| Arc::new(Self { all: Arc::clone(&all), place, is_refused: AtomicBool::new(false) });
         (0..servers.len()).map(seat).collect()
@@ -61,6 +76,26 @@ impl Seat {
         self.is_refused.load(Ordering::Relaxed)
     }
 
+    /// Remembers that the chain with this number of the audit is taken.
+    pub(in crate::decision_log) fn saw_audit(&self, number: u64) {
+        self.all.last_chain.fetch_max(number / CHAIN_STEP, Ordering::Relaxed);
+    }
+
+    /// The number before the first entry of a new chain. It is above the others while there is room, so that new entries
+    /// are listed as the newest. The gap is random, since another process may admit another server at the same time.
+    pub(in crate::decision_log) fn new_audit(&self) -> u64 {
+        let gap = rand::random_range(10..60);
+        let chain = self.all.last_chain.fetch_add(gap, Ordering::Relaxed) + gap;
+        CHAIN_STEP * if chain < CHAINS { chain } else { rand::random_range(10..CHAINS) }
+    }
+
+    /// Whether another address leads to another database of the same running server.
+    pub(in crate::decision_log) fn shares_its_server(&self) -> bool {
+        let instances = self.all.instances.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = instances.get(&self.place);
+        instances.iter().any(|(place, instance)| *place != self.place && Some(instance) == own)
+    }
+
     /// Checks the database that a connection has reached.
     pub(super) async fn check(&self, session: &mut Session) -> Result<(), DecisionLogError> {
         let statement = sqlx::query(sql::OCCUPANT).fetch_optional(&mut session.connection);
@@ -72,7 +107,11 @@ impl Seat {
             Some(_) | None => self.take(get(&row, "names")?),
         };
         self.is_refused.store(checked.is_err(), Ordering::Relaxed);
-        checked
+        checked?;
+        self.saw_audit(get::<Option<i64>>(&row, "audit_from")?.unwrap_or(0).unsigned_abs());
+        let instance = get(&row, "instance")?;
+        self.all.instances.lock().unwrap_or_else(PoisonError::into_inner).insert(self.place, instance);
+        Ok(())
     }
 
     fn take(&self, names: Vec<String>) -> Result<(), DecisionLogError> {
@@ -80,15 +119,37 @@ impl Seat {
         if let Some(other) =
             names.iter().filter_map(|name| places.get(name)).find(|place| **place != self.place)
         {
-            let (this, other) = (&self.all.addresses[self.place], &self.all.addresses[*other]);
-            let found =
-                format!("given twice: {this} and {other} are one database, or either is a copy of the other");
-            let remedy = "give independent servers";
-            return Err(DecisionLogError::Refused { setting: "a server of the log", found, remedy });
+            return Err(given_twice(&self.all.addresses[self.place], &self.all.addresses[*other]));
         }
         places.extend(names.into_iter().map(|name| (name, self.place)));
         Ok(())
     }
+}
+
+const EMPTY: &str = "the database is empty; check its address, then start a coordinator with all addresses, or run \
+                     `pactum log migrate` with all of them";
+
+const NOT_ADMITTED: &str =
+    "the database is empty, and was not admitted yet; start a coordinator with all addresses";
+
+/// The error of a command that finds no tables at an address, and may not make them.
+pub(super) fn empty() -> DecisionLogError {
+    DecisionLogError::SchemaNotReady { problem: EMPTY.into() }
+}
+
+/// The error of a command that finds a new server, and only reads.
+pub(in crate::decision_log) fn not_admitted_by_a_reader() -> DecisionLogError {
+    DecisionLogError::SchemaNotReady { problem: NOT_ADMITTED.into() }
+}
+
+/// Whether it is one of these two errors.
+pub(in crate::decision_log) fn is_empty(error: &DecisionLogError) -> bool {
+    matches!(error, DecisionLogError::SchemaNotReady { problem } if [EMPTY, NOT_ADMITTED].contains(&problem.as_str()))
+}
+
+pub(in crate::decision_log) fn given_twice(this: &str, other: &str) -> DecisionLogError {
+    let found = format!("given twice: {this} and {other} are one database, or either is a copy of the other");
+    DecisionLogError::Refused { setting: "a server of the log", found, remedy: "give independent servers" }
 }
 
 pub(in crate::decision_log) fn of_another_log(found: &str, ours: &Cluster) -> DecisionLogError {

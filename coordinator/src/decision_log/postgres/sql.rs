@@ -178,6 +178,15 @@ FROM unnest($1::uuid[], $2::int8[], $3::uuid[], $4::text[], $5::uuid[], $6::bool
 ORDER BY n.gid, n.branch
 ON CONFLICT (gid, branch) DO UPDATE SET outcome = excluded.outcome";
 
+/// As [`RECORD_HEURISTICS`], and `$8` the times in seconds since 1970. An outcome that is here may be newer, and stays.
+pub(super) const KEEP_HEURISTICS: &str = "\
+INSERT INTO pactum.heuristics (gid, branch, incarnation, resource, instance, marker, outcome, recorded_at)
+SELECT n.gid, n.branch, n.incarnation, n.resource, n.instance, n.marker, n.outcome, to_timestamp(n.at)
+FROM unnest($1::uuid[], $2::int8[], $3::uuid[], $4::text[], $5::uuid[], $6::bool[], $7::text[], $8::float8[])
+    AS n (gid, branch, incarnation, resource, instance, marker, outcome, at)
+ORDER BY n.gid, n.branch
+ON CONFLICT (gid, branch) DO NOTHING";
+
 /// `$1` the new floor. Rows below the present floor were checked before.
 pub(super) const HAS_UNOWNED_COMMIT: &str = "\
 SELECT EXISTS (
@@ -320,17 +329,30 @@ pub(super) const OBSERVE: &str = concat!(
 FROM pg_control_system() c CROSS JOIN pactum.log_state s"
 );
 
+/// Names a running server. The start tells it from others that were made from the same image.
+macro_rules! instance {
+    () => {
+        "c.system_identifier || '/' || extract(epoch FROM pg_postmaster_start_time())"
+    };
+}
+
+/// Names a database of a running server. Works without the log's schema.
+pub(super) const DATABASE: &str =
+    concat!("SELECT ", instance!(), " || '/' || current_database() FROM pg_control_system() c");
+
 /// Who answers at an address of a log on several servers (`seat.rs`). Works on a log of one server too, which lacks the
 /// columns of step 5. A server that is not admitted has no votes, and no second name.
 pub(super) const OCCUPANT: &str = concat!(
     "SELECT s.cluster, to_jsonb(s) ? 'servers' AS is_member,
-       to_jsonb(s) ->> 'servers' IS NOT NULL OR EXISTS (SELECT FROM pactum.progress) AS is_taken,
-       array_remove(ARRAY[c.system_identifier || '/' || ",
+       to_jsonb(s) ->> 'servers' IS NOT NULL OR EXISTS (SELECT FROM pactum.progress) AS is_taken, ",
+    instance!(),
+    " AS instance, (to_jsonb(s) ->> 'audit_from')::int8 AS audit_from,
+       array_remove(ARRAY[concat_ws('/', c.system_identifier, ",
     objects!(),
-    ", (to_jsonb(s) ->> 'audit_from') || ' ' || (
-           SELECT string_agg(extract(epoch FROM m.installed_on)::text, ' ' ORDER BY m.version)
-           FROM pactum.migrations m WHERE m.version <= 5)], NULL) AS names
-FROM pg_control_system() c CROSS JOIN pactum.log_state s"
+    ", m.made), (to_jsonb(s) ->> 'audit_from') || ' ' || m.made], NULL) AS names
+FROM pg_control_system() c CROSS JOIN pactum.log_state s CROSS JOIN (
+    SELECT string_agg(extract(epoch FROM installed_on)::text, ' ' ORDER BY version) AS made
+    FROM pactum.migrations WHERE version <= 5) m"
 );
 
 /// Waits for running batches and blocks later ones. The tables are locked in the same order as by batches.

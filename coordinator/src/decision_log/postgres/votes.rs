@@ -50,6 +50,15 @@ pub(in crate::decision_log) struct Chosen {
 }
 
 impl Vote {
+    /// That of an empty database.
+    pub(in crate::decision_log) const NONE: Self = Self {
+        answer: Answer { holds: None, votes: false, forgotten: false },
+        done: false,
+        promised: 0,
+        live: false,
+        promiser: None,
+    };
+
     /// That of a server which has just inserted its owner's commit.
     pub(in crate::decision_log) fn inserted(commit: &Proposal) -> Self {
         let answer = Answer { holds: Some((0, commit.clone())), ..Answer::NOTHING };
@@ -112,7 +121,7 @@ macro_rules! locks {
             identity!(),
             " AS identity, set_config('synchronous_commit', $4, true),
            set_config('client_min_messages', 'notice', true)
-    FROM pactum.log_state WHERE current_setting('pactum.session', true) = $5 FOR SHARE
+    FROM pactum.log_state s WHERE current_setting('pactum.session', true) = $5 FOR SHARE
 )"
         )
     };

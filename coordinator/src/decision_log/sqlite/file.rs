@@ -110,7 +110,7 @@ pub(super) async fn check_existing(path: &Path, access: Access) -> Result<(), De
     };
     match looking.await {
         Ok(applied) => {
-            let applied = applied.map_err(|error| schema::failed(error, |_| false))?;
+            let applied = applied.map_err(|error| schema::failed(error, |_| false, false))?;
             schema::needed(&schema::sqlite(), &applied, access).map(drop)
         }
         // The file is in use, which the caller will notice when it locks it.
@@ -126,7 +126,7 @@ pub(super) async fn check_existing(path: &Path, access: Access) -> Result<(), De
 
 pub(super) async fn run_migrations(connection: &mut SqliteConnection) -> Result<Migrated, DecisionLogError> {
     let migrator = schema::sqlite();
-    let failed = |error| schema::failed(error, |_| false);
+    let failed = |error| schema::failed(error, |_| false, false);
     connection.ensure_migrations_table(schema::SQLITE_TABLE).await.map_err(failed)?;
     let applied = connection.list_applied_migrations(schema::SQLITE_TABLE).await.map_err(failed)?;
     let missing = schema::missing(&migrator, &applied)?;

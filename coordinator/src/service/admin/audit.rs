@@ -14,17 +14,17 @@ impl Admin {
         request: v1::ListAuditRequest,
     ) -> Result<v1::ListAuditResponse, ServiceError> {
         let limit = page_size(request.page_size)?;
-        let page = match (request.after, request.before) {
+        let entries = match (request.after, request.before) {
             (Some(_), Some(_)) => {
                 return Err(ServiceError::malformed(
                     "before",
                     "only one of `after` and `before` can be given",
                 ));
             }
-            (Some(after), None) => AuditPage::After(after),
-            (None, before) => AuditPage::Before(before),
+            // Exports and checks read in this direction, and would not notice that the end of a chain is missing.
+            (Some(after), None) => self.log.whole_audit(after, limit).await,
+            (None, before) => self.log.audit(AuditPage::Before(before), limit).await,
         };
-        let entries = self.log.audit(page, limit).await;
         let entries =
             entries.map_err(|error| ServiceError::LogFailed { why: crate::journal::chain(&error) })?;
         Ok(v1::ListAuditResponse { entries: entries.into_iter().map(Into::into).collect() })

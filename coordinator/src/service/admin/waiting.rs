@@ -54,6 +54,8 @@ struct Facts {
     doubted: u64,
     /// The log's servers, if it has several. With each, for how long it has been without a vote on something.
     servers: Vec<(v1::LogServer, Duration)>,
+    /// Those of them that are databases of one PostgreSQL server.
+    servers_together: Vec<String>,
     in_doubt: InDoubt,
     /// Resources without a participant that may hold branches of aborted transactions: how many, and for how long.
     left_prepared: Vec<(ResourceName, u64, Duration)>,
@@ -101,6 +103,7 @@ impl Admin {
             not_ready: not_ready(&self.lifecycle),
             doubted: self.lifecycle.log_facts().doubted,
             servers: self.latest.without_votes(self.log_servers(), tokio::time::Instant::now()),
+            servers_together: self.log.servers_together(),
             left_prepared: self.left_prepared(&answers, asked_at),
             ..Facts::default()
         };

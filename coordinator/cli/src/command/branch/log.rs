@@ -46,6 +46,8 @@ pub(super) enum LogAnswer {
     Doubted,
     /// The owner is in doubt, and a minority of the log's servers still has a commit.
     Survives,
+    /// Too few of the servers that answer have this record. It takes a write to settle it, and this command only reads.
+    Unsettled(Decision),
     /// The log no longer has records of that age.
     Forgotten,
     /// There is a record, but it cannot be read.
@@ -185,6 +187,11 @@ impl Log {
         for chunk in gids.chunks(GIDS_MAX) {
             read.results.extend(chunk.iter().copied().zip(log.look_up(chunk).await?));
         }
+        let unknown = read.results.iter().filter(|(_, result)| **result == LookUpResult::Unknown);
+        for chunk in unknown.map(|(gid, _)| *gid).collect::<Vec<_>>().chunks(GIDS_MAX) {
+            read.unsettled
+                .extend(log.unsettled(chunk).await?.iter().map(|record| (record.id, record.decision)));
+        }
         let away = log.servers().into_iter().filter(|server| server.down_since.is_some());
         let away: Vec<String> =
             away.map(|server| format!("{}: {}", server.address, server.problem)).collect();
@@ -251,6 +258,7 @@ struct Read {
     results: BTreeMap<Gid, LookUpResult>,
     doubted: BTreeSet<Incarnation>,
     surviving: BTreeSet<TransactionId>,
+    unsettled: BTreeMap<TransactionId, Decision>,
     /// If some of several servers did not answer, that explains an unknown result.
     away: Option<String>,
     owners: BTreeMap<Incarnation, Owner>,
@@ -260,6 +268,9 @@ impl Read {
     fn answer(&self, cluster: &Cluster, name: &PreparedName) -> LogAnswer {
         if name.cluster != *cluster {
             return LogAnswer::OtherCluster(cluster.clone());
+        }
+        if let Some(decision) = self.unsettled.get(&name.id) {
+            return LogAnswer::Unsettled(*decision);
         }
         match self.results.get(&name.id.gid) {
             Some(LookUpResult::Stands(record)) => answer_of(record, name),

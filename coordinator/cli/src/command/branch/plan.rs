@@ -115,6 +115,11 @@ impl Known {
                 "the log no longer has records of that age".to_owned(),
                 "compare the databases; then end it with --overrule",
             ),
+            verdict::Refusal::Unreadable if matches!(self.answer, LogAnswer::Unsettled(_)) => (
+                ErrorCode::LogUnreachable,
+                "its record must be settled first, and this command only reads the log".to_owned(),
+                "run `pactum branch finish` without --dry-run, which tries that, or start the log's other servers",
+            ),
             verdict::Refusal::Unreadable => (
                 ErrorCode::LogCorrupt,
                 "its record in the log cannot be read".to_owned(),
@@ -202,7 +207,7 @@ impl LogAnswer {
             Self::NoRecord(Owner::Ended) => verdict::Known::Undecided(verdict::Owner::Ended),
             Self::Doubted | Self::Survives => verdict::Known::InDoubt,
             Self::Forgotten => verdict::Known::Forgotten,
-            Self::Unreadable => verdict::Known::Unreadable,
+            Self::Unreadable | Self::Unsettled(_) => verdict::Known::Unreadable,
         }
     }
 
@@ -223,6 +228,7 @@ impl LogAnswer {
             Self::NoRecord(Owner::Alive { .. }) => "nothing-owner-alive",
             Self::NoRecord(Owner::Silent | Owner::Ended) => "nothing",
             Self::Doubted | Self::Survives => "in-doubt",
+            Self::Unsettled(_) => "unsettled",
             Self::Forgotten => "forgotten",
             Self::Unreadable => "unreadable",
         }
@@ -261,6 +267,10 @@ impl LogAnswer {
                     .to_owned()
             }
             Self::Survives => SURVIVES.to_owned(),
+            Self::Unsettled(decision) => {
+                let record = if *decision == Decision::Commit { "a commit" } else { "an abort" };
+                format!("not certain yet: {record} is on too few of the log's servers that answer")
+            }
             Self::Forgotten => "it no longer has records of that age".to_owned(),
             Self::Unreadable => "its record cannot be read".to_owned(),
         }

@@ -305,9 +305,10 @@ fn log_servers(facts: &Facts, waiting: &v1::GetWaitingResponse) -> Option<Item> 
         Some(_) => Level::Warning,
         None => Level::Ok,
     };
-    let told = problems
-        .iter()
-        .map(|one| format!("{}; for {}. Next: {}", one_line(&one.text), age(length(one.age)), one.next));
+    let told = problems.iter().map(|one| {
+        let since = one.age.map(|_| format!("; for {}", age(length(one.age)))).unwrap_or_default();
+        format!("{}{since}. Next: {}", one_line(&one.text), one.next)
+    });
     let text =
         if problems.is_empty() { format!("all {count} answer") } else { told.collect::<Vec<_>>().join("; ") };
     Some(item("log-servers", level, text).count("log_servers_with_problems", problems.len() as u64))

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pactum_coordinator::config::LogUrl;
-use pactum_coordinator::decision_log::majority::check_independent;
+use pactum_coordinator::decision_log::majority::servers_together;
 use pactum_coordinator::decision_log::postgres::{PostgresLogOptions, connect_options};
 use pactum_coordinator::decision_log::{schema_version, schema_version_of_several, standbys_required};
 use pactum_core::majority::majority;
@@ -15,6 +15,7 @@ use super::finding::{Finding, Level};
 
 const ABOUT: &str = "log";
 const ANSWERS: &str = "answers";
+const INDEPENDENT: &str = "independent servers";
 const STANDBYS: &str = "synchronous standbys";
 
 /// The number of synchronous writes that are measured. The median is reported.
@@ -42,15 +43,15 @@ const OF_SEVERAL: i64 = 5;
 pub(super) async fn look(url: &LogUrl, limit: Duration) -> Vec<Finding> {
     match url.servers() {
         Some(servers) => of_several(&servers, limit).await,
-        None => of_one(url, limit).await,
+        None => of_one(url, limit, false).await,
     }
 }
 
 /// Checks each server of a log. One that does not answer is only a warning, as long as a majority does.
 async fn of_several(servers: &[LogUrl], limit: Duration) -> Vec<Finding> {
     let options = servers.iter().filter_map(|server| PostgresLogOptions::from_url(server.reveal()).ok());
-    let independent = tokio::time::timeout(limit, check_independent(options.collect()));
-    let each = futures::future::join_all(servers.iter().map(|server| of_one(server, limit)));
+    let independent = tokio::time::timeout(limit, servers_together(options.collect()));
+    let each = futures::future::join_all(servers.iter().map(|server| of_one(server, limit, true)));
     let (independent, each) = tokio::join!(independent, each);
     let is_silent = |findings: &Vec<Finding>| findings.iter().any(|finding| finding.what == ANSWERS);
     let answering = each.iter().filter(|findings| !is_silent(findings)).count();
@@ -58,9 +59,18 @@ async fn of_several(servers: &[LogUrl], limit: Duration) -> Vec<Finding> {
     let found = format!("{answering} of {} answer", servers.len());
     let next = "start the others: a majority must answer";
     let mut all = vec![Finding::bad(ABOUT, "servers", found).next(next).unless(is_enough)];
-    if let Ok(Err(twice)) = independent {
-        let next = "correct the address, or replace the copy by an empty database";
-        all.push(Finding::bad(ABOUT, "independent servers", twice.to_string()).next(next));
+    match independent {
+        Ok(Err(twice)) => {
+            let next = "correct the address, or replace the copy by an empty database";
+            all.push(Finding::bad(ABOUT, INDEPENDENT, twice.to_string()).next(next));
+        }
+        Ok(Ok(together)) if !together.is_empty() => {
+            let found =
+                format!("{} are databases of one PostgreSQL server, and fail together", together.join(", "));
+            let next = "replace them one by one, each by a database on a server of its own";
+            all.push(Finding::warn(ABOUT, INDEPENDENT, found).next(next));
+        }
+        Ok(Ok(_)) | Err(_) => {}
     }
     for (server, findings) in servers.iter().zip(each) {
         let address = PostgresLogOptions::from_url(server.reveal()).map(|options| options.to_string());
@@ -76,7 +86,8 @@ async fn of_several(servers: &[LogUrl], limit: Duration) -> Vec<Finding> {
     all
 }
 
-async fn of_one(url: &LogUrl, limit: Duration) -> Vec<Finding> {
+/// `is_member` if it is given as one of several servers.
+async fn of_one(url: &LogUrl, limit: Duration, is_member: bool) -> Vec<Finding> {
     if let Some(path) = url.reveal().strip_prefix("sqlite:") {
         return file(path.strip_prefix("//").unwrap_or(path)).await;
     }
@@ -87,7 +98,7 @@ async fn of_one(url: &LogUrl, limit: Duration) -> Vec<Finding> {
         ];
     };
     let options = options.application_name("pactum doctor").disable_statement_logging();
-    match tokio::time::timeout(limit, ask(&options)).await {
+    match tokio::time::timeout(limit, ask(&options, is_member)).await {
         Ok(Ok(findings)) => findings,
         Ok(Err(error)) => vec![unanswered(&error.to_string())],
         Err(_elapsed) => vec![unanswered(&format!("no answer within {}", humantime::format_duration(limit)))],
@@ -100,7 +111,7 @@ fn unanswered(why: &str) -> Finding {
         .more("pactum explain LOG_UNREACHABLE")
 }
 
-async fn ask(options: &PgConnectOptions) -> Result<Vec<Finding>, sqlx::Error> {
+async fn ask(options: &PgConnectOptions, is_member: bool) -> Result<Vec<Finding>, sqlx::Error> {
     let mut connection = options.connect().await?;
     let mut findings = settings(&mut connection).await?;
     let in_recovery: bool =
@@ -114,7 +125,8 @@ async fn ask(options: &PgConnectOptions) -> Result<Vec<Finding>, sqlx::Error> {
     if !in_recovery {
         findings.push(latency("write latency, from here", force(&mut connection).await?));
     }
-    findings.extend(schema(&mut connection).await?);
+    findings.extend(read_only(&mut connection).await?);
+    findings.extend(schema(&mut connection, is_member).await?);
     connection.close().await?;
     Ok(findings)
 }
@@ -163,6 +175,14 @@ async fn settings(connection: &mut PgConnection) -> Result<Vec<Finding>, sqlx::E
             .next("raise max_connections, or find out who uses them: a coordinator without a connection cannot write")
             .unless(used * 10 < room * 9),
     ])
+}
+
+/// A setting of this role alone says nothing about the coordinators.
+async fn read_only(connection: &mut PgConnection) -> Result<Option<Finding>, sqlx::Error> {
+    const WHAT: &str = "default_transaction_read_only";
+    let sql = "SELECT setting = 'on' AND source NOT IN ('user', 'database user', 'client') FROM pg_settings WHERE name = $1";
+    let is_on: bool = sqlx::query_scalar(sql).bind(WHAT).fetch_one(connection).await?;
+    Ok(is_on.then(|| Finding::bad(ABOUT, WHAT, "on").next("turn it off: no decision can be written here")))
 }
 
 fn must_be_on(name: &str, value: &str) -> Finding {
@@ -261,10 +281,11 @@ async fn force(connection: &mut PgConnection) -> Result<Duration, sqlx::Error> {
 }
 
 /// Checks the log's tables.
-async fn schema(connection: &mut PgConnection) -> Result<Vec<Finding>, sqlx::Error> {
+async fn schema(connection: &mut PgConnection, is_member: bool) -> Result<Vec<Finding>, sqlx::Error> {
+    let addresses = if is_member { "with all addresses" } else { "--log URL" };
     let missing = |found: &str| {
         Finding::bad(ABOUT, "schema", found)
-            .next("pactum log migrate --log URL, as the schema's owner; also check that this is the log's database")
+            .next(format!("pactum log migrate {addresses}, as the schema's owner; also check that this is the log's database"))
             .more("pactum explain SCHEMA_NOT_READY")
     };
     let there: bool = sqlx::query_scalar("SELECT to_regclass('pactum.migrations') IS NOT NULL")
@@ -279,9 +300,13 @@ async fn schema(connection: &mut PgConnection) -> Result<Vec<Finding>, sqlx::Err
     .bind(OF_SEVERAL)
     .fetch_one(&mut *connection)
     .await?;
-    let ours = if is_one_of_several { schema_version_of_several() } else { schema_version() };
+    let ours = if is_member || is_one_of_several { schema_version_of_several() } else { schema_version() };
     let mut findings =
         vec![missing(&format!("version {version}; this program needs {ours}")).unless(version == ours)];
+    if is_one_of_several && !is_member {
+        let found = "this is one of the servers of a log, and the others are not checked";
+        findings.push(Finding::warn(ABOUT, "servers", found).next("give each with --log"));
+    }
     // This uses the primary key, because gids are ordered by time.
     let row = sqlx::query(
         "SELECT (SELECT extract(epoch FROM now() - decided_at)::float8 / 86400 FROM pactum.decisions ORDER BY gid LIMIT 1), \

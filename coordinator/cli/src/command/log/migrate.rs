@@ -21,7 +21,10 @@ impl Migrate {
         server::migrate(&url).await?;
         if output.for_people() {
             output.text(format_args!("the log {url} is ready for this version"))?;
-            output.hint("Next: pactum serve --log URL");
+            output.hint(match url.servers() {
+                Some(_) => "Next: grant the coordinators' role what migrations/README.md lists; pactum serve with all addresses",
+                None => "Next: pactum serve --log URL",
+            });
         } else {
             output.document(&serde_json::json!({ "log": url, "ready": true }))?;
         }

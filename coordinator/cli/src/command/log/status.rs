@@ -169,6 +169,11 @@ impl StatusView {
         let short = self.replication.as_ref().is_some_and(|replication| replication.required == 0);
         let away = self.servers.iter().filter(|server| !server.answers);
         let away: Vec<&str> = away.map(|server| server.address.as_str()).collect();
+        let mut problems = self.servers.iter().filter_map(|server| server.problem.as_deref());
+        let not_ready = problems.find_map(|problem| problem.strip_prefix(ServerState::NOT_READY));
+        if let Some((_, remedy)) = not_ready.and_then(|problem| problem.rsplit_once("; ")) {
+            return format!("Next: {remedy}");
+        }
         match doubted {
             0 if !away.is_empty() => {
                 format!(

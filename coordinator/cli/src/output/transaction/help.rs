@@ -1,5 +1,7 @@
 //! What an operator can do about a transaction: exact commands with explanations, the most useful first.
 
+use pactum_coordinator::decision_log::waits_for_release;
+
 use super::super::table::{aligned, gid_end};
 use super::super::view::{BranchView, NextView, TransactionView};
 
@@ -9,6 +11,13 @@ pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
     let mut next = Vec::new();
     let mut add = |command: String, why: &str| next.push(NextView { command, why: why.to_owned() });
     match transaction.state.as_str() {
+        _ if transaction.waits_for.as_deref().is_some_and(waits_for_release) => {
+            add("pactum quarantine list".to_owned(), "see its prepared branches, and compare the databases");
+            add(
+                "pactum quarantine release --all --reason \"...\" --dry-run".to_owned(),
+                "shows what a release would commit; everything else in doubt then aborts",
+            );
+        }
         "committing" | "aborting" => {
             let unfinished: Vec<_> =
                 transaction.branches.iter().filter(|branch| branch.outcome.is_none()).collect();

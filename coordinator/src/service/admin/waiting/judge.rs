@@ -149,12 +149,22 @@ fn not_ready(facts: &Facts) -> Vec<v1::Waiting> {
     all
 }
 
-/// The log's servers that are away, or that have had no vote on something for a while.
+/// The log's servers that are away, that have had no vote on something for a while, or that would fail together.
 fn log_servers(facts: &Facts) -> impl Iterator<Item = v1::Waiting> {
     let count = facts.servers.len();
     let answering = facts.servers.iter().filter(|(server, _)| server.down_for.is_none()).count();
     let is_enough = answering >= majority(count);
-    facts.servers.iter().filter_map(move |(server, without_vote_for)| {
+    let together = (!facts.servers_together.is_empty()).then(|| v1::Waiting {
+        next: words::LOG_SERVERS_TOGETHER_NEXT.to_owned(),
+        count: facts.servers_together.len() as u64,
+        ..waiting(
+            WaitingKind::LogServer,
+            Concern::Warning,
+            None,
+            words::log_servers_together(&facts.servers_together),
+        )
+    });
+    let each = facts.servers.iter().filter_map(move |(server, without_vote_for)| {
         let (concern, age, text, next) = if server.down_for.is_some() {
             let concern = if is_enough { Concern::Warning } else { Concern::Critical };
             let (text, next) = words::log_server_away(server, answering, count);
@@ -172,7 +182,8 @@ fn log_servers(facts: &Facts) -> impl Iterator<Item = v1::Waiting> {
         };
         let next = next.to_owned();
         Some(v1::Waiting { next, ..waiting(WaitingKind::LogServer, concern, age, text) })
-    })
+    });
+    each.chain(together)
 }
 
 /// Lists transactions, and resources without a participant. Returns how long each transaction has been in doubt,

@@ -7,7 +7,7 @@ use pactum_proto::v1;
 use v1::{BranchVerdict, Concern, WaitingKind};
 
 use super::judge::Held;
-use crate::decision_log::ServerState;
+use crate::decision_log::{ServerState, waits_for_release};
 
 pub(super) const NOT_READY_NEXT: &str = "send new transactions to another coordinator, and check the log's server: disk, rights, read-only mode, standbys";
 pub(super) const SHEDS_NEXT: &str =
@@ -17,6 +17,9 @@ pub(super) const LOG_HISTORY_NEXT: &str =
 const LOG_SERVER_REFUSED_NEXT: &str = "correct its address. Of two copies, find out which is the original before you empty the other: docs/majority.md";
 const LOG_SERVER_AWAY_NEXT: &str =
     "start it; if its data is lost, give an empty database at the same address, and it joins by itself";
+const LOG_SERVER_NOT_READY_NEXT: &str = "do what the reason says, and it joins by itself; `pactum log migrate` needs the addresses of all servers";
+pub(super) const LOG_SERVERS_TOGETHER_NEXT: &str =
+    "replace them one by one, each by a database on a server of its own";
 pub(super) const LOG_SERVER_VOTE_NEXT: &str =
     "it gets its votes by itself; do not replace another server before that";
 pub(super) const RESOURCE_NEXT: &str = "start a process of that service; if only its database runs: `pactum branch list --database URL --log URL`";
@@ -116,9 +119,19 @@ pub(super) fn log_server_away(
     let answer = if answering == 1 { "answers" } else { "answer" };
     let (is, why, next) = match server.problem.strip_prefix(ServerState::REFUSED) {
         Some(why) => ("refused", why, LOG_SERVER_REFUSED_NEXT),
+        None if server.problem.starts_with(ServerState::NOT_READY) => {
+            ("down", server.problem.as_str(), LOG_SERVER_NOT_READY_NEXT)
+        }
         None => ("down", server.problem.as_str(), LOG_SERVER_AWAY_NEXT),
     };
     (format!("server {} of the log is {is} ({answering} of {count} {answer}): {why}", server.address), next)
+}
+
+pub(super) fn log_servers_together(addresses: &[String]) -> String {
+    format!(
+        "servers {} of the log are databases of one PostgreSQL server, and fail together",
+        addresses.join(", ")
+    )
 }
 
 pub(super) fn log_server_without_vote(server: &v1::LogServer) -> String {
@@ -211,6 +224,7 @@ pub(super) fn transaction_next(transaction: &v1::Transaction) -> String {
     let absent = absent.join(" and ");
     let resolve = format!("`pactum tx resolve {gid} --reason TEXT`");
     let next = match transaction.state() {
+        _ if waits_for_release(&transaction.waits_for) => LOG_HISTORY_NEXT.to_owned(),
         Committing | Aborting if absent.is_empty() => format!("try again now: `pactum tx retry {gid}`"),
         Committing | Aborting => format!("start a process of {absent}: it finishes the branch by itself"),
         Active | Preparing if !absent.is_empty() => {
