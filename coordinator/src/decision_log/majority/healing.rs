@@ -135,7 +135,11 @@ impl Plan {
             for place in (0..servers).filter(|place| !voters.contains(place)) {
                 plan.without_vote[place] += 1;
             }
-            if places(|known| known.recovered).len() < needed {
+            // If a server with the mark was replaced, too few may be left both to count it as recovered and to have it
+            // recovered again. One mark is enough then: its server has all stragglers.
+            let is_recovered_again = places(|known| !known.recovered).len() > servers - needed;
+            let is_marked = !places(|known| known.votes && known.recovered).is_empty();
+            if places(|known| known.recovered).len() < needed && (is_recovered_again || !is_marked) {
                 continue;
             }
             let unmarked = places(|known| known.votes && !known.recovered);
@@ -379,6 +383,13 @@ mod tests {
             without_vote: vec![0, 3, 1],
         };
         assert_eq!(found, expected, "not while it lives or is being recovered, nor if only one server votes");
+    }
+
+    #[test]
+    fn a_server_missed_the_end_of_a_recovery_and_another_was_replaced() {
+        let found = plan(&[(1, "v u"), (2, "vuu")]);
+        assert_eq!(found.unmarked, [(2, incarnation(1))], "the second one is recovered again");
+        assert_eq!(found.partial, BTreeMap::from([(vec![0, 2], vec![incarnation(1)])]));
     }
 
     #[test]
