@@ -207,6 +207,13 @@ async fn nothing_of_a_branch_reaches_the_next_user_of_its_connection() {
                 _ => {}
             }
             let mut next = pool.acquire().await.unwrap();
+            // A session that was closed keeps its lock until the server has noticed that.
+            let holder = "SELECT CONCAT(IS_USED_LOCK('mine') <=> CONNECTION_ID())";
+            assert_eq!(ask(&mut next, holder).await, "0", "{kind}: after {end}");
+            sqlx::raw_sql("DO GET_LOCK('mine', 60); DO RELEASE_LOCK('mine')")
+                .execute(&mut *next)
+                .await
+                .unwrap();
             assert_eq!(ask(&mut next, STATE).await, before, "{kind}: after {end}");
             // It is outside of any branch.
             write(&mut next, entry + 1).await;
