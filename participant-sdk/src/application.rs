@@ -27,6 +27,7 @@ mod transaction;
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ use pactum_core::rendezvous;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::ask::{Ask, Asked, Whom, query};
 use self::claims::Claims;
@@ -48,7 +50,7 @@ pub use self::outcome::{Outcome, Standing};
 use self::pipeline::{Pipeline, State};
 pub use self::submit::Submit;
 pub use self::transaction::{Abort, Begin, BoxFuture, Commit, Transaction};
-use crate::error::{ConnectError, InvalidInput, OutcomeError, Unreachable};
+use crate::error::{BeginError, ConnectError, InvalidInput, OutcomeError, Unreachable};
 use crate::members::Dialer;
 
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -261,6 +263,7 @@ impl Builder {
             grace: self.grace,
             local: Mutex::new(local),
             running: TaskTracker::new(),
+            warned_of_nesting: AtomicBool::new(false),
             shutdown: AssertUnwindSafe(tokio::sync::Mutex::default()),
         });
         if follows {
@@ -280,13 +283,21 @@ pub(crate) struct Shared {
     connect_timeout: Duration,
     grace: Duration,
     local: Mutex<Local>,
-    /// Transactions that have not ended.
+    /// Transactions that have not ended. It is closed when no new ones may begin.
     running: TaskTracker,
+    warned_of_nesting: AtomicBool,
     /// Held during a shutdown.
     shutdown: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
 
 impl Shared {
+    /// Lets a new transaction begin. A shutdown waits until the token is dropped.
+    fn admit(&self) -> Result<TaskTrackerToken, BeginError> {
+        // Taken first, so that a shutdown that begins now sees it.
+        let running = self.running.token();
+        if self.running.is_closed() { Err(BeginError::ShuttingDown) } else { Ok(running) }
+    }
+
     /// No panic is possible while the lock is held.
     fn local(&self) -> MutexGuard<'_, Local> {
         self.local.lock().unwrap_or_else(PoisonError::into_inner)

@@ -21,11 +21,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{self, Poll};
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use http::header::HeaderMap;
 use pactum_core::id::{Branch, TransactionId};
 use pin_project_lite::pin_project;
@@ -46,6 +46,8 @@ tokio::task_local! {
 #[derive(Clone)]
 pub struct Context {
     inner: Arc<Inner>,
+    /// If this context was given to a closure: whether that is still running.
+    closure: Option<Arc<AtomicBool>>,
 }
 
 struct Inner {
@@ -55,18 +57,29 @@ struct Inner {
     deadline: Instant,
     traceparent: Option<Arc<str>>,
     enlisted: Mutex<Enlisted>,
-    dropped: Mutex<Option<Vec<DroppedWork>>>,
+    at_end: Mutex<Vec<AtEnd>>,
 }
 
-/// Enlists a branch that the closure has dropped.
-type DroppedWork = BoxFuture<'static, ()>;
+/// What to do when the application is done with its transaction.
+type AtEnd = Box<dyn FnOnce() + Send>;
+
+/// The context of a closure. Until this is dropped, the branches that the closure drops are enlisted.
+pub(crate) struct Closure(pub(crate) Context);
+
+impl Drop for Closure {
+    fn drop(&mut self) {
+        if let Some(running) = &self.0.closure {
+            running.store(false, Ordering::Release);
+        }
+    }
+}
 
 /// The branches that enlisted, and whether some may be missing.
 #[derive(Debug, Default)]
 struct Enlisted {
     branches: BTreeSet<Branch>,
-    /// Set if the branches can never be named completely: more than [`BRANCHES_MAX`] enlisted, or a response
-    /// could not be understood.
+    /// Set if the transaction can only abort: more than [`BRANCHES_MAX`] branches enlisted, a response could not be
+    /// understood, or a closure that had joined it failed.
     broken: Option<&'static str>,
     /// Calls that were sent with the context and have not been answered.
     unanswered: usize,
@@ -81,7 +94,7 @@ pub(crate) struct BranchSet {
     pub(crate) branches: Vec<Branch>,
     /// Whether other branches may have enlisted.
     pub(crate) may_miss: bool,
-    /// Why the branches cannot be named completely. `None` if they can.
+    /// Why the transaction can only abort.
     pub(crate) broken: Option<&'static str>,
 }
 
@@ -116,8 +129,9 @@ impl Context {
                 deadline: now() + time_left.min(TIME_LEFT_MAX),
                 traceparent: traceparent.map(Into::into),
                 enlisted: Mutex::default(),
-                dropped: Mutex::default(),
+                at_end: Mutex::default(),
             }),
+            closure: None,
         }
     }
 
@@ -223,25 +237,49 @@ impl Context {
         }
     }
 
-    /// From now on, keeps work that is dropped in this process, so that it can be enlisted.
-    pub(crate) fn collect_dropped(&self) {
-        *self.lock_dropped() = Some(Vec::new());
+    /// Whether commit or abort was called.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.lock().read
     }
 
-    /// Returns the dropped work, and stops keeping it. Poll each future to its end, or its work is lost.
-    pub(crate) fn take_dropped(&self) -> Vec<DroppedWork> {
-        self.lock_dropped().take().unwrap_or_default()
+    /// Whether the transaction aborts if the answer to this call is lost: commit would not name a branch then (law 9).
+    /// The application's own context belongs to no call.
+    pub(crate) fn would_be_missed(&self) -> bool {
+        self.is_own() || !self.lock().branches.is_empty()
     }
 
-    /// Called when a service drops a branch. The work is lost unless the context keeps dropped work.
-    pub(crate) fn drop_work(&self, enlist: impl Future<Output = ()> + Send + 'static) {
-        if let Some(dropped) = &mut *self.lock_dropped() {
-            dropped.push(Box::pin(enlist));
+    /// From now on, the transaction can only abort.
+    pub(crate) fn spoil(&self, why: &'static str) {
+        self.lock().broken.get_or_insert(why);
+    }
+
+    /// The same context for a closure that runs in the transaction.
+    pub(crate) fn for_closure(&self) -> Closure {
+        Closure(Self { inner: Arc::clone(&self.inner), closure: Some(Arc::new(AtomicBool::new(true))) })
+    }
+
+    /// Whether a branch that is dropped now is enlisted.
+    pub(crate) fn enlists_dropped(&self) -> bool {
+        self.closure.as_ref().is_some_and(|running| running.load(Ordering::Acquire))
+    }
+
+    /// Calls `then` when the application is done with the transaction, if that was begun in this process.
+    pub(crate) fn at_end(&self, then: impl FnOnce() + Send + 'static) {
+        if self.is_own() {
+            self.lock_at_end().push(Box::new(then));
         }
     }
 
-    fn lock_dropped(&self) -> MutexGuard<'_, Option<Vec<DroppedWork>>> {
-        self.inner.dropped.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The application is done with the transaction.
+    pub(crate) fn end(&self) {
+        let all = std::mem::take(&mut *self.lock_at_end());
+        for then in all {
+            then();
+        }
+    }
+
+    fn lock_at_end(&self) -> MutexGuard<'_, Vec<AtEnd>> {
+        self.inner.at_end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The header's value, without counting a call.
@@ -291,7 +329,7 @@ impl Enlisted {
             self.unanswered += 1;
         }
         if found.too_many {
-            self.broken = Some("a service could not list all branches that enlisted there");
+            self.broken = Some("a service could not list all of its branches, or a part of its work failed");
         }
     }
 }

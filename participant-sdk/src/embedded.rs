@@ -36,16 +36,19 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use pactum_coordinator::{Coordinator, OpenLogError, ServeError, open_log_with};
+use pactum_coordinator::{Coordinator, OpenLogError, ServeError, open_log_with, open_log_with_credentials};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::service::Routes;
 
 pub use pactum_coordinator::Config;
+pub use pactum_coordinator::decision_log::postgres::Credentials;
 
 use crate::application::Tls;
 use crate::application::here::{Calls, HERE};
@@ -71,7 +74,7 @@ impl Pactum {
 
     /// Settings for a coordinator inside this process. `log` is as for [`embedded`](Self::embedded).
     pub fn embedded_with(log: impl Into<String>) -> Embedded {
-        Embedded { log: log.into(), config: Config::default(), admin: None, tls: None }
+        Embedded { log: log.into(), config: Config::default(), admin: None, tls: None, credentials: None }
     }
 }
 
@@ -83,6 +86,7 @@ pub struct Embedded {
     config: Config,
     admin: Option<SocketAddr>,
     tls: Option<Tls>,
+    credentials: Option<AssertUnwindSafe<Credentials>>,
 }
 
 impl std::fmt::Debug for Embedded {
@@ -111,13 +115,19 @@ impl Embedded {
         self
     }
 
+    /// Asks for the log's current user and password before each new connection, so that they can change.
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(AssertUnwindSafe(credentials));
+        self
+    }
+
     /// Opens the log, and starts the coordinator.
     ///
     /// # Errors
     /// See [`EmbeddedError`]. Nothing is running.
     pub async fn start(self) -> Result<Pactum, EmbeddedError> {
-        let Self { log, config, admin, tls } = self;
-        let settings = Settings { log, config, admin };
+        let Self { log, config, admin, tls, credentials } = self;
+        let settings = Settings { log, config, admin, credentials: credentials.map(|given| given.0) };
         let coordinator = settings.start().await?;
         let routes = Arc::new(Mutex::new(Some(coordinator.calls())));
         let calls = {
@@ -130,6 +140,7 @@ impl Embedded {
                 }
             })
         };
+        let asked_to_stop = Arc::clone(&calls.stopping);
         let mut builder = Pactum::builder([HERE]).here(calls);
         if let Some(tls) = tls {
             builder = builder.tls(tls);
@@ -138,6 +149,7 @@ impl Embedded {
         let (stop, stopping) = oneshot::channel();
         let running = tokio::spawn(settings.run(coordinator, routes, stopping));
         pactum.keep(Box::pin(async move {
+            asked_to_stop.store(true, Ordering::Release);
             // If this is dropped now, the coordinator stops all the same.
             stop.send(()).ok();
             running.await.ok();
@@ -151,6 +163,7 @@ struct Settings {
     log: String,
     config: Config,
     admin: Option<SocketAddr>,
+    credentials: Option<Credentials>,
 }
 
 impl Settings {
@@ -163,7 +176,10 @@ impl Settings {
             }
             None => None,
         };
-        let log = open_log_with(&self.log, &self.config).await?;
+        let log = match self.credentials.clone() {
+            Some(credentials) => open_log_with_credentials(&self.log, &self.config, credentials).await?,
+            None => open_log_with(&self.log, &self.config).await?,
+        };
         let coordinator = Coordinator::embed(admin, log, self.config.clone())?;
         tokio::select! {
             ready = timeout(READY_WITHIN, coordinator.ready()) => {

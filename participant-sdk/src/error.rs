@@ -145,6 +145,9 @@ pub enum BeginError {
     /// No transaction id is left above the coordinator's floor. Its clock was once set very far ahead.
     #[error("no gid can be made above the coordinator's floor")]
     FloorTooHigh,
+    /// [`Pactum::shutdown`](crate::Pactum::shutdown) was called.
+    #[error("this process is shutting down, and begins no transactions")]
+    ShuttingDown,
 }
 
 /// A commit or submit failed, or its outcome is not known.
@@ -212,6 +215,9 @@ pub enum CommitError {
         /// What is wrong with the answer.
         problem: String,
     },
+    /// [`Pactum::shutdown`](crate::Pactum::shutdown) was called before the submit. Nothing was sent.
+    #[error("this process is shutting down, and begins no transactions")]
+    ShuttingDown,
 }
 
 impl CommitError {
@@ -225,7 +231,8 @@ impl CommitError {
             | Self::Refused { .. }
             | Self::InvalidInput(_)
             | Self::Unreachable(_)
-            | Self::FloorTooHigh => Certainty::DidNotHappen,
+            | Self::FloorTooHigh
+            | Self::ShuttingDown => Certainty::DidNotHappen,
             Self::Malformed { .. } => Certainty::ContractBroken,
         }
     }
@@ -244,7 +251,7 @@ impl CommitError {
             | Self::NoRecord { id }
             | Self::Forgotten { id }
             | Self::Malformed { id, .. } => Some(*id),
-            Self::InvalidInput(_) | Self::Unreachable(_) | Self::FloorTooHigh => None,
+            Self::InvalidInput(_) | Self::Unreachable(_) | Self::FloorTooHigh | Self::ShuttingDown => None,
         }
     }
 }
@@ -347,6 +354,7 @@ impl From<BeginError> for CommitError {
             BeginError::InvalidInput(error) => Self::InvalidInput(error),
             BeginError::Unreachable(error) => Self::Unreachable(error),
             BeginError::FloorTooHigh => Self::FloorTooHigh,
+            BeginError::ShuttingDown => Self::ShuttingDown,
         }
     }
 }

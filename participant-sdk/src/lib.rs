@@ -83,6 +83,9 @@
 //! A single service needs no separate coordinator: with the feature `embedded`, `Pactum::embedded` runs one inside it.
 //! Statements that are known before they run are fastest with [`PostgresResource::at_commit`].
 //!
+//! A function that may be called inside a transaction uses [`Pactum::join`]. Before migrations, wait for
+//! [`Pactum::recovered`].
+//!
 //! Without a closure, [`Pactum::begin`] returns a [`Transaction`] that you commit or abort yourself.
 //!
 //! # Where to look

@@ -20,10 +20,12 @@
 //! the decision. Another process with the same resource can do so, too.
 
 mod enlister;
+mod recovery;
 mod status;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,13 +40,15 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 pub use self::enlister::{EnlistError, Enlister};
+pub(crate) use self::recovery::Recovery;
+pub use self::recovery::RecoveryError;
 pub use self::status::{Quarantined, SessionState, SessionStatus};
 use crate::application::here::Calls;
 use crate::application::{Connector, Tls, endpoint};
 use crate::error::ConnectError;
 use crate::members::Dialer;
 use crate::observe::Observer;
-use crate::resource::Resource;
+use crate::resource::{Registration, Resource};
 use crate::session::driver::Driver;
 use crate::session::hooks::DynResource;
 use crate::session::members::{Follower, Sessions};
@@ -73,6 +77,7 @@ const STOP_WAIT: Duration = Duration::from_secs(3);
 /// same resource ends them.
 pub struct Participant {
     shared: Arc<Shared>,
+    resources: AssertUnwindSafe<Arc<[Arc<dyn DynResource>]>>,
     tasks: TaskTracker,
     shutdown_grace: Duration,
 }
@@ -126,6 +131,19 @@ impl Participant {
             // Cannot happen: `self` holds the sender.
             std::future::pending::<()>().await;
         }
+    }
+
+    /// Waits until the branches have ended that are prepared now at the resources, like
+    /// [`Pactum::recovered`](crate::Pactum::recovered).
+    ///
+    /// # Errors
+    /// See [`RecoveryError`]. Recovery goes on, and you can call this again.
+    pub async fn recovered(&self, within: Duration) -> Result<(), RecoveryError> {
+        self.recovery().wait(within).await
+    }
+
+    pub(crate) fn recovery(&self) -> Recovery {
+        Recovery { shared: Arc::clone(&self.shared), resources: Arc::clone(&self.resources.0) }
     }
 
     /// How many protocol violations this participant has seen. It should be zero. Anything else is a defect
@@ -317,22 +335,7 @@ impl ParticipantBuilder {
             return Err(StartError::Resources);
         }
         let resources: Arc<[Arc<dyn DynResource>]> = self.resources.into();
-        let mut registrations = BTreeMap::new();
-        for resource in &*resources {
-            let name = resource.name().clone();
-            if registrations.contains_key(&name) {
-                return Err(StartError::ResourceTwice { resource: name });
-            }
-            let problem = match check(&**resource).await {
-                Ok(registration) if registration.identity.len() <= IDENTITY_BYTES_MAX => {
-                    registrations.insert(name, registration);
-                    continue;
-                }
-                Ok(_) => format!("its identity is longer than {IDENTITY_BYTES_MAX} bytes"),
-                Err(problem) => problem,
-            };
-            return Err(StartError::Check { resource: name, problem });
-        }
+        let registrations = check_each(&resources).await?;
         let statuses = targets.iter().map(|(address, _)| SessionStatus::new(address.clone(), false));
         let (inputs, inputs_queue) = mpsc::channel(INPUTS_QUEUE_MAX);
         let shared = Arc::new(Shared {
@@ -393,8 +396,36 @@ impl ParticipantBuilder {
             tasks.spawn(scan);
         }
         info!(instance = %shared.instance, resources = resources.len(), "the participant has started");
-        Ok(Participant { shared, tasks, shutdown_grace: self.shutdown_grace })
+        Ok(Participant {
+            shared,
+            resources: AssertUnwindSafe(resources),
+            tasks,
+            shutdown_grace: self.shutdown_grace,
+        })
     }
+}
+
+/// Checks the resources, and returns their registrations.
+async fn check_each(
+    resources: &[Arc<dyn DynResource>],
+) -> Result<BTreeMap<ResourceName, Registration>, StartError> {
+    let mut registrations = BTreeMap::new();
+    for resource in resources {
+        let name = resource.name().clone();
+        if registrations.contains_key(&name) {
+            return Err(StartError::ResourceTwice { resource: name });
+        }
+        let problem = match check(&**resource).await {
+            Ok(registration) if registration.identity.len() <= IDENTITY_BYTES_MAX => {
+                registrations.insert(name, registration);
+                continue;
+            }
+            Ok(_) => format!("its identity is longer than {IDENTITY_BYTES_MAX} bytes"),
+            Err(problem) => problem,
+        };
+        return Err(StartError::Check { resource: name, problem });
+    }
+    Ok(registrations)
 }
 
 /// The participant could not start. Nothing is running.

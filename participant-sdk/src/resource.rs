@@ -30,7 +30,8 @@ mod register;
 mod sql;
 mod waits;
 
-pub use self::branch::BranchError;
+pub use self::errors::BranchError;
+pub(crate) use self::errors::is_conflict;
 use self::errors::{abort_reason, describe, unsettled};
 pub use self::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,

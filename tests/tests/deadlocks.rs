@@ -143,9 +143,11 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
 async fn a_transaction_that_waits_for_itself_is_told_so() {
     let town = Town::new().await;
     let tx = town.begin().await;
-    town.a.apply(tx.context(), &entry("1")).await.unwrap();
+    // It is still in use, so the second branch cannot continue it.
+    let first = town.a.work(tx.context(), &entry("1")).await.unwrap();
     let again = timeout(SOON, town.a.apply(tx.context(), &entry("1"))).await.expect("it is noticed");
     again.unwrap_err();
+    drop(first);
     let Outcome::Aborted { reason, .. } = tx.commit().await.unwrap() else { panic!("it has aborted") };
     assert!(reason.message.contains("waits for itself in bank-a"), "{reason}");
     town.nothing_is_left().await;

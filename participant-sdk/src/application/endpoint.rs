@@ -165,6 +165,11 @@ pub(crate) struct Remote {
 }
 
 impl Target {
+    /// Whether this process has asked the coordinator to stop.
+    pub(crate) fn is_stopping(&self) -> bool {
+        matches!(self, Self::Here(calls) if calls.stopping.load(std::sync::atomic::Ordering::Acquire))
+    }
+
     /// Opens a connection, within the connect timeout that the target was made with.
     ///
     /// # Errors

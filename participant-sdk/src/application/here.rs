@@ -6,6 +6,7 @@ use std::fmt;
 use std::future::Future;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
@@ -23,7 +24,11 @@ type Answer = Result<http::Response<Body>, BoxError>;
 
 /// The coordinator in this process.
 #[derive(Clone)]
-pub(crate) struct Calls(Arc<Call>);
+pub(crate) struct Calls {
+    call: Arc<Call>,
+    /// Set when it is asked to stop. Its clients then expect to lose it.
+    pub(crate) stopping: Arc<AtomicBool>,
+}
 
 type Call =
     dyn Fn(http::Request<Body>) -> BoxFuture<'static, Answer> + Send + Sync + UnwindSafe + RefUnwindSafe;
@@ -39,7 +44,7 @@ impl Calls {
         C: Fn(http::Request<Body>) -> F + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
         F: Future<Output = Answer> + Send + 'static,
     {
-        Self(Arc::new(move |request| Box::pin(call(request))))
+        Self { call: Arc::new(move |request| Box::pin(call(request))), stopping: Arc::default() }
     }
 }
 
@@ -81,7 +86,7 @@ impl Service<http::Request<Body>> for Connection {
                 let answer = channel.call(request);
                 Box::pin(async move { Ok(answer.await?) })
             }
-            Self::Here(calls) => (calls.0)(request),
+            Self::Here(calls) => (calls.call)(request),
         }
     }
 }

@@ -4,17 +4,17 @@ use std::fmt;
 use std::mem;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use pactum_core::id::ResourceName;
 use sqlx::PgPool;
 use tokio::time::timeout;
 
 use super::Pactum;
 use crate::members::Dialer;
-use crate::participant::{Participant, ParticipantBuilder, StartError};
+use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
 use crate::resource::{PostgresResource, Resource};
 
-/// How long transactions may take to end before a shutdown.
+/// How long a shutdown waits for transactions to end.
 const END_WITHIN: Duration = Duration::from_secs(10);
 
 /// What runs in this process for its transactions.
@@ -128,14 +128,31 @@ impl Pactum {
         Participant::builder(local.addresses.clone()).dialer(local.dialer.clone()).discovery(local.discovery)
     }
 
+    /// Waits until the branches have ended that are prepared now at the [attached](Self::attach) resources. After a crash
+    /// these are the branches of the last run, which keep their locks for some seconds. Call this before migrations: an
+    /// `ALTER TABLE` waits for these locks, and blocks all readers of the table meanwhile.
+    ///
+    /// # Errors
+    /// See [`RecoveryError`]. Recovery goes on, and you can call this again.
+    pub async fn recovered(&self, within: Duration) -> Result<(), RecoveryError> {
+        let all: Vec<Recovery> = self.shared.local().participants.iter().map(Participant::recovery).collect();
+        let each: Vec<_> = all.iter().map(|recovery| recovery.wait(within)).collect();
+        try_join_all(each).await.map(drop)
+    }
+
     /// Stops what runs in this process for `self`: its [resources](Self::attach), and its coordinator if that is
-    /// embedded. Transactions of `self` that have begun may end first, for up to ten seconds. Without this call, other
-    /// processes or the next start finish what is left.
+    /// embedded. New transactions of `self` are refused. For up to ten seconds, those that have begun may end first, and
+    /// so may branches that a crash has left. Without this call, other processes or the next start finish what is left.
     pub async fn shutdown(self) {
         // Another clone may be shutting down. Return only when that is done.
         let _turn = self.shared.shutdown.lock().await;
         self.shared.running.close();
-        timeout(END_WITHIN, self.shared.running.wait()).await.ok();
+        // Without a coordinator nothing can be recovered.
+        let recovering =
+            async { if self.cluster().is_some() { self.recovered(END_WITHIN).await } else { Ok(()) } };
+        if let (_, Err(error)) = tokio::join!(timeout(END_WITHIN, self.shared.running.wait()), recovering) {
+            tracing::warn!(%error, "branches may keep their locks until another process finishes them");
+        }
         let (coordinator, participants) = {
             let mut local = self.shared.local();
             (local.coordinator.take(), mem::take(&mut local.participants))
@@ -145,6 +162,10 @@ impl Pactum {
             stop.await;
         }
         join_all(participants.into_iter().map(Participant::shutdown)).await;
+        if self.shared.local().dialer.here.is_none() {
+            // Other clones can still commit the work of other services.
+            self.shared.running.reopen();
+        }
     }
 
     /// Keeps the coordinator of this process. `stop` is polled at the [shutdown](Self::shutdown).

@@ -293,7 +293,9 @@ impl Task {
                 Some(Ok(Err(problem))) => problem,
                 Some(Err(_elapsed)) => String::from("no answer within the connect timeout"),
             };
-            warn!(address = self.address, problem, "not connected to the coordinator; trying again");
+            if !self.target.is_stopping() {
+                warn!(address = self.address, problem, "not connected to the coordinator; trying again");
+            }
             self.set(State::Down { problem: problem.into() });
             let delay = delays.next().unwrap_or(RECONNECT_DELAY_MAX);
             if self.meanwhile(sleep(delay)).await.is_none() {

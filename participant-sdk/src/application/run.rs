@@ -6,6 +6,7 @@
 
 use std::error::Error;
 use std::future::Future;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backon::BackoffBuilder as _;
@@ -15,7 +16,7 @@ use super::{Begin, Outcome, Pactum, Transaction};
 use crate::context::{Context, WithTransaction as _};
 use crate::error::{BoxError, Refusal, TransactionError};
 use crate::participant::EnlistError;
-use crate::resource::BranchError;
+use crate::resource::is_conflict;
 
 /// How often a closure runs at most. If a conflict lasts longer, another run is unlikely to help.
 const RUNS_MAX: usize = 5;
@@ -54,6 +55,38 @@ impl Pactum {
     {
         self.begin().run(work).await
     }
+
+    /// Runs the closure as a part of the [current transaction](Context::current): that of an enclosing closure, or
+    /// that of the request which a handler serves. If there is none, this is [`transaction`](Self::transaction).
+    ///
+    /// Use it in a function that may be called inside a transaction. There, `Ok` means only that the work is done. It
+    /// commits or aborts with the rest. If the closure returns `Err` or is dropped, the whole transaction aborts, even
+    /// if the caller goes on.
+    ///
+    /// # Errors
+    /// See [`TransactionError`]. Inside a transaction, only [`TransactionError::Failed`].
+    pub async fn join<T, F, W>(&self, mut work: F) -> Result<T, TransactionError>
+    where
+        F: FnMut(Context) -> W,
+        W: Future<Output = Result<T, BoxError>>,
+    {
+        let Some(context) = Context::current() else { return self.transaction(work).await };
+        let mut unfinished = Unfinished(Some(&context));
+        let value = inside(&context, &mut work).await.map_err(TransactionError::Failed)?;
+        unfinished.0 = None;
+        Ok(value)
+    }
+}
+
+/// A closure that has joined a transaction, which must abort unless the closure succeeds.
+struct Unfinished<'a>(Option<&'a Context>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        if let Some(context) = self.0 {
+            context.spoil("a closure that had joined it failed, or was dropped");
+        }
+    }
 }
 
 impl Begin {
@@ -71,6 +104,8 @@ impl Begin {
     /// * After a lock timeout, a deadlock, a serialization failure or an overload the closure runs again, up to five
     ///   times in all. So do nothing in it that must not be repeated, except as part of the transaction. If the
     ///   outcome is unknown, the closure never runs again.
+    /// * Inside another transaction this begins an independent one, which commits even if the outer one aborts. The
+    ///   first time, a warning is logged. To take part in the outer one, use [`Pactum::join`].
     ///
     /// # Errors
     /// See [`TransactionError`], which says whether the work may have been committed.
@@ -79,6 +114,16 @@ impl Begin {
         F: FnMut(Context) -> W,
         W: Future<Output = Result<T, BoxError>>,
     {
+        let running = self.shared.admit()?;
+        if let Some(outer) = Context::current()
+            && !self.shared.warned_of_nesting.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                outer = %outer.id(),
+                "a transaction runs inside another one, and commits even if that aborts; `Pactum::join` takes part \
+                 in the outer one"
+            );
+        }
         let mut pauses = backon::ExponentialBuilder::default()
             .with_min_delay(PAUSE.0)
             .with_max_delay(PAUSE.1)
@@ -86,7 +131,7 @@ impl Begin {
             .with_jitter()
             .build();
         loop {
-            let transaction = self.clone().await?;
+            let transaction = self.clone().begin_admitted(running.clone()).await?;
             let (error, again) = match once(transaction, &mut work).await {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
@@ -101,19 +146,20 @@ impl Begin {
 /// Why a run did not commit, and how long to wait before the next run. `None` if there must be none.
 type Failure = (TransactionError, Option<Duration>);
 
+/// Runs the closure once, in the context's transaction.
+async fn inside<W: Future>(context: &Context, work: &mut impl FnMut(Context) -> W) -> W::Output {
+    let closure = context.for_closure();
+    work(closure.0.clone()).with(&closure.0).await
+}
+
 async fn once<T, F, W>(transaction: Transaction, work: &mut F) -> Result<T, Failure>
 where
     F: FnMut(Context) -> W,
     W: Future<Output = Result<T, BoxError>>,
 {
-    let context = transaction.context().clone();
-    context.collect_dropped();
-    let done = work(context.clone()).with(&context).await;
-    let dropped = context.take_dropped();
-    let value = match done {
+    let value = match inside(transaction.context(), work).await {
         Ok(value) => value,
         Err(error) => {
-            drop(dropped);
             let again = again_after_error(&*error);
             let id = transaction.id();
             // If this does not reach the coordinator, the transaction aborts at its deadline.
@@ -127,8 +173,6 @@ where
             return Err((TransactionError::Failed(error), again));
         }
     };
-    // A branch that cannot be enlisted votes no, which gives the outcome its reason.
-    futures::future::join_all(dropped).await;
     let id = transaction.id();
     match transaction.commit().await {
         Ok(Outcome::Committed { heuristic: None, .. }) => Ok(value),
@@ -148,21 +192,11 @@ fn again_after_abort(reason: &AbortReason) -> Option<Duration> {
     matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded).then_some(Duration::ZERO)
 }
 
-/// Looks for a cause that may be gone in the next run, even if the closure wrapped the error.
+/// Looks for a cause that may be gone in the next run. Wrappers such as anyhow hide the error that they wrap, and show
+/// only its sources. So the cause must be the source of what `begin`, `enlist` or sqlx has returned.
 fn again_after_error(error: &(dyn Error + 'static)) -> Option<Duration> {
     std::iter::successors(Some(error), |error| (*error).source()).find_map(|cause| {
-        if let Some(error) = cause.downcast_ref::<sqlx::Error>() {
-            let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
-            // Serialization failure, deadlock, lock timeout.
-            return matches!(code.as_deref(), Some("40001" | "40P01" | "55P03")).then_some(Duration::ZERO);
-        }
-        match cause.downcast_ref::<BranchError>()? {
-            BranchError::Ended(reason) => again_after_abort(reason),
-            BranchError::NotEnlisted(error) => EnlistError::retry_after(error),
-            BranchError::NotStarted
-            | BranchError::DeadlinePassed
-            | BranchError::NoConnection { .. }
-            | BranchError::NotBegun { .. } => None,
-        }
+        let refused = || cause.downcast_ref::<EnlistError>()?.retry_after();
+        is_conflict(cause).then_some(Duration::ZERO).or_else(refused)
     })
 }

@@ -102,8 +102,7 @@ impl Submit {
 
     async fn run(mut self) -> Result<Outcome, CommitError> {
         self.check()?;
-        // A shutdown waits until this is dropped.
-        let _running = self.shared.running.token();
+        let _running = self.shared.admit()?;
         let deadline = Instant::now() + self.details.timeout;
         loop {
             let id = self.draw().await?;

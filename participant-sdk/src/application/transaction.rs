@@ -17,10 +17,13 @@ use super::ask::{Ask, Asked, Whom, query, wire_branches};
 use super::details::{Details, details_options};
 use super::outcome::{Outcome, Standing};
 use crate::context::{BranchSet, Context};
-use crate::error::{AbortError, BeginError, CommitError};
+use crate::error::{AbortError, BeginError, Certainty, CommitError};
 
 /// How long to try to tell the coordinator of an abort, which happens at the deadline anyway.
 const ABORT_WAIT: Duration = Duration::from_secs(5);
+
+/// The reason of an abort that the application did not ask for.
+const DROPPED: &str = "the application dropped it before commit";
 
 /// The future of a begin, commit, abort or submit.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -30,7 +33,7 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 #[derive(Clone, Debug)]
 #[must_use = "nothing is begun unless this is awaited"]
 pub struct Begin {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     details: Details,
 }
 
@@ -42,10 +45,15 @@ impl Begin {
     details_options!();
 
     async fn begin(self) -> Result<Transaction, BeginError> {
+        let running = self.shared.admit()?;
+        self.begin_admitted(running).await
+    }
+
+    /// Begins it even during a shutdown, which waits for `running`.
+    pub(super) async fn begin_admitted(self, running: TaskTrackerToken) -> Result<Transaction, BeginError> {
         self.details.check()?;
         let id = self.shared.name_new().await?.ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
-        let running = self.shared.running.token();
         Ok(Transaction {
             shared: self.shared,
             context,
@@ -67,14 +75,14 @@ impl IntoFuture for Begin {
 
 /// A global transaction. It should end with a call to [`commit`](Self::commit) or [`abort`](Self::abort).
 ///
-/// If it is dropped instead, the coordinator is asked to abort it. If that request is lost, it aborts at its
-/// deadline.
+/// If it is dropped instead, its branches in this process are rolled back, and the coordinator is asked to abort it.
+/// If that request is lost, it aborts at its deadline.
 #[must_use = "a transaction that is dropped aborts"]
 pub struct Transaction {
     shared: Arc<Shared>,
     context: Context,
     details: Details,
-    /// Commit or abort was requested, so that dropping sends nothing.
+    /// A coordinator was told how it should end, so that dropping sends nothing.
     ended: bool,
     /// A shutdown waits until this is dropped.
     _running: TaskTrackerToken,
@@ -120,7 +128,7 @@ impl Transaction {
     ///
     /// # Errors
     /// See [`CommitError`]. [`CommitError::Unknown`] means neither committed nor aborted. The outcome is also
-    /// unknown if you drop the future before it ends.
+    /// unknown if you drop the future before it ends: the transaction then aborts, unless it is decided already.
     pub fn commit(self) -> Commit {
         Commit { transaction: self, wait: v1::Wait::Finished }
     }
@@ -186,14 +194,14 @@ impl fmt::Debug for Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
-        if self.ended {
-            return;
+        if !self.ended {
+            let set = self.context.branch_set();
+            // If no coordinator can know the transaction, it needs no abort.
+            if set.may_miss || !set.branches.is_empty() {
+                self.tell_abort(&set, DROPPED);
+            }
         }
-        let set = self.context.branch_set();
-        // If no coordinator can know the transaction, it needs no abort.
-        if set.may_miss || !set.branches.is_empty() {
-            self.tell_abort(&set, "the application dropped it before commit");
-        }
+        self.context.end();
     }
 }
 
@@ -214,8 +222,15 @@ impl Commit {
     }
 
     async fn run(mut self) -> Result<Outcome, CommitError> {
-        let transaction = &mut self.transaction;
-        transaction.ended = true;
+        let result = self.ask().await;
+        // If the request was not carried out, the branches must not wait for the deadline.
+        self.transaction.ended =
+            !result.as_ref().is_err_and(|error| error.certainty() == Certainty::DidNotHappen);
+        result
+    }
+
+    async fn ask(&self) -> Result<Outcome, CommitError> {
+        let transaction = &self.transaction;
         let id = transaction.id();
         let set = transaction.context.branch_set();
         if let Some(problem) = set.broken {

@@ -5,6 +5,8 @@
 //! file knows the branch's state, and so whether it may vote yes:
 //!
 //! ```text
+//!               ┌──────── begin again ────┐
+//!               ▼                         │
 //!  begin ─▶ in progress ── enlist ──▶ finished: can be prepared
 //!               │   └───── leave ───▶ left: has no part in the transaction, votes read-only
 //!               └───────── dropped ─▶ left if there was no work to lose, else lost: votes no
@@ -14,16 +16,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pactum_core::id::{PreparedName, ResourceName};
+use pactum_core::id::{BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 /// The branches that were begun at one resource. `L` is an open local transaction.
-pub(crate) struct BegunBranches<L>(Mutex<BTreeMap<PreparedName, Work<L>>>);
+pub(crate) struct BegunBranches<L> {
+    all: Mutex<BTreeMap<PreparedName, Work<L>>>,
+    /// Whether an overlap of two branches was reported.
+    overlapped: AtomicBool,
+}
 
 /// How far the service is with a branch.
-enum Work<L> {
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Work<L> {
     Finished(L),
     Unfinished(Unfinished),
 }
@@ -39,6 +48,8 @@ pub(crate) enum Unfinished {
     Lost,
     /// The service dropped it in the middle of a statement.
     Interrupted,
+    /// The application stopped waiting for its transaction.
+    Abandoned,
     /// The service enlisted it, but it could not be prepared.
     Failed(AbortReason),
 }
@@ -53,6 +64,7 @@ impl Unfinished {
                 "is still in progress: commit was requested before the service called enlist()"
             }
             Self::Lost => "was dropped without enlist() or leave()",
+            Self::Abandoned => "was rolled back, because the application stopped waiting for the transaction",
             Self::Interrupted => "was dropped in the middle of a statement, or after a failed one",
         };
         let message = format!("work in {resource} {what}");
@@ -69,28 +81,61 @@ impl<L> BegunBranches<L> {
         InProgress { begun: Arc::clone(self), name, dropped: Some(Unfinished::Left) }
     }
 
-    /// Takes a branch whose work is finished.
-    pub(crate) fn take_finished(&self, name: &PreparedName) -> Option<L> {
+    /// Gives finished work of the same transaction as `name` back to the service, if there is some that fits.
+    pub(crate) fn resume(
+        self: &Arc<Self>,
+        name: &PreparedName,
+        fits: impl Fn(&L) -> bool,
+    ) -> Option<(InProgress<L>, L)> {
         let mut begun = self.lock();
-        match begun.remove(name)? {
-            Work::Finished(local) => Some(local),
-            unfinished @ Work::Unfinished(_) => {
-                begun.insert(name.clone(), unfinished);
-                None
-            }
-        }
+        let mut siblings = begun.range_mut(siblings(name));
+        let (name, work) = siblings.find(|(_, work)| matches!(work, Work::Finished(local) if fits(local)))?;
+        let Work::Finished(local) = std::mem::replace(work, Work::Unfinished(Unfinished::InProgress)) else {
+            return None;
+        };
+        Some((
+            InProgress { begun: Arc::clone(self), name: name.clone(), dropped: Some(Unfinished::Left) },
+            local,
+        ))
     }
 
-    /// Takes a branch whose work is not finished. Its service can no longer finish it.
-    pub(crate) fn take_unfinished(&self, name: &PreparedName) -> Option<Unfinished> {
-        let mut begun = self.lock();
-        match begun.remove(name)? {
-            Work::Unfinished(how) => Some(how),
-            finished @ Work::Finished(_) => {
-                begun.insert(name.clone(), finished);
-                None
+    /// Shows each finished work of the same transaction as `name` to `look`, until that returns something.
+    pub(crate) fn find_finished<T>(
+        &self,
+        name: &PreparedName,
+        mut look: impl FnMut(&mut L) -> Option<T>,
+    ) -> Option<T> {
+        self.lock().range_mut(siblings(name)).find_map(|(_, work)| match work {
+            Work::Finished(local) => look(local),
+            Work::Unfinished(_) => None,
+        })
+    }
+
+    /// Whether a new branch would miss changes of its own transaction: those of work that is in progress, or finished
+    /// and `written`. True only the first time that this happens at the resource.
+    pub(crate) fn is_first_overlap(&self, name: &PreparedName, written: impl Fn(&L) -> bool) -> bool {
+        let overlaps = self.lock().range(siblings(name)).any(|(_, work)| match work {
+            Work::Finished(local) => written(local),
+            Work::Unfinished(how) => *how == Unfinished::InProgress,
+        });
+        overlaps && !self.overlapped.swap(true, Ordering::Relaxed)
+    }
+
+    /// Drops finished work that was not asked to vote. The branch then votes no.
+    pub(crate) fn abandon(&self, name: &PreparedName) {
+        let dropped = match self.lock().get_mut(name) {
+            Some(work @ Work::Finished(_)) => {
+                std::mem::replace(work, Work::Unfinished(Unfinished::Abandoned))
             }
-        }
+            Some(Work::Unfinished(_)) | None => return,
+        };
+        // Outside of the lock.
+        drop(dropped);
+    }
+
+    /// Takes a branch. If its work is not finished, its service can no longer finish it.
+    pub(crate) fn take(&self, name: &PreparedName) -> Option<Work<L>> {
+        self.lock().remove(name)
     }
 
     /// Whether the branch was begun here and has not been asked to vote yet.
@@ -100,8 +145,14 @@ impl<L> BegunBranches<L> {
 
     /// No panic is possible while the lock is held.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Work<L>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The names of all branches of the same transaction.
+fn siblings(name: &PreparedName) -> RangeInclusive<PreparedName> {
+    let with = |branch| PreparedName { branch: BranchId::new(branch), ..name.clone() };
+    with(0)..=with(u64::MAX)
 }
 
 /// A branch that a service is working on.
@@ -175,7 +226,7 @@ impl<L> fmt::Debug for InProgress<L> {
 
 impl<L> Default for BegunBranches<L> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self { all: Mutex::default(), overlapped: AtomicBool::new(false) }
     }
 }
 
@@ -193,7 +244,7 @@ mod tests {
     use pactum_core::id::{Cluster, PreparedName, ResourceName};
     use pactum_core::vote::{AbortKind, AbortReason};
 
-    use super::{BegunBranches, Unfinished};
+    use super::{BegunBranches, Unfinished, Work};
     use crate::testing::branch_context;
 
     fn name() -> PreparedName {
@@ -205,8 +256,7 @@ mod tests {
         let begun = Arc::new(BegunBranches::default());
         let finished = name();
         assert_eq!(begun.begin(finished.clone()).finish("work"), Ok(()));
-        assert_eq!(begun.take_unfinished(&finished), None);
-        assert_eq!(begun.take_finished(&finished), Some("work"));
+        assert_eq!(begun.take(&finished), Some(Work::Finished("work")));
 
         let reason = AbortReason::new(AbortKind::VotedNo, "no");
         let [working, idle, left, lost, failed] = [(); 5].map(|()| name());
@@ -227,8 +277,7 @@ mod tests {
             (&lost, Unfinished::Lost),
             (&failed, Unfinished::Failed(reason)),
         ] {
-            assert_eq!(begun.take_finished(name), None);
-            assert_eq!(begun.take_unfinished(name), Some(how));
+            assert_eq!(begun.take(name), Some(Work::Unfinished(how)));
             assert!(!begun.contains(name));
         }
         drop(in_progress);
@@ -240,7 +289,7 @@ mod tests {
         let begun = Arc::new(BegunBranches::default());
         let name = name();
         let in_progress = begun.begin(name.clone());
-        begun.take_unfinished(&name);
+        begun.take(&name);
         assert_eq!(in_progress.finish("work"), Err("work"));
         assert!(!begun.contains(&name));
     }

@@ -1,4 +1,8 @@
 //! The branch that a service works on, from begin to enlist, for every kind of database.
+//!
+//! A transaction has one local transaction in each database, so that its statements see each other's changes: a second
+//! `begin` continues the first, if that was enlisted or dropped. Each such *part* begins with a savepoint, so that it can
+//! be left alone.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -8,8 +12,8 @@ use pactum_core::id::{Branch as Identity, BranchId, PreparedName};
 use pactum_core::vote::AbortReason;
 
 use super::begun::InProgress;
-use super::database::{Database, Local as _, Open};
-use super::{BeginOptions, BranchContext};
+use super::database::{Database, Finished, Local as _};
+use super::{BeginOptions, BranchContext, BranchError};
 use crate::context::Context;
 use crate::error::Refusal;
 use crate::participant::{EnlistError, Enlister};
@@ -26,7 +30,9 @@ pub(super) struct Branch<D: Database> {
 /// The work of one branch.
 struct Work<D: Database> {
     local: D::Local,
-    place: InProgress<Open<D>>,
+    place: InProgress<Finished<D>>,
+    /// The options of this part, if it continues earlier work.
+    part: Option<BeginOptions>,
 }
 
 impl<D: Database> Branch<D> {
@@ -45,16 +51,34 @@ impl<D: Database> Branch<D> {
         let Ok(cluster) = cluster else {
             return Err(BranchError::DeadlinePassed);
         };
-        let name = PreparedName { cluster, id: context.id(), branch: BranchId::new(rand::random()) };
+        let draw = || PreparedName {
+            cluster: cluster.clone(),
+            id: context.id(),
+            branch: BranchId::new(rand::random()),
+        };
+        let global = Some((context.clone(), enlister.clone()));
+        if let Some(work) = Work::resume(database, context, &enlister, draw(), options).await? {
+            return Ok(Self { work: Some(work), database: Arc::clone(database), global });
+        }
+        let name = draw();
+        let written = |earlier: &Finished<D>| earlier.local.options().is_shared_writer();
+        if !options.separate && database.begun().is_first_overlap(&name, written) {
+            tracing::warn!(
+                resource = %database.name(), transaction = %context.id(),
+                "a transaction has two branches in one database, which do not see each other's changes: the first is \
+                 still in use, or has another isolation level; `BeginOptions::separate` says that this is intended"
+            );
+        }
         // Until the service works, the transaction may commit without this branch.
         let place = database.begun().begin(name.clone());
+        // It need not wait for a coordinator to learn that its own application has given up.
+        let (begun, abandoned) = (Arc::clone(database.begun()), name.clone());
+        context.at_end(move || begun.abandon(&abandoned));
         let added = add(Arc::clone(database), context.clone(), name.clone(), enlister.clone());
         let local = database.begin(name, deadline, options);
         // Wait for both: the coordinator may know the branch even if the database failed.
         match tokio::try_join!(added, async { Ok(local.await) }) {
-            Ok((_branch, local)) => {
-                Ok(Self::new(local?, place, Arc::clone(database), Some((context.clone(), enlister))))
-            }
+            Ok((_branch, local)) => Ok(Self::new(local?, place, Arc::clone(database), global)),
             Err(error) => Err(BranchError::NotEnlisted(error)),
         }
     }
@@ -77,14 +101,11 @@ impl<D: Database> Branch<D> {
 
     fn new(
         local: D::Local,
-        mut place: InProgress<Open<D>>,
+        place: InProgress<Finished<D>>,
         database: Arc<D>,
         global: Option<(Context, Enlister)>,
     ) -> Self {
-        if !local.is_read_only() {
-            place.may_lose_work();
-        }
-        Self { work: Some(Work { local, place }), database, global }
+        Self { work: Some(Work::new(local, place, None)), database, global }
     }
 
     /// The open local transaction.
@@ -105,17 +126,27 @@ impl<D: Database> Branch<D> {
 
     /// Rolls the work back and takes it out of the global transaction.
     pub(super) async fn leave(mut self) {
-        if let Some(Work { local, place }) = self.work.take() {
-            place.leave();
-            local.roll_back().await;
+        let Some(mut work) = self.work.take() else { return };
+        if work.part.is_none() {
+            work.place.leave();
+            return work.local.roll_back().await;
+        }
+        // The first error may be that of an interrupted statement.
+        let undone = match work.local.undo_part().await {
+            Err(_) => work.local.undo_part().await,
+            Ok(()) => Ok(()),
+        };
+        match undone {
+            Ok(()) => work.keep(),
+            Err(reason) => drop(work.fail(reason).await),
         }
     }
 
     /// Enlists the work without checking it.
     pub(super) fn hold_unseen(mut self, checked: D::Checked) {
-        if let Some(Work { local, place }) = self.work.take() {
+        if let Some(Work { local, place, .. }) = self.work.take() {
             // The branch is asked to vote only after this.
-            drop(place.finish(Open { local, checked }));
+            drop(place.finish(Finished { local, checked: Some(checked) }));
         }
     }
 }
@@ -134,7 +165,7 @@ async fn add<D: Database>(
         let added = enlister.add(&context, database.name(), name.branch).await;
         if added.is_err() {
             // The coordinator will not ask for its vote.
-            database.begun().take_unfinished(&name);
+            database.begun().take(&name);
         }
         added
     });
@@ -142,21 +173,72 @@ async fn add<D: Database>(
 }
 
 impl<D: Database> Work<D> {
+    fn new(local: D::Local, mut place: InProgress<Finished<D>>, part: Option<BeginOptions>) -> Self {
+        if !local.is_read_only() {
+            place.may_lose_work();
+        }
+        Self { local, place, part }
+    }
+
+    /// Continues the transaction's finished work in this database, if there is some. `name` is a new one.
+    async fn resume(
+        database: &Arc<D>,
+        context: &Context,
+        enlister: &Enlister,
+        name: PreparedName,
+        options: BeginOptions,
+    ) -> Result<Option<Self>, BranchError> {
+        let begun = database.begun();
+        let fits = |earlier: &Finished<D>| options.continues(earlier.local.options());
+        if begun.find_finished(&name, |earlier| fits(earlier).then_some(())).is_none() || context.is_closed()
+        {
+            return Ok(None);
+        }
+        if !context.would_be_missed() {
+            // The work is of an earlier call, and this one may be repeated. An empty branch makes the transaction abort
+            // then, instead of working twice.
+            begun.begin(name.clone()).leave();
+            let added = add(Arc::clone(database), context.clone(), name.clone(), enlister.clone());
+            added.await.map_err(BranchError::NotEnlisted)?;
+        }
+        // Changes first: a read-only branch may be older than they are.
+        let written = |earlier: &Finished<D>| fits(earlier) && !earlier.local.is_read_only();
+        let Some((place, earlier)) = begun.resume(&name, written).or_else(|| begun.resume(&name, fits))
+        else {
+            return Ok(None);
+        };
+        let mut work = Self::new(earlier.local, place, Some(options));
+        match work.local.begin_part(context.deadline(), options).await {
+            Ok(()) => Ok(Some(work)),
+            Err(reason) => Err(work.fail(reason).await),
+        }
+    }
+
+    /// Enlists the work at once. It is checked at its vote.
+    fn keep(self) {
+        // If the branch has ended, dropping rolls the work back.
+        drop(self.place.finish(Finished { local: self.local, checked: None }));
+    }
+
+    /// Rolls back. The branch votes no.
+    async fn fail(self, reason: AbortReason) -> BranchError {
+        self.place.fail(reason.clone());
+        self.local.roll_back().await;
+        BranchError::Ended(reason)
+    }
+
     async fn hand_over(mut self, database: Arc<D>, enlister: Option<Enlister>) -> Result<(), BranchError> {
         match database.check(&mut self.local).await {
             Ok(checked) => {
                 if let Some(enlister) = enlister {
                     enlister.work_done(self.local.name());
                 }
-                let Err(open) = self.place.finish(Open { local: self.local, checked }) else { return Ok(()) };
-                open.local.roll_back().await;
+                let finished = Finished { local: self.local, checked: Some(checked) };
+                let Err(late) = self.place.finish(finished) else { return Ok(()) };
+                late.local.roll_back().await;
                 Err(BranchError::NotEnlisted(EnlistError::Refused(Refusal::transaction_ended())))
             }
-            Err(reason) => {
-                self.place.fail(reason.clone());
-                self.local.roll_back().await;
-                Err(BranchError::Ended(reason))
-            }
+            Err(reason) => Err(self.fail(reason).await),
         }
     }
 }
@@ -165,14 +247,12 @@ impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {
         let Some(mut work) = self.work.take() else { return };
         match &self.global {
+            // A part that only reads has nothing to lose, and the earlier work stays.
+            Some(_) if work.part.is_some_and(|part| part.read_only) => work.keep(),
             Some(_) if work.local.is_interrupted() => work.place.interrupt(),
-            Some((context, enlister)) if !std::thread::panicking() => {
-                let (database, enlister) = (Arc::clone(&self.database), enlister.clone());
-                context.drop_work(async move {
-                    if let Err(error) = work.hand_over(database, Some(enlister)).await {
-                        tracing::debug!(%error, "the branch votes no");
-                    }
-                });
+            Some((context, enlister)) if context.enlists_dropped() && !std::thread::panicking() => {
+                enlister.work_done(work.local.name());
+                work.keep();
             }
             // `begun` knows what a dropped branch means.
             Some(_) => {}
@@ -202,33 +282,4 @@ impl<D: Database> fmt::Debug for Branch<D> {
             .field("name", &self.work.as_ref().map(|work| work.local.name()))
             .finish_non_exhaustive()
     }
-}
-
-/// A branch could not be begun or enlisted. It has no effect.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum BranchError {
-    /// The resource does not belong to a started participant, which is needed to prepare the branch.
-    #[error("the resource does not belong to a started participant")]
-    NotStarted,
-    /// The transaction's deadline has passed.
-    #[error("the transaction's deadline has passed")]
-    DeadlinePassed,
-    /// No connection to the database was available.
-    #[error("no connection to the database: {message}")]
-    NoConnection {
-        /// The pool's error.
-        message: Arc<str>,
-    },
-    /// The database could not begin the local transaction.
-    #[error("the database did not begin the local transaction: {message}")]
-    NotBegun {
-        /// The database's error.
-        message: Arc<str>,
-    },
-    /// The local transaction cannot be prepared, because a statement failed or it was ended by hand.
-    #[error("the branch can no longer take part: {0}")]
-    Ended(AbortReason),
-    /// The coordinator did not accept the branch.
-    #[error("the branch was not enlisted")]
-    NotEnlisted(#[source] EnlistError),
 }

@@ -109,6 +109,8 @@ pub(super) struct Connections<P: Purpose> {
 
 struct Shared<P: Purpose> {
     purpose: P,
+    /// The service's pool. Its options may change, for instance after a new password.
+    pool: Pool<P::Database>,
     /// Makes connections with the options and hooks of the service's pool. It keeps none of them.
     maker: Pool<P::Database>,
     room: Arc<Semaphore>,
@@ -138,7 +140,7 @@ struct Session<P: Purpose> {
 }
 
 impl<P: Purpose> Connections<P> {
-    /// At most `connections_max` connections with the options of the service's pool. Does not connect yet.
+    /// At most `connections_max` connections with the current options of the service's pool. Does not connect yet.
     pub(super) fn like(pool: &Pool<P::Database>, connections_max: u32, purpose: P) -> Self {
         let options: PoolOptions<P::Database> = pool.options().clone();
         let of_pool = || options.get_idle_timeout().unwrap_or(IDLE_TIME_DEFAULT);
@@ -151,12 +153,12 @@ impl<P: Purpose> Connections<P> {
             .max_connections(connections_max)
             .acquire_timeout(ACQUIRE_TIME_MAX)
             .test_before_acquire(false)
-            // The text of declared statements contains their values.
-            .connect_lazy_with((*pool.connect_options()).clone().disable_statement_logging());
+            .connect_lazy_with((*pool.connect_options()).clone());
         let connections_max = connections_max as usize;
         Self {
             shared: Arc::new(Shared {
                 purpose,
+                pool: pool.clone(),
                 maker,
                 room: Arc::new(Semaphore::new(connections_max)),
                 connections_max,
@@ -229,6 +231,8 @@ impl<P: Purpose> Connections<P> {
 
     async fn connect(&self) -> Result<Session<P>, HookError> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
+        // The text of declared statements contains their values.
+        maker.set_connect_options((*self.shared.pool.connect_options()).clone().disable_statement_logging());
         let connecting = async {
             let mut connection = maker.acquire().await?.detach();
             let known = purpose.set_up(&mut connection).await?;

@@ -1,7 +1,7 @@
 //! What databases have in common whose sessions can prepare their work.
 //!
 //! ```text
-//! begin ─▶ Local: the service works ─▶ check ─▶ Open: waits for the vote ─▶ prepared, or committed in one phase
+//! begin ─▶ Local: the service works ─▶ Finished: waits for the vote ─▶ Open ─▶ prepared, or committed in one phase
 //! ```
 //! `branch.rs` hands the work over, this file finds it when the branch is asked to vote, `register.rs` commits it in
 //! one phase, and `ending.rs` ends it after it was prepared.
@@ -14,7 +14,7 @@ use pactum_core::coordinator::Operation;
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::begun::{BegunBranches, Unfinished};
+use super::begun::{BegunBranches, Unfinished, Work};
 use super::operation::{self, Handler};
 use super::{BeginOptions, BranchContext, BranchError};
 use crate::participant::Enlister;
@@ -31,7 +31,7 @@ pub(super) trait Database: Send + Sync + Sized + 'static {
     fn enlister(&self) -> Option<Enlister>;
 
     /// The branches that have not been asked to vote.
-    fn begun(&self) -> &Arc<BegunBranches<Open<Self>>>;
+    fn begun(&self) -> &Arc<BegunBranches<Finished<Self>>>;
 
     /// The handler of this operation, if it works on a connection.
     fn handler(&self, operation: &str) -> Option<Handler<Self::Connection>>;
@@ -66,7 +66,22 @@ pub(super) trait Local: Send + 'static {
     /// The name of its branch.
     fn name(&self) -> &PreparedName;
 
-    fn is_read_only(&self) -> bool;
+    /// The options that it began with.
+    fn options(&self) -> BeginOptions;
+
+    fn is_read_only(&self) -> bool {
+        self.options().read_only
+    }
+
+    /// Gets finished work ready for more, with these options. Sets a savepoint for [`undo_part`](Self::undo_part).
+    fn begin_part(
+        &mut self,
+        deadline: Instant,
+        options: BeginOptions,
+    ) -> impl Future<Output = Result<(), AbortReason>> + Send;
+
+    /// Rolls back what was done since [`begin_part`](Self::begin_part).
+    fn undo_part(&mut self) -> impl Future<Output = Result<(), AbortReason>> + Send;
 
     /// Whether a statement's answer was not read to its end. The branch may then contain only half of its work.
     fn is_interrupted(&mut self) -> bool;
@@ -83,7 +98,14 @@ pub(super) trait Local: Send + 'static {
     fn close(self);
 }
 
-/// A branch whose work is finished and whose local transaction is still open.
+/// Work that waits for its vote.
+pub(super) struct Finished<D: Database> {
+    pub(super) local: D::Local,
+    /// `None` if it was dropped instead of enlisted. It is then checked at its vote.
+    pub(super) checked: Option<D::Checked>,
+}
+
+/// A branch that can be prepared, and whose local transaction is still open.
 #[derive(Debug)]
 pub(super) struct Open<D: Database> {
     pub(super) local: D::Local,
@@ -108,15 +130,24 @@ pub(super) async fn ready<D: Database>(
     branch: &BranchContext,
     operation: Option<&Operation>,
 ) -> Result<Ready<D>, AbortReason> {
-    let Some(operation) = operation else {
-        if let Some(unfinished) = database.begun().take_unfinished(&branch.name) {
-            return unfinished.reason(database.name()).map_or(Ok(Ready::Left), Err);
-        }
-        return Ok(database.begun().take_finished(&branch.name).map_or(Ready::Nothing, Ready::Open));
+    let local = match operation {
+        Some(operation) => operation::execute(database, branch, operation).await?,
+        None => match database.begun().take(&branch.name) {
+            Some(Work::Finished(Finished { local, checked: Some(checked) })) => {
+                return Ok(Ready::Open(Open { local, checked }));
+            }
+            Some(Work::Finished(Finished { local, checked: None })) => local,
+            Some(Work::Unfinished(how)) => return how.reason(database.name()).map_or(Ok(Ready::Left), Err),
+            None => return Ok(Ready::Nothing),
+        },
     };
-    let mut local = operation::execute(database, branch, operation).await?;
+    checked(database, local).await.map(Ready::Open)
+}
+
+/// Checks finished work, and rolls it back if it cannot be prepared.
+pub(super) async fn checked<D: Database>(database: &D, mut local: D::Local) -> Result<Open<D>, AbortReason> {
     match database.check(&mut local).await {
-        Ok(checked) => Ok(Ready::Open(Open { local, checked })),
+        Ok(checked) => Ok(Open { local, checked }),
         Err(reason) => {
             local.roll_back().await;
             Err(reason)
@@ -126,16 +157,14 @@ pub(super) async fn ready<D: Database>(
 
 /// Ends the branch without effect if it has not been asked to vote. Returns false if it is not known here.
 pub(super) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> bool {
-    if let Some(open) = database.begun().take_finished(name) {
-        open.local.roll_back().await;
-        return true;
+    match database.begun().take(name) {
+        Some(Work::Finished(finished)) => finished.local.roll_back().await,
+        // The service rolls its work back.
+        Some(Work::Unfinished(Unfinished::InProgress)) => database.stop_waiting(name).await,
+        Some(Work::Unfinished(_)) => {}
+        None => return false,
     }
-    // The service rolls its work back. Unfinished work has no effect.
-    let unfinished = database.begun().take_unfinished(name);
-    if unfinished == Some(Unfinished::InProgress) {
-        database.stop_waiting(name).await;
-    }
-    unfinished.is_some()
+    true
 }
 
 /// The vote of a branch of which nothing is open. It is no even if the branch is prepared: an earlier call may have

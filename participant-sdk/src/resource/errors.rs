@@ -1,8 +1,81 @@
-//! Database errors in words.
+//! Errors of branches, and database errors in words.
 
-use pactum_core::vote::AbortReason;
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+use pactum_core::vote::{AbortKind, AbortReason};
+use sqlx::error::DatabaseError;
 
 use super::{HookError, postgres};
+use crate::participant::EnlistError;
+
+/// A branch could not be begun or enlisted. It has no effect.
+#[derive(Clone, Debug)]
+pub enum BranchError {
+    /// The resource does not belong to a started participant, which is needed to prepare the branch.
+    NotStarted,
+    /// The transaction's deadline has passed.
+    DeadlinePassed,
+    /// No connection to the database was available.
+    NoConnection {
+        /// The pool's error.
+        message: Arc<str>,
+    },
+    /// The database could not begin the local transaction.
+    NotBegun {
+        /// The database's error.
+        message: Arc<str>,
+    },
+    /// The local transaction cannot be prepared, because a statement failed or it was ended by hand.
+    Ended(AbortReason),
+    /// The coordinator did not accept the branch.
+    NotEnlisted(EnlistError),
+}
+
+impl fmt::Display for BranchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotStarted => f.write_str("the resource does not belong to a started participant"),
+            Self::DeadlinePassed => f.write_str("the transaction's deadline has passed"),
+            Self::NoConnection { message } => write!(f, "no connection to the database: {message}"),
+            Self::NotBegun { message } => {
+                write!(f, "the database did not begin the local transaction: {message}")
+            }
+            Self::Ended(reason) => write!(f, "the branch can no longer take part: {reason}"),
+            Self::NotEnlisted(_) => f.write_str("the branch was not enlisted"),
+        }
+    }
+}
+
+impl Error for BranchError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::NotEnlisted(error) => Some(error),
+            Self::Ended(reason) if reason.kind == AbortKind::LockTimeout => Some(&Conflict),
+            Self::NotStarted
+            | Self::DeadlinePassed
+            | Self::NoConnection { .. }
+            | Self::NotBegun { .. }
+            | Self::Ended(_) => None,
+        }
+    }
+}
+
+/// The source of a [`BranchError`] that another run of the transaction may not meet.
+#[derive(Debug, thiserror::Error)]
+#[error("it was in conflict with another transaction")]
+struct Conflict;
+
+/// Whether this source of an error is a lock timeout, a deadlock or a serialization failure.
+pub(crate) fn is_conflict(source: &(dyn Error + 'static)) -> bool {
+    let Some(error) = source.downcast_ref::<Box<dyn DatabaseError>>() else { return source.is::<Conflict>() };
+    #[cfg(feature = "mysql")]
+    if super::mysql::is_conflict(&**error) {
+        return true;
+    }
+    postgres::is_conflict(&**error)
+}
 
 /// The database's error message with its code, or another error's text.
 pub(super) fn describe(error: &sqlx::Error) -> String {

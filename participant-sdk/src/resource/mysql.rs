@@ -63,7 +63,7 @@ use self::holders::Telling;
 use self::marker::Anchor;
 use self::prepare::HeldBranches;
 use self::server::{Connections, Control, Purpose, Server};
-pub(super) use self::sql::{abort_reason, message, number};
+pub(super) use self::sql::{abort_reason, is_conflict, message, number};
 use self::waits::OwnSessions;
 use super::begun::BegunBranches;
 use super::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
@@ -85,6 +85,7 @@ pub struct MysqlResource {
 }
 
 type Open = database::Open<Inner>;
+type Finished = database::Finished<Inner>;
 
 /// State that all clones share.
 struct Inner {
@@ -103,7 +104,7 @@ struct Inner {
     listings: sessions::Listings,
     owners: sessions::Owners,
     /// Branches that have not been asked to vote.
-    begun: Arc<BegunBranches<Open>>,
+    begun: Arc<BegunBranches<Finished>>,
     /// Branches that this process has prepared.
     held: HeldBranches,
     own_sessions: Arc<OwnSessions>,
@@ -172,7 +173,7 @@ impl Database for Inner {
         self.settings().enlister.clone()
     }
 
-    fn begun(&self) -> &Arc<BegunBranches<Open>> {
+    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
         &self.begun
     }
 

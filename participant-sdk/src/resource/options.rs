@@ -8,6 +8,7 @@ pub struct BeginOptions {
     pub(super) read_only: bool,
     pub(super) isolation: Option<Isolation>,
     lock_timeout: Option<Duration>,
+    pub(super) separate: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +71,26 @@ impl BeginOptions {
     pub fn lock_timeout(mut self, longest: Duration) -> Self {
         self.lock_timeout = Some(longest);
         self
+    }
+
+    /// A branch of its own, on another connection of the pool. It does not continue an earlier branch of the same
+    /// resource, no later one continues it, and they do not see each other's changes. Use it if hooks of the pool set
+    /// up each connection for its user, and one transaction works for several users.
+    #[must_use]
+    pub fn separate(mut self) -> Self {
+        self.separate = true;
+        self
+    }
+
+    /// Whether work with these options can go on in a local transaction that began with `first`.
+    pub(super) fn continues(self, first: Self) -> bool {
+        let same_isolation = self.isolation.is_none() || self.isolation == first.isolation;
+        !self.separate && !first.separate && same_isolation && (self.read_only || !first.read_only)
+    }
+
+    /// Whether later work would expect to see the changes of a local transaction with these options.
+    pub(super) fn is_shared_writer(self) -> bool {
+        !self.read_only && !self.separate
     }
 
     /// Whether the session's own limit for lock waits is replaced.

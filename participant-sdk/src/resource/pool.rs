@@ -179,7 +179,13 @@ impl<R: RollBack> InTransaction<R> {
 
     /// Closes the session, whose state is not known.
     pub(super) fn close(mut self) {
-        if let Some(mut connection) = self.connection.take() {
+        self.close_afterwards();
+        self.connection = None;
+    }
+
+    /// The session does not go back to the pool.
+    pub(super) fn close_afterwards(&mut self) {
+        if let Some(connection) = &mut self.connection {
             connection.close_on_drop();
         }
     }

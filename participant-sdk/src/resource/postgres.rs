@@ -50,6 +50,7 @@ mod examine;
 mod execute;
 mod finish;
 mod hooked;
+mod inside;
 mod install;
 mod lease;
 mod lock;
@@ -88,7 +89,7 @@ use self::declared::{Declared, Translate};
 pub use self::lease::{Lease, LeaseError};
 use self::probe::Probe;
 use self::sql::Identifier;
-pub(super) use self::sql::abort_reason;
+pub(super) use self::sql::{abort_reason, is_conflict};
 pub use self::statement::Statement;
 pub use self::value::Parameter;
 use super::ages::Ages;
@@ -127,7 +128,7 @@ struct Inner {
     look_ups: lookup::LookUps,
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
     /// connection.
-    begun: Arc<BegunBranches<Open>>,
+    begun: Arc<BegunBranches<Finished>>,
     /// Tells whether a local transaction has been open for long.
     ages: Arc<Ages>,
     cancelling: Arc<Cancelling>,
@@ -150,6 +151,7 @@ struct Settings {
 }
 
 type Open = database::Open<Inner>;
+type Finished = database::Finished<Inner>;
 
 /// A handler of one-shot transactions.
 #[derive(Clone)]
@@ -226,7 +228,7 @@ impl Database for Inner {
         self.settings().enlister.clone()
     }
 
-    fn begun(&self) -> &Arc<BegunBranches<Open>> {
+    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
         &self.begun
     }
 
@@ -247,6 +249,10 @@ impl Database for Inner {
     }
 
     async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
+        if !local.declared.is_empty() {
+            // In a box, since the future is large.
+            Box::pin(inside::run_declared(local)).await?;
+        }
         probe::probe(self, local).await
     }
 

@@ -117,8 +117,8 @@ impl Attachment {
                 End::Broken(problem) => (problem, false),
                 End::Superseded(problem) => (problem, true),
             };
-            // Warn only once during a long outage.
-            if said.as_ref() == Some(&problem) {
+            // Warn only once during a long outage, and not at a shutdown.
+            if said.as_ref() == Some(&problem) || self.target.is_stopping() {
                 debug!(address = self.address, problem, "still not attached to the coordinator");
             } else {
                 warn!(address = self.address, problem, "not attached to the coordinator; trying again");

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_core::id::{Branch, InstanceId};
+use pactum_core::id::{Branch, Cluster, InstanceId};
 use pactum_core::participant::Event;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -14,6 +14,7 @@ use tracing::{debug, warn};
 use super::hooks::{DynResource, caught};
 use super::{Input, Shared};
 use crate::observe::{Observer, Step};
+use crate::resource::PreparedBranch;
 
 /// How long a scan may take. After that the resource is asked again.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,29 +69,32 @@ pub(crate) async fn run(
     }
 }
 
+/// The resource's prepared branches of this cluster.
+pub(crate) async fn list(
+    resource: &dyn DynResource,
+    cluster: &Cluster,
+) -> Result<Vec<PreparedBranch>, String> {
+    match timeout(SCAN_TIMEOUT, caught(resource.recover(cluster))).await {
+        Ok(Ok(Ok(found))) => Ok(found.into_iter().filter(|found| found.name.cluster == *cluster).collect()),
+        Ok(Ok(Err(error))) => Err(format!("prepared branches could not be listed: {error}")),
+        Ok(Err(panic)) => Err(format!("the recover hook panicked: {panic}")),
+        Err(_elapsed) => Err(String::from("the resource did not list its prepared branches in time")),
+    }
+}
+
 async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) -> Vec<Event> {
     let name = resource.name();
     let Some(cluster) = shared.cluster() else { return Vec::new() };
-    let found = match timeout(SCAN_TIMEOUT, caught(resource.recover(&cluster))).await {
-        Ok(Ok(Ok(found))) => found,
-        Ok(Ok(Err(error))) => {
-            warn!(resource = %name, %error, "prepared branches could not be listed; trying again");
-            return Vec::new();
-        }
-        Ok(Err(panic)) => {
-            warn!(resource = %name, panic, "the recover hook panicked; trying again");
-            return Vec::new();
-        }
-        Err(_elapsed) => {
-            warn!(resource = %name, "the resource did not list its prepared branches in time; trying again");
+    let found = match list(resource, &cluster).await {
+        Ok(found) => found,
+        Err(problem) => {
+            warn!(resource = %name, "{problem}; trying again");
             return Vec::new();
         }
     };
     let marker = shared.registration(name).is_some_and(|registration| registration.marker);
     let events: Vec<Event> = found
         .into_iter()
-        // Ignore branches of other clusters.
-        .filter(|found| found.name.cluster == cluster)
         .map(|found| Event::FoundPrepared {
             id: found.name.id,
             branch: Branch {
@@ -116,7 +120,7 @@ mod tests {
     use std::sync::atomic::AtomicU64;
 
     use pactum_core::coordinator::Operation;
-    use pactum_core::id::{Cluster, ResourceName};
+    use pactum_core::id::ResourceName;
     use pactum_core::outcome::BranchOutcome;
     use pactum_core::vote::{AbortReason, Evidence};
     use tokio::sync::{mpsc, watch};
@@ -124,7 +128,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+    use crate::resource::{BranchContext, HookError, Prepared, Registration, Resource};
 
     /// A resource without prepared branches.
     struct Empty(ResourceName);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
+use pactum_core::vote::AbortReason;
 use sqlx::mysql::MySqlTransactionManager;
 use sqlx::pool::PoolConnection;
 use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
@@ -20,11 +21,11 @@ use sqlx_core::transaction::TransactionManager as _;
 
 use super::names::Xid;
 use super::server::{Kind, Server};
-use super::sql::{NO_SUCH_XID, Sql, is_lost, is_on, number, send};
+use super::sql::{NO_SUCH_XID, Sql, abort_reason, is_lost, is_on, number, send};
 use super::waits::{self, HasSession};
 use super::{Inner, marker};
 use crate::resource::database::Local;
-use crate::resource::limits::limited;
+use crate::resource::limits::{bounded, limited};
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, drop_idle, let_go};
 use crate::resource::waits::Cancelling;
 use crate::resource::{BeginOptions, BranchError, describe};
@@ -88,11 +89,7 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
         "@pactum_idle",
         seconds(left.saturating_add(GRACE)),
     );
-    let lock = seconds(options.lock_time_max(left));
-    let (rows, tables) =
-        if options.has_lock_timeout() { ("~0", "~0") } else { ("@pactum_lock", "@pactum_tables") };
-    let sql = shorter(sql.text(", innodb_lock_wait_timeout = "), rows, lock);
-    let sql = shorter(sql.text(", lock_wait_timeout = "), tables, lock);
+    let sql = lock_limits(sql.text(", "), options, left);
     let sql = sql.text(", ").text(statement_time).text(" = ");
     // 0 is no limit. MariaDB counts seconds with a fraction, and MySQL milliseconds.
     let usual = "IF(@pactum_statement > 0, @pactum_statement, ~0)";
@@ -108,6 +105,15 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
         return sql.text("; START TRANSACTION READ ONLY");
     }
     sql.text("; XA START ").splice(xid).text("; SET SESSION TRANSACTION READ ONLY")
+}
+
+/// The settings that limit waits for locks.
+fn lock_limits(sql: Sql, options: BeginOptions, left: Duration) -> Sql {
+    let lock = seconds(options.lock_time_max(left));
+    let (rows, tables) =
+        if options.has_lock_timeout() { ("~0", "~0") } else { ("@pactum_lock", "@pactum_tables") };
+    let sql = shorter(sql.text("innodb_lock_wait_timeout = "), rows, lock);
+    shorter(sql.text(", lock_wait_timeout = "), tables, lock)
 }
 
 /// The session's time limit, or that of the branch if it is shorter. `~0` is the greatest number.
@@ -127,7 +133,7 @@ pub(super) struct LocalTransaction {
     pub(super) name: PreparedName,
     pub(super) xid: Xid,
     pub(super) server: Arc<Server>,
-    read_only: bool,
+    options: BeginOptions,
     has_session: HasSession,
 }
 
@@ -170,8 +176,20 @@ impl Local for LocalTransaction {
         &self.name
     }
 
-    fn is_read_only(&self) -> bool {
-        self.read_only
+    fn options(&self) -> BeginOptions {
+        self.options
+    }
+
+    async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let sql = lock_limits(Sql::default().text("SET SESSION "), options, left);
+        let begun = bounded(send(self.connection(), sql.text("; SAVEPOINT pactum_part"))).await;
+        begun.map(drop).map_err(|error| abort_reason("the earlier work cannot be continued", &error))
+    }
+
+    async fn undo_part(&mut self) -> Result<(), AbortReason> {
+        let undone = bounded(send(self.connection(), Sql::default().text("ROLLBACK TO pactum_part"))).await;
+        undone.map(drop).map_err(|error| abort_reason("the work cannot be left", &error))
     }
 
     /// This cannot be known: `fetch_one` also leaves the rest of its answer unread. The check reads it.
@@ -227,7 +245,7 @@ async fn begin_on(
         name: name.clone(),
         xid,
         server: Arc::clone(server),
-        read_only: options.read_only,
+        options,
         has_session: inner.own_sessions.add(name),
     })
 }

@@ -25,6 +25,11 @@ impl MysqlResource {
     /// From here on the branch belongs to the transaction. Unless you [enlist](MysqlBranch::enlist) or
     /// [leave](MysqlBranch::leave) it, commit aborts and names this resource.
     ///
+    /// If the transaction has worked in this database before, in this process, the new branch continues that work and
+    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. While it is still
+    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate), and a warning
+    /// is logged.
+    ///
     /// # Failed statements
     /// As in any transaction of MySQL, a failed statement does not end the branch: only that statement has no effect. If
     /// your code handles the error and goes on, the rest commits. If it does not, it returns early, which drops the
@@ -76,7 +81,8 @@ impl MysqlBranch {
         self.0.enlist().await
     }
 
-    /// Rolls the work back and takes it out of the global transaction, which may commit without it.
+    /// Rolls the work back and takes it out of the global transaction, which may commit without it. Work of earlier
+    /// branches that this one has continued stays.
     pub async fn leave(self) {
         self.0.leave().await;
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use futures::TryStreamExt as _;
 use pactum_core::vote::{AbortKind, AbortReason};
+use sqlx::error::DatabaseError;
 use sqlx::mysql::{MySqlDatabaseError, MySqlRow};
 use sqlx::{Either, MySqlConnection, Row as _};
 
@@ -136,8 +137,7 @@ pub(super) fn is_lost(error: &sqlx::Error) -> bool {
 /// The reason of a no vote, from the database's error.
 pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
     let (kind, hint) = match number(error) {
-        // A lock timeout, a deadlock, or a write conflict (MariaDB). The next try may succeed.
-        Some(LOCKED | DEADLOCK | 1020 | 1613 | 1614) => (AbortKind::LockTimeout, ""),
+        _ if error.as_database_error().is_some_and(is_conflict) => (AbortKind::LockTimeout, ""),
         // A time limit for statements: MariaDB, MySQL.
         Some(1969 | 3024) => (AbortKind::Deadline, ""),
         Some(WRONG_STATE) => (
@@ -159,6 +159,12 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
         _ => (AbortKind::VotedNo, ""),
     };
     AbortReason::new(kind, &format!("{doing}: {}{hint}", describe(error)))
+}
+
+/// Whether this is a lock timeout, a deadlock, or a write conflict (MariaDB). The next try may succeed.
+pub(in crate::resource) fn is_conflict(error: &(dyn DatabaseError + 'static)) -> bool {
+    let error = error.try_downcast_ref::<MySqlDatabaseError>();
+    error.is_some_and(|error| matches!(error.number(), LOCKED | DEADLOCK | 1020 | 1613 | 1614))
 }
 
 #[cfg(test)]

@@ -16,9 +16,11 @@ use sqlx_core::transaction::TransactionManager as _;
 
 use super::Inner;
 use super::settings::{self, Limits, Usual, shorter};
-use super::sql::Sql;
+use super::sql::{Sql, abort_reason, simple};
+use super::statement::Statement;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
+use crate::resource::limits::limited;
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, drop_idle, is_interrupted, let_go};
 use crate::resource::waits::{Cancelling, SessionName};
 use crate::resource::{BeginOptions, BranchError, describe};
@@ -48,20 +50,19 @@ fn statement(options: BeginOptions, name: &PreparedName, left: Duration, usual: 
         .text("'; SET LOCAL application_name = '")
         .splice(&SessionName::new(name))
         .text("'");
+    time_limits(sql, options, left, usual)
+}
+
+/// Limits the waits of the work that follows, unless the session has shorter limits.
+fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -> Sql {
+    let limit = |sql: Sql, setting, usual, longest| {
+        sql.text("; SET LOCAL ").text(setting).text(" = ").splice(&shorter(usual, milliseconds(longest)))
+    };
     let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
     let sql = limit(sql, "lock_timeout", usual_lock, options.lock_time_max(left));
     let sql = limit(sql, "statement_timeout", usual.statement, left);
     // The database must end the transaction if this process is paused or disconnected.
     limit(sql, "idle_in_transaction_session_timeout", usual.idle, left.saturating_add(GRACE))
-}
-
-/// Sets a time limit, unless the session has a shorter one.
-fn limit(sql: Sql, setting: &'static str, usual: u32, longest: Duration) -> Sql {
-    let longest = milliseconds(longest);
-    if shorter(usual, longest) < longest {
-        return sql;
-    }
-    sql.text("; SET LOCAL ").text(setting).text(" = ").splice(&longest)
 }
 
 /// A time setting for PostgreSQL: never 0, which means unlimited, and at most 31 bits.
@@ -79,11 +80,17 @@ pub(super) struct LocalTransaction {
     /// The options that it began with.
     pub(super) options: BeginOptions,
     /// When the server ends it at the latest.
-    deadline: Instant,
+    pub(super) deadline: Instant,
     /// The session's settings before the transaction. See [`settings`].
     settings: i64,
     /// Why the branch must vote no, although the database may not know of it. See `demand.rs`.
     pub(super) unmet: Option<AbortReason>,
+    /// The session's time limits before the transaction.
+    limits: Limits,
+    /// Statements of `at_commit` that run in it at its vote.
+    pub(super) declared: Vec<Statement>,
+    /// Whether the savepoint of a part is set.
+    in_part: bool,
     _age: Age,
 }
 
@@ -98,6 +105,30 @@ impl LocalTransaction {
     ) -> Result<Self, BranchError> {
         let begin_on = |connection| begin_on(inner, connection, name.clone(), deadline, options);
         pool::begin(&inner.pool, deadline, begin_on).await
+    }
+
+    /// Ends the service's last part of the work. The marker must not belong to a subtransaction.
+    ///
+    /// # Errors
+    /// The branch must vote no.
+    pub(super) async fn end_part(&mut self) -> Result<(), AbortReason> {
+        if let Some(reason) = &self.unmet {
+            return Err(reason.clone());
+        }
+        if std::mem::take(&mut self.in_part) {
+            self.send(Sql::default().text("RELEASE pactum_part"), "the branch cannot be prepared").await?;
+        }
+        Ok(())
+    }
+
+    /// The session is not used again after the transaction.
+    pub(super) fn spoil_session(&mut self) {
+        self.session.close_afterwards();
+    }
+
+    async fn send(&mut self, sql: Sql, doing: &str) -> Result<(), AbortReason> {
+        let sent = limited(self.statement_time_max(), simple(self.connection(), sql)).await;
+        sent.map(drop).map_err(|error| abort_reason(doing, &error))
     }
 
     /// Whether the session's settings have changed since before the transaction.
@@ -134,8 +165,24 @@ impl Local for LocalTransaction {
         &self.name
     }
 
-    fn is_read_only(&self) -> bool {
-        self.options.read_only
+    fn options(&self) -> BeginOptions {
+        self.options
+    }
+
+    async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
+        self.end_part().await?;
+        let left = deadline.saturating_duration_since(Instant::now());
+        let sql = time_limits(Sql::default().text("SAVEPOINT pactum_part"), options, left, self.limits);
+        // It ends with the savepoint.
+        let sql = sql.text(if options.read_only { "; SET LOCAL transaction_read_only = on" } else { "" });
+        self.in_part = true;
+        self.send(sql, "the earlier work cannot be continued").await
+    }
+
+    async fn undo_part(&mut self) -> Result<(), AbortReason> {
+        self.send(Sql::default().text("ROLLBACK TO pactum_part"), "the work cannot be left").await?;
+        self.unmet = None;
+        Ok(())
     }
 
     fn is_interrupted(&mut self) -> bool {
@@ -193,6 +240,9 @@ pub(super) async fn begin_on(
                 deadline,
                 settings,
                 unmet: None,
+                limits,
+                declared: Vec::new(),
+                in_part: false,
                 _age: inner.ages.begin(),
             });
         }

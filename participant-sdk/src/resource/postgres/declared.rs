@@ -3,6 +3,8 @@
 //! They wait here until the vote, when `execute.rs` runs them.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pactum_core::coordinator::Operation;
@@ -35,26 +37,44 @@ pub(super) struct Statements {
     pub(super) connection: Option<PoolConnection<Postgres>>,
 }
 
-impl Statements {
-    /// Refuses what cannot be sent.
-    pub(super) fn checked(self) -> Result<Self, AbortReason> {
-        let mut values = self.list.iter().flat_map(|statement| &statement.parameters);
-        if values.any(|value| value.text.as_ref().is_some_and(|text| text.contains('\0'))) {
-            return Err(AbortReason::new(AbortKind::VotedNo, "a parameter contains a NUL character"));
-        }
-        Ok(self)
+/// Refuses what cannot be sent.
+pub(super) fn check_values(statements: &[Statement]) -> Result<(), AbortReason> {
+    let mut values = statements.iter().flat_map(|statement| &statement.parameters);
+    if values.any(|value| value.text.as_ref().is_some_and(|text| text.contains('\0'))) {
+        return Err(AbortReason::new(AbortKind::VotedNo, "a parameter contains a NUL character"));
     }
+    Ok(())
 }
 
 /// Work that waits for its vote. If the transaction is never asked to commit, the abort hook removes it at the deadline.
 #[derive(Debug, Default)]
 pub(super) struct Declared {
     work: Mutex<BTreeMap<Key, Work>>,
+    /// Counts the calls of `at_commit`.
+    calls: AtomicU64,
     hooked: Hooked,
     pub(super) turns: Turns,
 }
 
 type Key = (TransactionId, BranchId);
+
+fn of_transaction(id: TransactionId) -> RangeInclusive<Key> {
+    (id, BranchId::new(0))..=(id, BranchId::new(u64::MAX))
+}
+
+/// Takes the statements of all branches of a transaction, in the order in which they were given, and the first connection.
+fn take_all(all: &mut BTreeMap<Key, Work>, id: TransactionId) -> Statements {
+    let mut works: Vec<&mut Work> = all.range_mut(of_transaction(id)).map(|(_, work)| work).collect();
+    works.sort_by_key(|work| work.order.first().copied());
+    let (mut given, mut connection) = (Vec::new(), None);
+    for work in works {
+        let statements = std::mem::take(&mut work.statements);
+        given.extend(work.order.drain(..).zip(statements.list));
+        connection = connection.or(statements.connection);
+    }
+    given.sort_by_key(|(call, _)| *call);
+    Statements { list: given.into_iter().map(|(_, statement)| statement).collect(), connection }
+}
 
 #[derive(Debug)]
 struct Work {
@@ -64,6 +84,8 @@ struct Work {
     /// Set once the branch is part of the transaction.
     enlisted: Arc<OnceCell<()>>,
     statements: Statements,
+    /// When each statement was given, among those of all branches.
+    order: Vec<u64>,
 }
 
 impl Declared {
@@ -71,8 +93,7 @@ impl Declared {
     fn branch(&self, context: &Context) -> Enlisting<'_> {
         let id = context.id();
         let mut all = self.lock();
-        let of_transaction = (id, BranchId::new(0))..=(id, BranchId::new(u64::MAX));
-        let mine = all.range(of_transaction).find(|(_, work)| work.context.is_same(context));
+        let mine = all.range(of_transaction(id)).find(|(_, work)| work.context.is_same(context));
         let (key, enlisted) = if let Some((key, work)) = mine {
             (*key, Arc::clone(&work.enlisted))
         } else {
@@ -81,6 +102,7 @@ impl Declared {
                 context: context.clone(),
                 enlisted: Arc::clone(&enlisted),
                 statements: Statements::default(),
+                order: Vec::new(),
             };
             all.insert(key, work);
             (key, enlisted)
@@ -96,6 +118,7 @@ impl Declared {
         let is_open = work.is_some();
         if let Some(work) = work {
             work.statements.list.extend(statements);
+            work.order.resize(work.statements.list.len(), self.calls.fetch_add(1, Ordering::Relaxed));
         }
         is_open
     }
@@ -154,9 +177,8 @@ impl PostgresResource {
     /// # }
     /// ```
     ///
-    /// If a statement fails, the transaction aborts, and the reason has the database's error. A branch that was
-    /// [begun](Self::begin) in the same transaction is separate: its changes are not visible to the statements, and
-    /// they must not need its locks.
+    /// If a statement fails, the transaction aborts, and the reason has the database's error. If the transaction has
+    /// also [begun](Self::begin) work in this database, the statements run after that work, on its connection.
     ///
     /// If the hooks of your pool send statements (`before_acquire`, `after_release`), for example to set a tenant's
     /// `search_path`, the first call of a transaction takes a connection with these hooks. The statements then run on
@@ -201,13 +223,33 @@ impl Inner {
         self.settings().statement_connections_max.unwrap_or(CONNECTIONS_DEFAULT)
     }
 
+    /// Takes the statements that a branch runs alone at its vote.
+    ///
+    /// Statements must see the earlier work of their transaction. So the first vote moves all of them to the local
+    /// transaction of a `begin`, or else to one branch. The others are left empty, and vote read-only.
+    fn gather(&self, name: &PreparedName) -> Option<Statements> {
+        let mut all = self.declared.lock();
+        if all.range(of_transaction(name.id)).any(|(_, work)| !work.order.is_empty()) {
+            self.begun.find_finished(name, |begun| {
+                begun.local.options.is_shared_writer().then(|| {
+                    begun.local.declared.extend(take_all(&mut all, name.id).list);
+                    begun.checked = None;
+                })
+            });
+        }
+        let key = (name.id, name.branch);
+        let statements = all.contains_key(&key).then(|| take_all(&mut all, name.id));
+        all.remove(&key);
+        statements
+    }
+
     /// The branch's work, if it consists of statements: of this transaction, or of a one-shot operation.
     pub(super) fn statements_of(
         &self,
         name: &PreparedName,
         operation: Option<&Operation>,
     ) -> Option<Result<Statements, AbortReason>> {
-        let Some(operation) = operation else { return self.declared.take(name).map(Ok) };
+        let Some(operation) = operation else { return self.gather(name).map(Ok) };
         let handler = self.settings().operations.get(&*operation.name).cloned();
         match handler? {
             Handler::Statements(make) => {

@@ -18,7 +18,7 @@ use sqlx::Row as _;
 
 use super::begin::milliseconds;
 use super::connections::Control;
-use super::declared::Statements;
+use super::declared::{Statements, check_values};
 use super::evidence::{self, Anchor};
 use super::notices::listen;
 use super::plans::{Message, Plans, may_be_outdated};
@@ -125,9 +125,13 @@ pub(super) async fn prepare(
     branch: &BranchContext,
     statements: Statements,
 ) -> Result<Prepared, AbortReason> {
-    let Statements { list, connection } = statements.checked()?;
+    let Statements { list, connection } = statements;
+    check_values(&list)?;
+    if list.is_empty() {
+        return Ok(Prepared::ReadOnly);
+    }
     if let Some(connection) = connection {
-        let open = Box::pin(hooked::work(inner, branch, connection, &list)).await?;
+        let open = Box::pin(hooked::work(inner, branch, connection, list)).await?;
         return Box::pin(super::prepare::prepare(inner, branch, open)).await;
     }
     let turn = inner.declared.turns.take(branch).await?;
@@ -178,9 +182,10 @@ async fn commit_now(
     branch: &BranchContext,
     statements: Statements,
 ) -> Result<(), AbortReason> {
-    let Statements { list, connection } = statements.checked()?;
+    let Statements { list, connection } = statements;
+    check_values(&list)?;
     if let Some(connection) = connection {
-        let open = Box::pin(hooked::work(inner, branch, connection, &list)).await?;
+        let open = Box::pin(hooked::work(inner, branch, connection, list)).await?;
         return Box::pin(inner.commit_open(&branch.name, open)).await;
     }
     // A warning is one of the statements', since nothing was committed yet.

@@ -17,13 +17,11 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout_at;
 
 use super::begin::begin_on;
-use super::plans::{Message, Plans};
-use super::sql::{Sql, abort_reason, run, simple};
+use super::sql::{Sql, simple};
 use super::statement::Statement;
 use super::{Inner, Open};
-use crate::resource::database::{Database as _, Local as _};
-use crate::resource::limits::limited;
-use crate::resource::pool::{self, Doubtful};
+use crate::resource::database::checked;
+use crate::resource::pool;
 use crate::resource::{BeginOptions, BranchContext, BranchError, describe};
 
 /// The server process, and the number of its present transaction.
@@ -103,50 +101,10 @@ pub(super) async fn work(
     inner: &Inner,
     branch: &BranchContext,
     connection: PoolConnection<Postgres>,
-    statements: &[Statement],
+    statements: Vec<Statement>,
 ) -> Result<Open, AbortReason> {
-    let (connection, mut plans) = learn(inner, branch, connection, statements).await?;
     let begun = begin_on(inner, connection, branch.name.clone(), branch.deadline, BeginOptions::new()).await;
     let mut local = begun.map_err(|error| AbortReason::new(AbortKind::LocalFailure, &error.to_string()))?;
-    let (sql, places) = plans.execute(Message::new(&branch.name), statements).finish();
-    // With an xid it does not vote read-only, like any branch of statements.
-    let sql = sql.text("SELECT pg_catalog.pg_current_xact_id()::text");
-    let answers = match limited(local.statement_time_max(), run(local.connection(), sql)).await {
-        Ok(answers) => answers,
-        Err(error) => {
-            // A statement may have stayed prepared.
-            local.close();
-            return Err(abort_reason("the branch failed", &error));
-        }
-    };
-    let checked = match places.wrong_count(&answers, statements) {
-        Some(reason) => Err(reason),
-        None => inner.check(&mut local).await,
-    };
-    match checked {
-        Ok(checked) => Ok(Open { local, checked }),
-        Err(reason) => {
-            local.roll_back().await;
-            Err(reason)
-        }
-    }
-}
-
-/// Chooses the types for each branch, since another caller's names may mean other tables.
-async fn learn(
-    inner: &Inner,
-    branch: &BranchContext,
-    connection: PoolConnection<Postgres>,
-    statements: &[Statement],
-) -> Result<(PoolConnection<Postgres>, Plans), AbortReason> {
-    let (mut session, mut plans, _age) =
-        (Doubtful::new(connection), Plans::for_one_branch(), inner.ages.begin());
-    for statement in statements {
-        if !plans.knows(statement) {
-            let left = branch.deadline.saturating_duration_since(Instant::now());
-            let learnt = limited(left, plans.learn(session.session(), &branch.name, statement)).await;
-            learnt.map_err(|error| abort_reason("a statement cannot be prepared", &error))?;
-        }
-    }
-    Ok((session.answered().expect("taken only here"), plans))
+    local.declared = statements;
+    checked(inner, local).await
 }

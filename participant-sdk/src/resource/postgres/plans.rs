@@ -33,7 +33,7 @@ pub(super) struct Plans {
     types: HashMap<Name, Types>,
     /// Those that stay prepared, once they were sent.
     prepared: HashSet<Name>,
-    /// Whether no statement may stay prepared.
+    /// Whether the session is the service's, and in a transaction. No statement may stay prepared then.
     leaves_nothing: bool,
 }
 
@@ -45,7 +45,7 @@ struct Types {
 }
 
 impl Plans {
-    /// For a session that is used for one branch, and then goes back to its pool.
+    /// For a session that is in the transaction of one branch, and then goes back to its pool.
     pub(super) fn for_one_branch() -> Self {
         Self { leaves_nothing: true, ..Self::default() }
     }
@@ -64,7 +64,7 @@ impl Plans {
         self.prepared.clear();
     }
 
-    /// Chooses the types of a statement, outside of a transaction. This waits for the locks of its tables.
+    /// Chooses the types of a statement. This waits for the locks of its tables.
     pub(super) async fn learn(
         &mut self,
         session: &mut PgConnection,
@@ -72,11 +72,12 @@ impl Plans {
         statement: &Statement,
     ) -> Result<(), sqlx::Error> {
         let values = &statement.parameters;
-        let (mut declared, mut used) = first_accepted(session, branch, statement).await?;
+        let mut trial = Trial { session, branch, statement, in_transaction: self.leaves_nothing };
+        let (mut declared, mut used) = first_accepted(&mut trial).await?;
         for (place, value) in values.iter().enumerate() {
             if declared[place] == INFERRED && used.get(place).is_some_and(|used| distorts(used, value)) {
                 declared[place] = value.type_name();
-                match try_types(session, branch, statement, &declared).await {
+                match trial.types(&declared).await {
                     Ok(now) => used = now,
                     Err(error) if is_about_types(&error) => declared[place] = INFERRED,
                     Err(error) => return Err(error),
@@ -118,20 +119,16 @@ impl Plans {
 }
 
 /// The types of the first rule that the server accepts: as declared, and as it uses them.
-async fn first_accepted(
-    session: &mut PgConnection,
-    branch: &PreparedName,
-    statement: &Statement,
-) -> Result<(Vec<&'static str>, Vec<String>), sqlx::Error> {
+async fn first_accepted(trial: &mut Trial<'_>) -> Result<(Vec<&'static str>, Vec<String>), sqlx::Error> {
     let mut refused = Vec::new();
     let mut last_error = sqlx::Error::RowNotFound;
     for is_typed in RULES {
         let name = |value: &Value| if is_typed(value.kind) { value.type_name() } else { INFERRED };
-        let declared: Vec<&str> = statement.parameters.iter().map(name).collect();
+        let declared: Vec<&str> = trial.statement.parameters.iter().map(name).collect();
         if refused.contains(&declared) {
             continue;
         }
-        match try_types(session, branch, statement, &declared).await {
+        match trial.types(&declared).await {
             Ok(used) => return Ok((declared, used)),
             Err(error) if is_about_types(&error) => last_error = error,
             Err(error) => return Err(error),
@@ -141,8 +138,30 @@ async fn first_accepted(
     Err(last_error)
 }
 
-/// Returns the types that the server uses if these are declared.
-///
+/// Tries types for a statement.
+struct Trial<'a> {
+    session: &'a mut PgConnection,
+    branch: &'a PreparedName,
+    statement: &'a Statement,
+    in_transaction: bool,
+}
+
+impl Trial<'_> {
+    /// Returns the types that the server uses if these are declared. A refusal does not fail the transaction.
+    async fn types(&mut self, declared: &[&'static str]) -> Result<Vec<String>, sqlx::Error> {
+        if !self.in_transaction {
+            return try_types(self.session, self.branch, self.statement, declared).await;
+        }
+        simple(self.session, Sql::default().text("SAVEPOINT pactum_trial")).await?;
+        let used = try_types(self.session, self.branch, self.statement, declared).await;
+        if used.as_ref().map_or_else(is_about_types, |_| true) {
+            simple(self.session, Sql::default().text("ROLLBACK TO pactum_trial; RELEASE pactum_trial"))
+                .await?;
+        }
+        used
+    }
+}
+
 /// The extended protocol refuses text with several commands. So the statement can be part of a longer message afterwards.
 async fn try_types(
     session: &mut PgConnection,

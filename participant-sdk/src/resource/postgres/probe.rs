@@ -70,9 +70,7 @@ SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_foreign_server) THEN pg_curre
 /// other cases an xid is assigned here, so that the result of a PREPARE can be looked up if its answer is
 /// lost.
 pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
-    if let Some(reason) = &local.unmet {
-        return Err(reason.clone());
-    }
+    local.end_part().await?;
     let owner = inner.ending().connections.role().await.map_err(|error| {
         let message =
             format!("the branch cannot be prepared: as which role it could be ended is not known: {error}");

@@ -5,6 +5,7 @@ use std::fmt;
 use futures::TryStreamExt as _;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
+use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgDatabaseError, PgRow};
 use sqlx::{Either, PgConnection, Row as _};
 
@@ -208,8 +209,7 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
             AbortKind::LocalFailure,
             "; the branch's transaction was ended by its user (what he committed stays)",
         ),
-        // A lock timeout, a deadlock or a serialization failure. The next try may succeed.
-        "55P03" | "40P01" | "40001" => (AbortKind::LockTimeout, ""),
+        _ if error.as_database_error().is_some_and(is_conflict) => (AbortKind::LockTimeout, ""),
         "57014" => (AbortKind::Deadline, ""),
         "42710" => (AbortKind::VotedNo, "; a branch of this name is prepared already"),
         "25006" => (AbortKind::LocalFailure, "; this server takes no writes: it is a standby, or read-only"),
@@ -224,6 +224,11 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
         _ => (AbortKind::VotedNo, ""),
     };
     AbortReason::new(kind, &format!("{doing}: {}{hint}", describe(error)))
+}
+
+/// Whether this is a lock timeout, a deadlock or a serialization failure. The next try may succeed.
+pub(in crate::resource) fn is_conflict(error: &(dyn DatabaseError + 'static)) -> bool {
+    matches!(error.code().as_deref(), Some("55P03" | "40P01" | "40001"))
 }
 
 #[cfg(test)]

@@ -1,0 +1,74 @@
+//! Waits until the branches that a crash has left are finished. The scans and the coordinators do that work.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use pactum_core::id::{PreparedName, ResourceName};
+use pactum_core::participant::BranchKey;
+use tokio::time::{sleep, timeout};
+
+use super::Enlister;
+use crate::session::hooks::DynResource;
+use crate::session::{Shared, scan};
+
+/// The pause between two lists of prepared branches.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// Prepared branches may still hold their locks: they did not end in time, wait for an operator, or cannot be listed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("resource {resource} is not recovered: {problem}")]
+pub struct RecoveryError {
+    resource: ResourceName,
+    problem: String,
+}
+
+impl RecoveryError {
+    /// The resource.
+    pub fn resource(&self) -> &ResourceName {
+        &self.resource
+    }
+}
+
+/// The resources of one participant.
+pub(crate) struct Recovery {
+    pub(super) shared: Arc<Shared>,
+    pub(super) resources: Arc<[Arc<dyn DynResource>]>,
+}
+
+impl Recovery {
+    /// Waits until the branches have ended that are prepared now. Later ones do not count, so this ends under load.
+    pub(crate) async fn wait(&self, within: Duration) -> Result<(), RecoveryError> {
+        let each = self.resources.iter().map(|resource| self.wait_at(&**resource, within));
+        try_join_all(each.collect::<Vec<_>>()).await.map(drop)
+    }
+
+    async fn wait_at(&self, resource: &dyn DynResource, within: Duration) -> Result<(), RecoveryError> {
+        let mut waits_for = String::from("no coordinator is attached");
+        let ended = timeout(within, self.ended(resource, &mut waits_for)).await;
+        let ended = ended.unwrap_or(Err(waits_for));
+        ended.map_err(|problem| RecoveryError { resource: resource.name().clone(), problem })
+    }
+
+    async fn ended(&self, resource: &dyn DynResource, waits_for: &mut String) -> Result<(), String> {
+        let cluster = Enlister::new(Arc::clone(&self.shared)).wait_for_cluster().await;
+        "it has not listed its prepared branches".clone_into(waits_for);
+        let mut left: Option<BTreeSet<PreparedName>> = None;
+        loop {
+            let found = scan::list(resource, &cluster).await?.into_iter().map(|found| found.name);
+            let found = found.filter(|name| left.as_ref().is_none_or(|left| left.contains(name))).collect();
+            let left = left.insert(found);
+            let Some(first) = left.first() else { return Ok(()) };
+            if left.iter().all(|name| self.is_quarantined(name)) {
+                return Err(format!("branch {first} is in quarantine, and waits for an operator"));
+            }
+            *waits_for = format!("branch {first} is still prepared ({} in all)", left.len());
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    fn is_quarantined(&self, name: &PreparedName) -> bool {
+        self.shared.lock_quarantined().contains_key(&BranchKey { id: name.id, branch: name.branch })
+    }
+}

@@ -1,0 +1,155 @@
+//! Transactions whose work has several parts in one database, or in nested closures. What all ways can express is in
+//! the suite of all ways.
+
+use std::future::IntoFuture as _;
+use std::time::Duration;
+
+use pactum::resource::BeginOptions;
+use pactum::{BoxError, Context, Pactum, PostgresResource, Transaction};
+use pactum_tests::bank::{Bank, Entry, OPENING, apply};
+use pactum_tests::cluster::Cluster;
+use pactum_tests::history::fresh_key;
+use pactum_tests::wait::eventually;
+use sqlx::PgConnection;
+
+async fn open() -> (Cluster, Bank, Pactum) {
+    let cluster = Cluster::start().await;
+    let (bank, pactum) = (cluster.bank_with_markers("bank-a").await, cluster.application().await);
+    (cluster, bank, pactum)
+}
+
+async fn add(bank: &PostgresResource, tx: &Context, amount: i64) -> Result<(), BoxError> {
+    let mut branch = bank.begin(tx).await?;
+    apply(&mut branch, &Entry::new(&fresh_key(), "1", amount)).await?;
+    Ok(branch.enlist().await?)
+}
+
+/// A call to a service. Its branches are named in the commit only if it is `answered`.
+async fn call(bank: &Bank, tx: &Transaction, amount: i64, answered: bool) {
+    let context = Context::new(tx.id(), tx.time_left());
+    add(&bank.resource, &context, amount).await.unwrap();
+    for branch in context.enlisted().into_iter().filter(|_| answered) {
+        tx.context().record_enlisted(branch);
+    }
+}
+
+async fn seen(connection: &mut PgConnection) -> i64 {
+    let balance = sqlx::query_scalar::<_, i64>("SELECT balance FROM accounts WHERE id = '1'");
+    balance.fetch_one(connection).await.unwrap() - OPENING
+}
+
+/// What was added, once no branch holds the row.
+async fn added(bank: &Bank) -> i64 {
+    let balance = "SELECT balance FROM accounts WHERE id = '1' FOR UPDATE NOWAIT";
+    let free = async || sqlx::query_scalar::<_, i64>(balance).fetch_one(bank.books.pool()).await.ok();
+    eventually("the end of every branch", free).await - OPENING
+}
+
+/// Law 9.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_continues_earlier_work_and_loses_its_answer_aborts_the_transaction() {
+    let (_cluster, bank, pactum) = open().await;
+    for answers in [&[false, true][..], &[true, false], &[true, false, true], &[true, true]] {
+        let tx = pactum.begin().await.unwrap();
+        for answered in answers {
+            call(&bank, &tx, 1, *answered).await;
+        }
+        let commits = !answers.contains(&false);
+        assert_eq!(tx.commit().await.unwrap().is_committed(), commits, "{answers:?}");
+        assert_eq!(added(&bank).await, if commits { 2 } else { 0 }, "{answers:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_part_sees_earlier_work_and_can_be_dropped() {
+    let (_cluster, bank, pactum) = open().await;
+    let (tx, read_only) = (pactum.begin().await.unwrap(), BeginOptions::new().read_only());
+    let begin = async |options| bank.resource.begin_with(tx.context(), options).await.unwrap();
+    assert_eq!(seen(&mut *begin(read_only).await).await, 0);
+    add(&bank.resource, tx.context(), 5).await.unwrap();
+    assert_eq!(seen(&mut *begin(read_only).await).await, 5);
+    assert_eq!(seen(&mut *begin(read_only.separate()).await).await, 0);
+    let mut reader = begin(read_only).await;
+    let refused = apply(&mut reader, &Entry::new(&fresh_key(), "1", 100)).await.unwrap_err();
+    assert!(refused.to_string().contains("read-only"), "{refused}");
+    reader.leave().await;
+    add(&bank.resource, tx.context(), 2).await.unwrap();
+    assert_eq!(seen(&mut *begin(read_only).await).await, 7);
+    assert!(tx.commit().await.unwrap().is_committed());
+    assert_eq!(added(&bank).await, 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forgotten_part_aborts_the_earlier_work_too() {
+    let (_cluster, bank, pactum) = open().await;
+    let tx = pactum.begin().await.unwrap();
+    add(&bank.resource, tx.context(), 5).await.unwrap();
+    drop(bank.resource.begin(tx.context()).await.unwrap());
+    assert!(!tx.commit().await.unwrap().is_committed());
+    assert_eq!(added(&bank).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_branches_can_be_in_use_at_once() {
+    let (_cluster, bank, pactum) = open().await;
+    let both = pactum.transaction(async |tx| {
+        let mut first = bank.resource.begin(&tx).await?;
+        apply(&mut first, &Entry::new(&fresh_key(), "1", 5)).await?;
+        let mut second = bank.resource.begin(&tx).await?;
+        apply(&mut second, &Entry::new(&fresh_key(), "2", -5)).await?;
+        Ok(())
+    });
+    both.await.unwrap();
+    assert_eq!((added(&bank).await, bank.books.balance("2").await.unwrap()), (5, OPENING - 5));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closure_that_joins_ends_as_the_outer_one() {
+    let (_cluster, bank, pactum) = open().await;
+    let joined = async |amount, result: Result<(), &'static str>| {
+        let work = pactum.join(async |tx| {
+            apply(&mut *bank.resource.begin(&tx).await?, &Entry::new(&fresh_key(), "1", amount)).await?;
+            Ok(result?)
+        });
+        work.await
+    };
+    joined(1, Ok(())).await.unwrap();
+    let outer_fails = pactum.transaction(async |_tx| {
+        joined(10, Ok(())).await?;
+        Err::<(), _>("the outer one fails".into())
+    });
+    outer_fails.await.unwrap_err();
+    let inner_fails = pactum.transaction(async |_tx| {
+        joined(100, Err("the inner one fails")).await.unwrap_err();
+        Ok(())
+    });
+    let error = inner_fails.await.unwrap_err();
+    assert!(error.to_string().contains("had joined it failed"), "{error}");
+    let twice = pactum.transaction(async |_tx| {
+        joined(1000, Ok(())).await?;
+        Ok(joined(1000, Ok(())).await?)
+    });
+    twice.await.unwrap();
+    assert_eq!(added(&bank).await, 2001);
+}
+
+/// On one thread, so that nothing is sent between a poll and the drop.
+#[tokio::test]
+async fn a_commit_that_is_dropped_leaves_no_lock_until_the_deadline() {
+    let (_cluster, bank, pactum) = open().await;
+    for polls in 0..4 {
+        let tx = pactum.begin().timeout(Duration::from_mins(10)).await.unwrap();
+        call(&bank, &tx, 1, true).await;
+        let mut commit = tx.commit().into_future();
+        for poll in 0..polls {
+            if poll > 0 {
+                tokio::task::yield_now().await;
+            }
+            if futures::poll!(&mut commit).is_ready() {
+                break;
+            }
+        }
+        drop(commit);
+        assert!(added(&bank).await <= (polls - 1).max(0));
+    }
+}
