@@ -1,6 +1,7 @@
 //! The state of this coordinator: whether it serves, and the incarnation, floor and members that each stream gets in a
 //! Welcome.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
@@ -87,6 +88,9 @@ struct Known {
     /// Our incarnation in the log, even while draining.
     own: Option<Incarnation>,
     members: Vec<Member>,
+    /// The heartbeats of the others when we started, as long as they stand still. In a copy of the log they do so for
+    /// ever, and the addresses lead to the coordinators of the original. So clients are not told of them.
+    still: BTreeMap<Incarnation, u64>,
     facts: LogFacts,
     /// The error for which the log cannot be written.
     problem: Option<Arc<str>>,
@@ -128,11 +132,15 @@ impl Lifecycle {
         self.standing.subscribe()
     }
 
-    /// Our incarnation has begun. `members` are all live ones, including ours.
-    pub(crate) fn begun(&self, incarnation: Incarnation, members: Vec<Member>) {
+    /// Our incarnation has begun, and has read this view.
+    pub(crate) fn begun(&self, incarnation: Incarnation, view: &LogView) {
         let mut known = self.known();
         known.own = Some(incarnation);
-        known.members = members;
+        known.members = Member::all(view);
+        if !self.has_begun.load(Ordering::Acquire) {
+            let others = view.incarnations.iter().filter(|seen| seen.incarnation != incarnation);
+            known.still = others.map(|seen| (seen.incarnation, seen.beats)).collect();
+        }
         self.has_begun.store(true, Ordering::Release);
         self.tell(&known);
     }
@@ -146,11 +154,14 @@ impl Lifecycle {
         self.tell(&known);
     }
 
-    /// A heartbeat has read the live coordinators and the state of the log.
-    pub(crate) fn log_read(&self, members: Vec<Member>, facts: LogFacts) {
+    /// A heartbeat has read this view. `members` are those in it that were not ended since.
+    pub(crate) fn log_read(&self, members: Vec<Member>, view: &LogView) {
         let mut known = self.known();
         known.members = members;
-        known.facts = facts;
+        known.facts = LogFacts { doubted: view.doubted, replication: view.replication.clone() };
+        known.still.retain(|other, beats| {
+            !view.incarnations.iter().any(|seen| seen.incarnation == *other && seen.beats > *beats)
+        });
         self.tell(&known);
     }
 
@@ -174,7 +185,8 @@ impl Lifecycle {
         let incarnation = known.own.filter(|_| !self.is_draining());
         // While we start no new transactions, applications must not find us here.
         let told = |member: &&Member| incarnation.is_some() || Some(member.incarnation) != known.own;
-        let coordinators: Vec<Member> = known.members.iter().filter(told).cloned().collect();
+        let beats = |member: &&Member| !known.still.contains_key(&member.incarnation);
+        let coordinators: Vec<Member> = known.members.iter().filter(told).filter(beats).cloned().collect();
         self.standing.send_if_modified(|standing| {
             let changed = standing.incarnation != incarnation || standing.coordinators != coordinators;
             standing.incarnation = incarnation;

@@ -37,7 +37,7 @@ use watch::Watch;
 
 use crate::decision_log::{DecisionLogError, LogView};
 use crate::journal::{Journal, chain};
-use crate::lifecycle::{Lifecycle, LogFacts, Member};
+use crate::lifecycle::{Lifecycle, Member};
 use crate::log_clock::LogClock;
 use crate::metrics::Metrics;
 use crate::observe::{Observer, Step};
@@ -106,7 +106,7 @@ impl Keeper {
                     self.shards.tell_all(&Event::IncarnationStarted { incarnation });
                     self.lifecycle.floor_read(view.floor, Gid::NIL, view.clock);
                     warn_of_future(&view);
-                    self.lifecycle.begun(incarnation, Member::all(&view));
+                    self.lifecycle.begun(incarnation, &view);
                     return incarnation;
                 }
                 Err(error) => self.log_availability(Some(&chain(&error))),
@@ -191,8 +191,7 @@ impl Keeper {
         if self.serves {
             reachable.insert(own);
         }
-        let facts = LogFacts { doubted: view.doubted, replication: view.replication.clone() };
-        self.lifecycle.log_read(members, facts);
+        self.lifecycle.log_read(members, view);
         let now = Some(Membership { own, live, reachable });
         self.membership.send_if_modified(|before| {
             if *before == now {
