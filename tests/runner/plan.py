@@ -27,6 +27,7 @@ GROUPS = {
     "conformance": ["*/conformance", "conformance/*"],
     "bench": ["cli/bench_*", "bench/*"],
     "cli": ["cli/*", "terminal/*"],
+    "ways": ["system/ways"],
     "gauntlet": ["system/*gauntlet", "system/rolling_kill"],
     "system": ["system/*"],
     "examples": ["examples/*"],
@@ -38,7 +39,7 @@ COMPUTES = ["checks/*", "simulation/full_stack"]
 LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
-FIRST = ["system/conformance", "*/decision_log_majority", "system/python_sdk", "sdk/*_resource"]
+FIRST = ["system/ways", "system/conformance", "*/decision_log_majority", "system/python_sdk", "sdk/*_resource"]
 
 
 def matches(name: str, patterns: Iterable[str]) -> bool:

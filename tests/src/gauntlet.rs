@@ -19,7 +19,6 @@ mod attack;
 mod audit;
 mod checker;
 mod child;
-mod dice;
 mod guard;
 mod journal;
 mod ledger;

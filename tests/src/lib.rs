@@ -3,7 +3,7 @@
 //! [`cluster`] runs a coordinator and banks inside the test. [`process`] runs them as processes that can be killed or
 //! stopped at a named step; [`role`] is what runs inside them. [`faults`] cuts connections. [`history`] compares the
 //! answers to applications with the banks' books, by the properties in [`invariants`]. [`postgres`] starts the servers, and
-//! [`majority`] three of them for one log.
+//! [`majority`] three of them for one log. [`ways`] is the suite that all ways of taking part share.
 //!
 //! Tests do not sleep for a fixed time. They wait for a condition, with a limit ([`wait::SOON`]) that only a wrong
 //! program reaches.
@@ -13,6 +13,7 @@
 pub mod authority;
 pub mod bank;
 pub mod cluster;
+mod dice;
 pub mod faults;
 pub mod gauntlet;
 pub mod history;
@@ -25,3 +26,4 @@ pub mod python;
 pub mod rewrite;
 pub mod role;
 pub mod wait;
+pub mod ways;

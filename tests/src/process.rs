@@ -175,7 +175,7 @@ fn first_program(role: &str) -> PathBuf {
 }
 
 /// `target/debug/deps/TEST-HASH` → `target/debug/pactum-tests-role`.
-fn program() -> PathBuf {
+pub(crate) fn program() -> PathBuf {
     let test = std::env::current_exe().expect("a test knows its own path");
     let directory = test.ancestors().nth(2).expect("a test lies in target/PROFILE/deps");
     directory.join("pactum-tests-role")

@@ -16,28 +16,28 @@ use pactum_tests::process::{At, BankProcess, ask_service, coordinator, service};
 use pactum_tests::wait::eventually;
 
 /// Two databases with their books, and a log in the first one.
-struct Databases {
+pub(crate) struct Databases {
     urls: [String; 2],
-    books: [Books; 2],
+    pub(crate) books: [Books; 2],
 }
 
 impl Databases {
-    async fn create() -> Self {
+    pub(crate) async fn create() -> Self {
         let urls = ["bank-a", "bank-b"].map(|name| postgres::database(postgres::shared(), name));
         let books = [Books::create(&urls[0]).await, Books::create(&urls[1]).await];
         Self { urls, books }
     }
 
-    fn log(&self) -> &str {
+    pub(crate) fn log(&self) -> &str {
         &self.urls[0]
     }
 
-    fn urls(&self) -> [&str; 2] {
+    pub(crate) fn urls(&self) -> [&str; 2] {
         self.urls.each_ref().map(String::as_str)
     }
 
     /// Waits until no branch is prepared. Returns whether the transfer is in both databases; it must not be in one.
-    async fn settled(&self, key: &str) -> bool {
+    pub(crate) async fn settled(&self, key: &str) -> bool {
         let found = eventually("the end of every branch", || async {
             let mut found = Vec::new();
             for books in &self.books {
@@ -144,7 +144,7 @@ async fn services_with_other_databases_leave_a_transaction_to_those_that_can_fin
     drop((copy, others));
 }
 
-async fn attach(pactum: &Pactum, databases: &Databases) -> [PostgresResource; 2] {
+pub(crate) async fn attach(pactum: &Pactum, databases: &Databases) -> [PostgresResource; 2] {
     let [from, to] = [("a", 0), ("b", 1)].map(|(name, place)| {
         let pool = databases.books[place].pool().clone();
         (format!("bank-{name}"), pool)
@@ -153,7 +153,7 @@ async fn attach(pactum: &Pactum, databases: &Databases) -> [PostgresResource; 2]
     [from.unwrap(), to.unwrap()]
 }
 
-async fn transfer(
+pub(crate) async fn transfer(
     pactum: &Pactum,
     [from, to]: &[PostgresResource; 2],
     key: &str,

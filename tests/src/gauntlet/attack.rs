@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::child::{Child, Deed, Health, Kind};
-use super::dice::Dice;
 use super::guard::Guard;
 use super::link::{Link, Weather};
 use super::stage::{PROCESSES_PER_BANK, Server, Stage};
+use crate::dice::Dice;
 
 /// Crash points of a running coordinator, each named after the step before it.
 pub(crate) const COORDINATOR_POINTS: &[&str] = &[

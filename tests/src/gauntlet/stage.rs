@@ -23,12 +23,12 @@ use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError
 use tempfile::TempDir;
 
 use super::child::{Child, Kind, Plan, log_path};
-use super::dice::Dice;
 use super::ledger::{BANKS, Books, IN_POSTGRES};
 use super::link::Link;
 use super::outages::Outages;
 use super::register::Row;
 use super::tally::Tally;
+use crate::dice::Dice;
 use crate::majority;
 
 /// The log's servers, if it has one or several.

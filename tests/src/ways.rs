@@ -1,0 +1,114 @@
+//! One suite for all ways of taking part. A way is done when it passes it.
+//!
+//! ```text
+//!  suite ── program ──▶ driver of the way ──▶ relays ──▶ two databases, the log, the coordinator
+//!    └───────────────── reads the rows and locks of the databases ──▶ verdict
+//! ```
+//! A way supplies a *driver*: a process that runs programs as a user of that way would (`driver.rs`, or
+//! `python/way.py`). Everything else is written once:
+//!
+//! * [`situations`]: what users have done, and what must happen then.
+//! * [`random_programs`]: the rows are those that plain local transactions give.
+//! * [`cuts`]: each message of a transaction is lost or held, or its process is killed at it.
+
+mod cuts;
+mod databases;
+pub mod driver;
+mod program;
+mod random;
+mod situations;
+mod tap;
+mod world;
+
+use std::io::Write as _;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::cuts::cuts;
+use self::program::{End, Program};
+pub use self::random::random_programs;
+pub use self::situations::{situations, table};
+
+/// A way of taking part. Unless its name says otherwise, it uses sqlx connections to two PostgreSQL databases, and a
+/// coordinator in another process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Way {
+    /// `begin`.
+    Connection,
+    /// `at_commit`.
+    AtCommit,
+    /// The coordinator is in the service, and its log in the first database.
+    Embedded,
+    /// The second database is MariaDB, or MySQL in `tests/full mysql`.
+    MariaDb,
+    /// The log is on three servers.
+    Majority,
+    /// The application uses plain HTTP. Each part of its work is a call to a service.
+    Http,
+    /// The Python SDK.
+    Python,
+}
+
+impl Way {
+    const ALL: [Self; 7] = [
+        Self::Connection,
+        Self::AtCommit,
+        Self::Embedded,
+        Self::MariaDb,
+        Self::Majority,
+        Self::Http,
+        Self::Python,
+    ];
+
+    fn title(self) -> &'static str {
+        match self {
+            Self::Connection => "connection",
+            Self::AtCommit => "`at_commit`",
+            Self::Embedded => "embedded",
+            Self::MariaDb => "MariaDB",
+            Self::Majority => "majority log",
+            Self::Http => "HTTP",
+            Self::Python => "Python",
+        }
+    }
+
+    /// Why a user of this way cannot write the program.
+    fn lacks(self, program: &Program) -> Option<&'static str> {
+        let parts = || program.parts.iter();
+        let handles_errors =
+            || parts().flat_map(|part| &part.statements).any(|sql| sql.guard.handles_errors());
+        let leaves = || parts().any(|part| part.end == End::Leave);
+        match self {
+            Self::AtCommit if leaves() || handles_errors() => {
+                Some("statements run at the commit, so a program cannot react to them")
+            }
+            Self::Python if leaves() || parts().any(|part| part.declared || part.lost_lease) => {
+                Some("Python has no `leave`, `at_commit` or leases")
+            }
+            Self::Http | Self::Python if program.needs_second_run() => {
+                Some("the caller repeats a transaction")
+            }
+            Self::Connection
+            | Self::AtCommit
+            | Self::Embedded
+            | Self::MariaDb
+            | Self::Majority
+            | Self::Http
+            | Self::Python => None,
+        }
+    }
+}
+
+/// Whether this is a run of `tests/full`.
+fn is_full_scale() -> bool {
+    std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full")
+}
+
+/// Adds to a counter of `tests/gate.txt`.
+fn count(counter: &str, value: usize) {
+    if let Some(path) = std::env::var_os("PACTUM_EVIDENCE") {
+        let mut file =
+            std::fs::File::options().create(true).append(true).open(path).expect("it can be written");
+        file.write_all(format!("ways {counter} {value}\n").as_bytes()).expect("it can be written");
+    }
+}

@@ -1,0 +1,227 @@
+//! The driver of all ways in Rust: a service with two databases.
+//!
+//! A driver gets its `Setup` as an argument, and prints `ready`. It then reads `Order`s and prints an `Answer` to each
+//! `Run`, all as lines of JSON. It ends with its standard input.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use pactum::resource::MysqlResource;
+use pactum::{Certainty, Context, Lease, Pactum, PostgresResource, Statement, TransactionError};
+use pactum_proto::headers::{EnlistedHeader, format_enlisted};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use sqlx::{AssertSqlSafe, MySqlPool, PgPool};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+
+use super::Way;
+use super::program::{Answer, End, Part, Program, Session};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) way: Way,
+    /// The coordinator's URL, or the log's if it is embedded.
+    pub(super) coordinator: String,
+    pub(super) databases: [String; 2],
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Order {
+    Run(Program),
+    /// Drops the future of the running program, if there is one.
+    Drop,
+}
+
+enum Database {
+    Postgres(PostgresResource),
+    Mysql(MysqlResource),
+}
+
+struct Service {
+    setup: Setup,
+    pactum: Pactum,
+    databases: [Database; 2],
+    lost_lease: Lease,
+}
+
+/// Runs the driver.
+///
+/// # Errors
+/// The setup is invalid, or the service cannot start.
+///
+/// # Panics
+/// An order is invalid.
+#[expect(clippy::print_stdout, reason = "the suite reads the answers")]
+pub fn run(setup: &str) -> anyhow::Result<()> {
+    let filter = tracing_subscriber::EnvFilter::new("info,sqlx=warn");
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
+    let (send, mut orders) = mpsc::unbounded_channel();
+    std::thread::spawn(move || {
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            send.send(serde_json::from_str(&line).expect("it is an order")).ok();
+        }
+        std::process::exit(0);
+    });
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let service = Box::pin(Service::start(serde_json::from_str(setup)?)).await?;
+        println!("ready");
+        while let Some(order) = orders.recv().await {
+            let Order::Run(program) = order else { continue };
+            let answer = tokio::select! {
+                answer = Box::pin(service.run(&program)) => answer,
+                _drop = orders.recv() => Answer::Unknown(String::from("its future was dropped")),
+            };
+            println!("{}", serde_json::to_string(&answer)?);
+        }
+        Ok(())
+    })
+}
+
+impl Service {
+    async fn start(setup: Setup) -> anyhow::Result<Self> {
+        let pactum = if setup.way == Way::Embedded {
+            Pactum::embedded(&setup.coordinator).await?
+        } else {
+            // It would find a way around the relay.
+            Pactum::builder([&setup.coordinator]).discovery(false).connect().await?
+        };
+        let [first, second] = &setup.databases;
+        let pool = PgPool::connect(first).await?;
+        let lost_lease = lost_lease(&pool).await?;
+        let first = Database::Postgres(pactum.postgres("first", pool).await?);
+        let second = if setup.way == Way::MariaDb {
+            Database::Mysql(pactum.mysql("second", MySqlPool::connect(second).await?).await?)
+        } else {
+            Database::Postgres(pactum.postgres("second", PgPool::connect(second).await?).await?)
+        };
+        Ok(Self { setup, pactum, databases: [first, second], lost_lease })
+    }
+
+    async fn run(&self, program: &Program) -> Answer {
+        if self.setup.way == Way::Http {
+            return self.run_over_http(program).await;
+        }
+        let transaction = self.pactum.begin().timeout(program.timeout).run(async |tx| {
+            for part in &program.parts {
+                // Through anyhow, which hides the error that it wraps.
+                self.work(&tx, part, part.end).await?;
+            }
+            if program.fails { Err("the program fails".into()) } else { Ok(()) }
+        });
+        match transaction.await {
+            Ok(()) => Answer::Committed,
+            Err(error @ TransactionError::Heuristic { .. }) => panic!("no operator is at work: {error:?}"),
+            Err(error) if error.certainty() == Certainty::DidNotHappen => Answer::Failed(error.to_string()),
+            Err(error) => Answer::Unknown(error.to_string()),
+        }
+    }
+
+    async fn work(&self, tx: &Context, part: &Part, end: End) -> anyhow::Result<()> {
+        match &self.databases[part.database] {
+            Database::Postgres(database) if part.declared || self.setup.way == Way::AtCommit => {
+                let statements = part.statements.iter().map(|sql| {
+                    let statement = Statement::new(AssertSqlSafe(sql.text.clone()));
+                    sql.rows.into_iter().fold(statement, Statement::rows)
+                });
+                let check = part.lost_lease.then(|| Statement::check(&self.lost_lease));
+                database.at_commit(tx, statements.chain(check).collect::<Vec<_>>()).await?;
+            }
+            Database::Postgres(database) => {
+                let mut branch = database.begin(tx).await?;
+                for sql in &part.statements {
+                    Session::Postgres(&mut branch).perform(sql).await?;
+                }
+                if part.lost_lease {
+                    // The branch must vote no even if the error is ignored.
+                    branch.check(&self.lost_lease).await.ok();
+                }
+                match end {
+                    End::Enlist => branch.enlist().await?,
+                    End::Drop => drop(branch),
+                    End::Leave => branch.leave().await,
+                }
+            }
+            Database::Mysql(database) => {
+                let mut branch = database.begin(tx).await?;
+                for sql in &part.statements {
+                    Session::Mysql(&mut branch).perform(sql).await?;
+                }
+                match end {
+                    End::Enlist => branch.enlist().await?,
+                    End::Drop => drop(branch),
+                    End::Leave => branch.leave().await,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// As `docs/http.md` describes it.
+    async fn run_over_http(&self, program: &Program) -> Answer {
+        let begun = match self.post("begin", &json!({ "timeout_seconds": program.timeout.as_secs() })).await {
+            Ok(begun) => begun,
+            Err(error) => return Answer::Failed(error.to_string()),
+        };
+        let header = begun["context"].as_str().expect("it has begun");
+        let (mut enlisted, mut failure) =
+            (Vec::new(), program.fails.then(|| String::from("the program fails")));
+        for part in &program.parts {
+            let call = Context::parse(header).expect("it is a context");
+            let worked =
+                self.work(&call, part, if part.end == End::Drop { End::Enlist } else { part.end }).await;
+            let branches = EnlistedHeader { branches: call.enlisted(), more: false, too_many: false };
+            enlisted.extend(format_enlisted(&branches));
+            if let Err(error) = worked {
+                failure = Some(error.to_string());
+                break;
+            }
+        }
+        let request = json!({ "transaction": header, "enlisted": enlisted });
+        let mut problem = String::new();
+        for _ in 0..50 {
+            match (self.post(if failure.is_some() { "abort" } else { "commit" }, &request).await, &failure) {
+                (Ok(_), Some(_)) => break,
+                (Ok(outcome), None) if outcome["state"] == "committed" => return Answer::Committed,
+                (Ok(outcome), None) if outcome["state"] == "aborted" => {
+                    return Answer::Failed(outcome.to_string());
+                }
+                (Ok(outcome), None) => problem = outcome.to_string(),
+                (Err(error), _) => problem = error.to_string(),
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        failure.map_or(Answer::Unknown(problem), Answer::Failed)
+    }
+
+    async fn post(&self, call: &str, body: &Value) -> anyhow::Result<Value> {
+        let (host, body) = (pactum_process::host_and_port(&self.setup.coordinator), body.to_string());
+        let request = format!(
+            "POST /v1/{call} HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nConnection: close\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let (mut socket, mut response) = (TcpStream::connect(host).await?, String::new());
+        socket.write_all(request.as_bytes()).await?;
+        socket.read_to_string(&mut response).await?;
+        let (head, body) = response.split_once("\r\n\r\n").context("no answer")?;
+        if !head.starts_with("HTTP/1.1 200") {
+            bail!("{body}");
+        }
+        Ok(serde_json::from_str(body)?)
+    }
+}
+
+/// A lease that another holder has taken.
+async fn lost_lease(pool: &PgPool) -> anyhow::Result<Lease> {
+    let take = async || {
+        sqlx::raw_sql("UPDATE pactum_participant.lease SET until = '-infinity'").execute(pool).await?;
+        Lease::acquire(pool, &format!("job-{}", std::process::id()), Duration::from_hours(1))
+            .await?
+            .context("it is free")
+    };
+    let lost = take().await?;
+    let _taken = take().await?;
+    Ok(lost)
+}

@@ -1,0 +1,186 @@
+//! What a transaction does, in a form that each way can run.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde::{Deserialize, Serialize};
+use sqlx::{AssertSqlSafe, MySqlConnection, PgConnection};
+
+/// So long that a test fails before it: whatever waits for this deadline counts as stuck.
+pub(super) const NO_DEADLINE: Duration = Duration::from_mins(10);
+
+/// One transaction.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Program {
+    pub(super) parts: Vec<Part>,
+    /// It returns an error after its work.
+    pub(super) fails: bool,
+    pub(super) timeout: Duration,
+}
+
+/// One `begin` or `at_commit`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Part {
+    /// 0 or 1.
+    pub(super) database: usize,
+    pub(super) statements: Vec<Sql>,
+    pub(super) end: End,
+    /// It uses `at_commit`.
+    pub(super) declared: bool,
+    /// It checks a lease that it has lost.
+    pub(super) lost_lease: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum End {
+    Enlist,
+    /// Inside a closure. A way without one enlists.
+    Drop,
+    Leave,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Sql {
+    pub(super) text: String,
+    /// It is an error if it changes another number of rows.
+    pub(super) rows: Option<u64>,
+    pub(super) guard: Guard,
+}
+
+/// How a statement is run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Guard {
+    /// An error ends the program.
+    None,
+    /// An error is ignored.
+    Caught,
+    /// After a savepoint, to which an error rolls back.
+    Savepoint,
+    /// It changes nothing, and meets a conflict every second time. An error ends the program.
+    Conflict,
+}
+
+impl Guard {
+    pub(super) fn handles_errors(self) -> bool {
+        matches!(self, Self::Caught | Self::Savepoint)
+    }
+}
+
+impl Program {
+    pub(super) fn new(parts: impl IntoIterator<Item = Part>) -> Self {
+        Self { parts: parts.into_iter().collect(), fails: false, timeout: NO_DEADLINE }
+    }
+
+    /// Adds the item `id` to both databases, and changes a row that all transfers change.
+    pub(super) fn transfer(id: u64) -> Self {
+        let change = "UPDATE items SET amount = amount + 1 WHERE id = 0";
+        Self::new([0, 1].map(|database| Part::new(database, [Sql::insert(id), Sql::new(change).rows(1)])))
+    }
+
+    pub(super) fn and(mut self, part: Part) -> Self {
+        self.parts.push(part);
+        self
+    }
+
+    pub(super) fn needs_second_run(&self) -> bool {
+        self.parts.iter().flat_map(|part| &part.statements).any(|sql| sql.guard == Guard::Conflict)
+    }
+}
+
+impl Part {
+    pub(super) fn new(database: usize, statements: impl IntoIterator<Item = Sql>) -> Self {
+        let statements = statements.into_iter().collect();
+        Self { database, statements, end: End::Drop, declared: false, lost_lease: false }
+    }
+}
+
+impl Sql {
+    pub(super) fn new(text: impl Into<String>) -> Self {
+        Self { text: text.into(), rows: None, guard: Guard::None }
+    }
+
+    pub(super) fn insert(id: u64) -> Self {
+        Self::new(format!("INSERT INTO items (id, amount) VALUES ({id}, 1)"))
+    }
+
+    pub(super) fn rows(self, rows: u64) -> Self {
+        Self { rows: Some(rows), ..self }
+    }
+
+    pub(super) fn guard(self, guard: Guard) -> Self {
+        Self { guard, ..self }
+    }
+}
+
+/// Why a transfer must not commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flaw {
+    Error,
+    WrongCount,
+    DeferredConstraint,
+    LostLease,
+}
+
+impl Flaw {
+    pub(super) const ALL: [Self; 4] =
+        [Self::Error, Self::WrongCount, Self::DeferredConstraint, Self::LostLease];
+
+    /// The flaw is in the first database, which is always PostgreSQL.
+    pub(super) fn transfer(self, id: u64) -> Program {
+        let mut program = Program::transfer(id);
+        // Last, so that the other database has worked by then.
+        program.parts.reverse();
+        let part = &mut program.parts[1];
+        match self {
+            Self::Error => program.fails = true,
+            Self::WrongCount => part.statements.push(Sql::new("DELETE FROM items WHERE id = -1").rows(1)),
+            Self::DeferredConstraint => part.statements.push(Sql::new("INSERT INTO once VALUES (1), (1)")),
+            Self::LostLease => part.lost_lease = true,
+        }
+        program
+    }
+}
+
+/// What a way tells its user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Answer {
+    Committed,
+    /// It certainly has not committed.
+    Failed(String),
+    Unknown(String),
+}
+
+/// A connection with an open transaction.
+pub(super) enum Session<'a> {
+    Postgres(&'a mut PgConnection),
+    Mysql(&'a mut MySqlConnection),
+}
+
+impl Session<'_> {
+    pub(super) async fn perform(&mut self, sql: &Sql) -> anyhow::Result<()> {
+        match sql.guard {
+            Guard::None | Guard::Conflict => {
+                let rows = self.send(&sql.text).await?;
+                ensure!(sql.rows.is_none_or(|expected| expected == rows), "{rows} rows: {}", sql.text);
+            }
+            Guard::Caught => drop(self.send(&sql.text).await),
+            Guard::Savepoint => {
+                self.send("SAVEPOINT own").await?;
+                if self.send(&sql.text).await.is_err() {
+                    self.send("ROLLBACK TO SAVEPOINT own").await?;
+                }
+                self.send("RELEASE SAVEPOINT own").await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of changed rows.
+    pub(super) async fn send(&mut self, sql: &str) -> sqlx::Result<u64> {
+        let sql = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
+        Ok(match self {
+            Self::Postgres(connection) => sql.execute(&mut **connection).await?.rows_affected(),
+            Self::Mysql(connection) => sql.execute(&mut **connection).await?.rows_affected(),
+        })
+    }
+}

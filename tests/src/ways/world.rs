@@ -1,0 +1,192 @@
+//! The processes, servers and relays of one way.
+
+use std::fs::File;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use pactum_process::{Child, Relay};
+use tempfile::NamedTempFile;
+use tokio::process::Command;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::Way;
+use super::databases::Databases;
+use super::driver::{Order, Setup};
+use super::program::{Answer, Program};
+use super::tap::{Cut, Link, Strike, Tap};
+use crate::majority::LogServers;
+use crate::process::{self, Role};
+use crate::wait::SOON;
+use crate::{postgres, python};
+
+/// How long messages that follow the answer still count as those of the transaction.
+const AFTERMATH: Duration = Duration::from_millis(30);
+
+pub(super) struct World {
+    setup: Setup,
+    driver: Child,
+    driver_log: NamedTempFile,
+    coordinator: Option<Role>,
+    pub(super) databases: Databases,
+    tap: Tap,
+    strikes: mpsc::UnboundedReceiver<Strike>,
+    _relays: Vec<Relay>,
+    _log_servers: Option<LogServers>,
+}
+
+/// What happened to one program.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) answer: Answer,
+    pub(super) messages: usize,
+    /// The cuts that were made. A planned one is not made if there are too few messages.
+    pub(super) cuts: Vec<String>,
+}
+
+impl World {
+    pub(super) async fn start(way: Way) -> anyhow::Result<Self> {
+        let databases = Databases::create(way).await?;
+        let log_servers = (way == Way::Majority).then(LogServers::start);
+        let log = match &log_servers {
+            Some(servers) => servers.url(),
+            None if way == Way::Embedded => databases.urls[0].clone(),
+            None => postgres::database(postgres::shared(), "log"),
+        };
+        let ((tap, strikes), mut relays) = (Tap::new(), Vec::new());
+        let mut relayed = async |link, urls: &str| {
+            let mut all = Vec::new();
+            for url in urls.split(' ') {
+                let relay = tap.relay(link, url).await;
+                all.push(relay.url(url));
+                relays.push(relay);
+            }
+            all.join(" ")
+        };
+        let log = relayed(Link::Log, &log).await;
+        let coordinator =
+            if way == Way::Embedded { None } else { Some(process::coordinator(&log, None).await) };
+        let [first, second] = &databases.urls;
+        let setup = Setup {
+            way,
+            coordinator: match &coordinator {
+                Some(coordinator) => relayed(Link::Coordinator, &coordinator.url()).await,
+                None => log,
+            },
+            databases: [relayed(Link::Database, first).await, relayed(Link::Database, second).await],
+        };
+        let driver_log = NamedTempFile::new()?;
+        let driver = start_driver(&setup, &driver_log).await?;
+        Ok(Self {
+            setup,
+            driver,
+            driver_log,
+            coordinator,
+            databases,
+            tap,
+            strikes,
+            _relays: relays,
+            _log_servers: log_servers,
+        })
+    }
+
+    /// Runs a program, and cuts at the messages with these numbers. What is killed is started again, so no
+    /// other cut may be planned with that.
+    pub(super) async fn run(&mut self, program: &Program, plan: &[(usize, Cut)]) -> anyhow::Result<Run> {
+        let (mut answer, mut cuts) = (None, Vec::new());
+        self.tap.plan(plan);
+        self.driver.order(&Order::Run(program.clone()))?;
+        loop {
+            tokio::select! {
+                Some(strike) = self.strikes.recv() => self.carry_out(strike, &mut answer, &mut cuts).await?,
+                told = self.driver.report(), if answer.is_none() => answer = Some(told?.context("the driver has ended")?),
+                () = sleep(if answer.is_some() { AFTERMATH } else { SOON }) => break,
+            }
+        }
+        let messages = self.tap.plan(&[]);
+        while let Ok(strike) = self.strikes.try_recv() {
+            self.carry_out(strike, &mut answer, &mut cuts).await?;
+        }
+        let answer = answer.with_context(|| format!("no answer after {cuts:#?}"))?;
+        Ok(Run { answer, messages, cuts })
+    }
+
+    async fn carry_out(
+        &mut self,
+        strike: Strike,
+        answer: &mut Option<Answer>,
+        cuts: &mut Vec<String>,
+    ) -> anyhow::Result<()> {
+        cuts.push(strike.about.clone());
+        match strike.cut {
+            Cut::Lose | Cut::LoseAnswer | Cut::Away | Cut::Silence => {}
+            Cut::Drop if answer.is_some() => {}
+            Cut::Drop => {
+                self.driver.order(&Order::Drop)?;
+                // A driver may wait for the message before it answers.
+                if let Ok(told) = timeout(Duration::from_millis(200), self.driver.report()).await {
+                    *answer = told?;
+                }
+            }
+            Cut::Kill => {
+                if let (Some(coordinator), true) = (&self.coordinator, strike.from_coordinator) {
+                    coordinator.kill().await;
+                    drop(strike);
+                    coordinator.restart(None).await;
+                    return Ok(());
+                }
+                self.driver.kill().await?;
+                drop(strike);
+                let told = self.driver.report().await?;
+                answer.get_or_insert(told.unwrap_or_else(|| Answer::Unknown(String::from("it was killed"))));
+                self.driver = start_driver(&self.setup, &self.driver_log).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a program without cuts. It must commit exactly if plain transactions would, and give the same rows. Returns
+    /// whether it has committed.
+    pub(super) async fn compare(&mut self, program: &Program) -> anyhow::Result<bool> {
+        let before = self.databases.settled().await?;
+        let expected = self.databases.locally(program).await?;
+        let answer = self.run(program, &[]).await?.answer;
+        let rows = self.databases.settled().await?;
+        let commits = expected.is_some();
+        let is_true = if commits { answer == Answer::Committed } else { matches!(answer, Answer::Failed(_)) };
+        let expected = expected.unwrap_or(before);
+        ensure!(
+            is_true && rows == expected,
+            "the answer is {answer:?}, with the rows {rows:?}; locally it commits: {commits}, with {expected:?}\n{program:?}"
+        );
+        Ok(commits)
+    }
+
+    /// Panics with the error, and the last lines that the driver has logged.
+    pub(super) fn fail(&self, error: &anyhow::Error) -> ! {
+        panic!("{:?}: {error:?}\n{}", self.setup.way, tail(&self.driver_log));
+    }
+}
+
+async fn start_driver(setup: &Setup, log: &NamedTempFile) -> anyhow::Result<Child> {
+    let mut command = if setup.way == Way::Python {
+        let mut command = Command::new(python::installed().join("python"));
+        command.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/python/way.py")]);
+        command
+    } else {
+        let mut command = Command::new(process::program());
+        command.arg("way");
+        command
+    };
+    command.arg(serde_json::to_string(setup)?).stderr(File::options().append(true).open(log)?);
+    let mut driver = Child::start(&mut command)?;
+    let said = timeout(SOON, driver.hear()).await??;
+    ensure!(said.as_deref() == Some("ready"), "the driver has not started:\n{}", tail(log));
+    Ok(driver)
+}
+
+fn tail(log: &NamedTempFile) -> String {
+    let log = std::fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = log.lines().collect();
+    lines[lines.len().saturating_sub(40)..].join("\n")
+}
