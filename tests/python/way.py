@@ -7,9 +7,10 @@ import os
 import sys
 from typing import Any
 
-import pactum
 import psycopg
 from psycopg_pool import AsyncConnectionPool
+
+import pactum
 
 
 async def perform(connection: psycopg.AsyncConnection[Any], sql: dict[str, Any]) -> None:
