@@ -91,7 +91,7 @@ impl Pactum {
     /// Begins a transaction when awaited. This sends no request and writes nothing: the id is made locally.
     ///
     /// # Errors
-    /// See [`BeginError`](crate::BeginError). No transaction was begun.
+    /// See [`BeginError`]. No transaction was begun.
     pub fn begin(&self) -> Begin {
         Begin::new(Arc::clone(&self.shared))
     }

@@ -1,5 +1,5 @@
-//! Items of the first released SDK that are now re-exported from `pactum-proto`, where cargo-semver-checks does not
-//! find them.
+//! What cargo-semver-checks reports although it breaks no program: items that are now re-exported from `pactum-proto`,
+//! and the type parameter of `Statement::bind`.
 
 use std::time::Duration;
 
