@@ -108,11 +108,12 @@ async fn h8_putting_an_owner_in_doubt_waits_for_the_closings_that_saw_it_without
     let fixture = Fixture::new().await;
     let (owner, _) = fixture.started().await;
     let (own, writer) = fixture.started().await;
+    // As another process. If the writer's own learnt of the doubt first, it would count the answer as lost.
+    let log = open(&fixture.url).await;
     let mut stranger = fixture.connection().await;
     execute(&mut stranger, HOLD_GID_1).await;
     let closing = write(writer, own, vec![abort(owner, gid(1))]);
     fixture.until_waiting(1).await;
-    let log = Arc::clone(&fixture.log);
     let doubting = tokio::spawn(async move { log.doubt_all("as a test wants").await });
     fixture.until_waiting(2).await;
     assert!(!doubting.is_finished());
