@@ -83,6 +83,9 @@ async fn a_slow_server_does_not_make_a_finished_commit_unfinished() {
     for committed in &commits {
         assert_eq!(write(&fixture.log, old, committed).await, ProposalResult::Won);
     }
+    // A write returns at a majority. A slower server would refuse it once its coordinator has ended.
+    let has_both = |place| fixture.sql(place, "SELECT count(*) FROM pactum.decisions") == "2";
+    fixture.beat_until(old, |_| (0..3).all(has_both)).await;
     let own = recovered(&fixture, old, commits.last()).await;
     let is_whole =
         "SELECT (SELECT count(*) FROM pactum.decisions) + max(finished_through) FROM pactum.progress";
