@@ -81,6 +81,8 @@ struct Enlisted {
     /// Set if the transaction can only abort: more than [`BRANCHES_MAX`] branches enlisted, a response could not be
     /// understood, or a closure that had joined it failed.
     broken: Option<&'static str>,
+    /// Whether some of the branches hold work that must not commit.
+    spoilt: bool,
     /// Calls that were sent with the context and have not been answered.
     unanswered: usize,
     /// Whether commit or abort has read the branches. Later ones would not be named.
@@ -207,9 +209,11 @@ impl Context {
         self.lock().add(branch);
     }
 
-    /// The branches known to have enlisted, in the order of their ids.
+    /// The branches known to have enlisted, in the order of their ids. Empty after a closure that had
+    /// [joined](crate::Pactum::join) the transaction has failed: the commit must not name its work.
     pub fn enlisted(&self) -> Vec<Branch> {
-        self.lock().branches.iter().cloned().collect()
+        let enlisted = self.lock();
+        if enlisted.spoilt { Vec::new() } else { enlisted.branches.iter().cloned().collect() }
     }
 
     /// Adds a branch that no coordinator was told of. Returns false if commit or abort was called before.
@@ -250,7 +254,9 @@ impl Context {
 
     /// From now on, the transaction can only abort.
     pub(crate) fn spoil(&self, why: &'static str) {
-        self.lock().broken.get_or_insert(why);
+        let mut enlisted = self.lock();
+        enlisted.spoilt = true;
+        enlisted.broken.get_or_insert(why);
     }
 
     /// The same context for a closure that runs in the transaction.

@@ -5,7 +5,7 @@ use std::future::IntoFuture as _;
 use std::time::Duration;
 
 use pactum::resource::BeginOptions;
-use pactum::{BoxError, Context, Pactum, PostgresResource, Transaction};
+use pactum::{BoxError, Context, Pactum, PostgresResource, Transaction, WithTransaction as _};
 use pactum_tests::bank::{Bank, Entry, OPENING, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
@@ -152,4 +152,23 @@ async fn a_commit_that_is_dropped_leaves_no_lock_until_the_deadline() {
         drop(commit);
         assert!(added(&bank).await <= (polls - 1).max(0));
     }
+}
+
+/// With a transport of its own, the service reports `Context::enlisted`, and its caller goes on after the error.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closure_that_joins_in_a_service_and_fails_aborts_whatever_the_transport() {
+    let (_cluster, bank, pactum) = open().await;
+    let tx = pactum.begin().await.unwrap();
+    call(&bank, &tx, 1, true).await;
+    let context = Context::new(tx.id(), tx.time_left());
+    let half = pactum.join(async |tx| {
+        add(&bank.resource, &tx, 10).await?;
+        Err::<(), _>("the rest fails".into())
+    });
+    Box::pin(half).with(&context).await.unwrap_err();
+    for branch in context.enlisted() {
+        tx.context().record_enlisted(branch);
+    }
+    assert!(!tx.commit().await.unwrap().is_committed());
+    assert_eq!(added(&bank).await, 0);
 }
