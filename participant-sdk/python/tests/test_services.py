@@ -18,6 +18,9 @@ from support import PATIENCE, ROLE, SERVICE, Coordinator, Database, Process, add
 
 import pactum
 
+#: Uvicorn closes the connection after a handler has raised, without saying so. The next call must not use it.
+CLOSE = {"Connection": "close"}
+
 
 @pytest.fixture
 def coordinator(own_coordinator: Coordinator) -> Coordinator:
@@ -48,7 +51,7 @@ def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Dat
         # Its error names the branch, so that the transaction aborts although the caller ignores it.
         for bad, good in [(flask, fastapi), (fastapi, flask)]:
             with pytest.raises(pactum.Aborted, match="KeyError"), pactum.transaction():
-                assert session.post(f"http://{bad.address}/bad").status_code == 500
+                assert session.post(f"http://{bad.address}/bad", headers=CLOSE).status_code == 500
                 session.post(f"http://{good.address}/b").raise_for_status()
         agree(orders, stock, ["a"])
 
@@ -96,7 +99,7 @@ def test_a_request_that_fails_takes_its_work_along(kind: str, coordinator: Coord
         pactum.carry(requests.Session()) as session,
     ):
         with pytest.raises(pactum.Aborted, match="the request failed"), pactum.transaction():
-            assert session.post(f"http://{service.address}/after/bad").status_code == 500
+            assert session.post(f"http://{service.address}/after/bad", headers=CLOSE).status_code == 500
             session.post(f"http://{service.address}/after/again")
         # Both calls change the same row.
         with pactum.transaction():
