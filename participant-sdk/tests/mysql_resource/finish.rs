@@ -74,6 +74,28 @@ async fn a_branch_whose_session_was_reset_is_not_taken_for_committed() {
 }
 
 /// [C4, D3, D8, M6] `XA COMMIT` of a missing branch answers the same, however it ended.
+/// MariaDB renews its list of transactions only while nobody reads it.
+#[tokio::test]
+async fn a_branch_is_ended_while_others_watch_it() {
+    let server = MysqlServer::start(MARIADB).unwrap();
+    let bank = Bank::open_on(&server).await;
+    let (branch, evidence) = bank.abandoned(1).await;
+    let watch = async || {
+        let watcher = bank.restarted();
+        loop {
+            watcher.prepared_branches().await.unwrap();
+        }
+    };
+    let process = bank.restarted();
+    tokio::select! {
+        ended = until("the commit", async || process.commit(&branch, &evidence, None).await.ok()) => {
+            assert_eq!(Ok(ended), COMMITTED);
+        }
+        _ = async { tokio::join!(watch(), watch()) } => unreachable!(),
+    }
+    assert!(bank.sees(1).await);
+}
+
 #[tokio::test]
 async fn a_branch_that_was_ended_by_hand_is_told_by_its_marker() {
     for kind in MysqlKind::under_test() {

@@ -17,7 +17,7 @@ use super::Inner;
 use super::finish::see_fate;
 use super::marker::{self, Anchor, evidence, is_locked};
 use super::server::{Kind, Server};
-use super::sessions::{Listed, anchor, is_denied, list};
+use super::sessions::{Listed, after_renewal, anchor, is_denied, list};
 use super::sql::{Sql, column, count, send};
 use crate::resource::ending::{Fate, Phase2 as _};
 use crate::resource::limits::bounded;
@@ -182,7 +182,7 @@ struct Locks {
 }
 
 async fn locks(session: &mut MySqlConnection, kind: Kind) -> Result<Locks, sqlx::Error> {
-    let rows = send(session, Sql::default().text(LOCKS)).await?;
+    let rows = send(session, after_renewal().text(LOCKS)).await?;
     let rows = rows.iter().map(|row| Ok((count(row, 0)?, count(row, 1)?)));
     let rows = rows.collect::<Result<_, sqlx::Error>>()?;
     let waits = send(session, pairs(Sql::default().text(WAITS), kind).text(WAITS_END)).await?;

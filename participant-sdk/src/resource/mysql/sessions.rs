@@ -25,6 +25,10 @@ pub(super) const MARKERS_MAX: usize = 500;
 /// InnoDB renews its list of transactions only when nobody has read it for 100 ms.
 pub(super) const RENEWED_AFTER: Duration = Duration::from_millis(150);
 
+/// A session that needs a new list holds this lock, and readers in all processes wait for it. Otherwise those who watch
+/// a branch, or wait for its rows, would keep it from being ended. After a second they go on without the lock.
+const RENEWING: &str = "DO GET_LOCK('pactum:innodb_trx', 1)";
+
 /// The connections with open transactions, and for how many seconds these have been open. The owner of a prepared branch
 /// waits for no lock.
 const OPEN: &str = "SELECT trx_mysql_thread_id, \
@@ -89,7 +93,7 @@ impl Inner {
         let mut control = self.ending().one_more().await?;
         let own = control.known().id;
         // Before the first reading, so that whatever renews the list from now on adds it.
-        let snapshot = Sql::default().text("START TRANSACTION WITH CONSISTENT SNAPSHOT");
+        let snapshot = Sql::default().text("START TRANSACTION WITH CONSISTENT SNAPSHOT; ").text(RENEWING);
         let begun = prompt(send(control.session(), snapshot)).await;
         control.conclude(begun, "reading innodb_trx")?;
         for _ in 0..READINGS_MAX {
@@ -113,6 +117,11 @@ impl Inner {
             "information_schema.innodb_trx is never renewed: something reads it more often than every 100 ms",
         ))
     }
+}
+
+/// The beginning of a message that reads InnoDB's list of transactions, and can do with an old one.
+pub(super) fn after_renewal() -> Sql {
+    Sql::default().text(RENEWING).text(", RELEASE_LOCK('pactum:innodb_trx'); ")
 }
 
 /// Reads which database a session leads to.

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use super::marker::{self, Key};
 use super::server::{Kind, Server};
-use super::sessions::{MARKERS_MAX, RENEWED_AFTER, is_denied, list};
+use super::sessions::{MARKERS_MAX, RENEWED_AFTER, after_renewal, is_denied, list};
 use super::sql::{Sql, column, count, send};
 use super::{Inner, examine, holders};
 use crate::resource::HookError;
@@ -156,7 +156,7 @@ async fn edges(
         return Ok(Vec::new());
     }
     sleep(RENEWED_AFTER.mul_f32(rand::random_range(0.7..1.4))).await;
-    let sql = Sql::default()
+    let sql = after_renewal()
         .text("SELECT waits.trx_mysql_thread_id, holds.trx_mysql_thread_id, holds.trx_id, session.user");
     let sql = examine::pairs(sql, server.kind).text("holds.trx_mysql_thread_id LIMIT 2000");
     let waits = send(session, sql).await?;
