@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 use crate::decision_log::ServerState;
+use crate::decision_log::postgres::member::OUTDATED;
 
 /// The error of a question that was not asked, because an earlier one had just failed.
 pub(super) const AGAIN: &str = "the server did not answer a moment ago";
@@ -44,10 +45,10 @@ impl State {
     }
 }
 
-/// Keeps the time of the first problem, and the latest cause.
+/// Keeps the time of the first problem, and the latest cause. An error that only follows from an earlier one is no cause.
 fn update(problem: &mut Option<Problem>, why: &str) {
     let (_, latest) = problem.get_or_insert_with(|| (SystemTime::now(), why.to_owned()));
-    if why != AGAIN {
+    if ![AGAIN, OUTDATED].contains(&why) {
         why.clone_into(latest);
     }
 }
@@ -174,6 +175,7 @@ mod tests {
         let (mut one, mut other) = (health.lane(), health.lane());
         one.failed("read-only", false);
         one.failed(AGAIN, false);
+        one.failed(OUTDATED, false);
         health.answered();
         other.wrote();
         assert_eq!(problem(), "read-only");

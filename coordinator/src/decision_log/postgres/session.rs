@@ -37,6 +37,10 @@ pub(super) const STANDBY: &str = "pg_is_in_recovery";
 /// The setting that is named if the log's tables are missing.
 pub(in crate::decision_log) const NO_SCHEMA: &str = "the log's schema";
 
+/// The error of a connection that is not used any more, because of what another one has found.
+pub(in crate::decision_log) const OUTDATED: &str =
+    "the log has entered a new era, so this connection is closed";
+
 /// An error of a connection to the log.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SessionError {
@@ -60,7 +64,7 @@ pub(super) enum SessionError {
     )]
     Replaced,
     /// Another connection found that a new era has begun.
-    #[error("the log has entered a new era, so this connection is closed")]
+    #[error("{OUTDATED}")]
     Outdated,
 }
 
