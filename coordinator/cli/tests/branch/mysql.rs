@@ -124,3 +124,14 @@ fn a_password_is_never_shown() {
         assert!(!stderr(&refused).contains("secret"), "{}", stderr(&refused));
     }
 }
+
+/// At a user's first login without TLS, MySQL demands the password encrypted by RSA.
+#[test]
+#[ignore = "tests/full mysql"]
+fn branches_are_listed_without_tls() {
+    let (scene, server) = (Scene::new(), MysqlServer::start(MysqlKind::MySql).unwrap());
+    execute(&scene, &server.url("shop"), MysqlResource::install_sql());
+    execute(&scene, &server.url("shop"), "CREATE USER me IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO me");
+    let url = format!("mysql://me:secret@127.0.0.1:{}/shop?ssl-mode=disabled", server.port());
+    assert_exit(&run(&["branch", "list", "--database", &url, "--log", &scene.log_url]), 0);
+}
