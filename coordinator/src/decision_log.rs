@@ -341,6 +341,22 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
         Ok(BTreeSet::new())
     }
 
+    /// Makes a copy of a log a cluster of its own, and returns the new name. Its doubts are lifted, and its unfinished
+    /// commits are left to the original. Branches with the old name are then those of another cluster. Open the log again
+    /// to use it. Durable on return.
+    ///
+    /// # Errors
+    /// [`DecisionLogError::Refused`]: the log is not in doubt, has live incarnations, or is of a kind that cannot be
+    /// forked, which is the default. After any other error it may or may not have been done.
+    async fn fork(&self, reason: &str) -> Result<Cluster, DecisionLogError> {
+        let _ = reason;
+        Err(DecisionLogError::Refused {
+            setting: "the log",
+            found: "not on one server or in a file".into(),
+            remedy: "give the copied system empty databases as its log; they get a new cluster name",
+        })
+    }
+
     /// Deletes the heuristic outcomes of a transaction, after an operator has seen them. Returns how many there were.
     /// Repeatable. Durable on return.
     ///
@@ -535,6 +551,7 @@ mod codec;
 #[cfg(feature = "bench")]
 pub mod columns;
 pub mod contract;
+mod copy;
 pub mod finisher;
 mod heuristic;
 mod listing;

@@ -100,6 +100,33 @@ async fn a_log_restored_while_all_coordinators_are_down_is_noticed_by_its_timeli
     scene.both_end_after_a_release().await;
 }
 
+/// A test system is made from a base backup of the log. One of its services still has the original's database.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_leaves_the_branches_of_the_original_alone() {
+    let scene = scene().await;
+    let copy = tokio::task::block_in_place(|| {
+        let copy = scene.server.standby("copy").unwrap();
+        copy.restore(&scene.copy, Restored::SameTimeline).unwrap();
+        copy
+    });
+    let staging = coordinator(&copy.url(scene.log_url.rsplit('/').next().unwrap()), None).await;
+    let url = &scene.b.database_url;
+    let stray = BankProcess::start_on("bank-b", url, url, &staging.url(), false, None).await.role;
+    eventually("a report of the branch", || async { stray.log().contains("stays prepared").then_some(()) })
+        .await;
+    assert_eq!(scene.b.books.prepared().await.unwrap().len(), 1);
+
+    scene.c.kill().await;
+    scene.c.restart(None).await;
+    for bank in [&scene.a, &scene.b] {
+        eventually("the commit", || async { bank.books.prepared().await.ok()?.is_empty().then_some(()) })
+            .await;
+    }
+    for bank in [&scene.a, &scene.b] {
+        assert_eq!(bank.books.ledger().await.unwrap().len(), 2, "both transfers");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_replaced_by_old_files_is_noticed_by_a_running_coordinator() {
     // Another coordinator is running, and remembers the log's position.

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout, until};
+use crate::support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until};
 use pactum_postgres_server::PostgresServer;
 
 fn document(args: &[&str]) -> serde_json::Value {
@@ -106,4 +106,51 @@ fn a_coordinator_reads_a_new_password_from_its_files() {
             coordinator.ask(&["audit", "verify"]).status.success().then_some(())
         });
     }
+}
+
+/// The original is in use. Its copy is in doubt, until it is forked.
+fn a_copy_is_forked_and_the_original_is_not(original: &str, copy: &str) {
+    let status = |url| document(&["log", "status", "--log", url]);
+    let fork = |url| ["log", "fork", "--log", url, "--reason", "for tests"];
+    let refused = |url, why| {
+        let output = run(&fork(url));
+        assert!(!output.status.success() && stderr(&output).contains(why), "{output:?}");
+    };
+    let cluster = status(original)["cluster"].clone();
+    refused(original, "not known to be a copy");
+    assert_eq!(status(original)["cluster"], cluster);
+    assert_eq!(status(copy)["absent_doubted"], true, "a command that only reads sees it too");
+
+    drop(Coordinator::start(serve(copy, &[])));
+    let told = status(copy)["events"][0]["detail"].to_string();
+    assert!(told.contains("pactum log fork"), "{told}");
+    refused(copy, "in use by 1 coordinators");
+    document(&["log", "doubt", "--log", copy]);
+
+    let forked = document(&fork(copy));
+    assert!(forked["cluster_before"] == cluster && forked["cluster"] != cluster, "{forked}");
+    let after = status(copy);
+    assert!(after["cluster"] == forked["cluster"] && after["absent_doubted"] == false, "{after}");
+    assert_eq!(after["incarnations"], serde_json::json!([]), "nothing is left to recover");
+    refused(copy, "not known to be a copy");
+}
+
+#[test]
+fn a_copy_of_a_file_is_in_doubt_until_it_is_forked() {
+    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let [from, to] = [&original, &copy].map(|folder| format!("sqlite:{}/log.db", folder.path().display()));
+    drop(Coordinator::start(serve(&from, &[])));
+    for file in std::fs::read_dir(&original).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+    }
+    a_copy_is_forked_and_the_original_is_not(&from, &to);
+}
+
+#[test]
+fn a_copy_of_a_server_is_in_doubt_until_it_is_forked() {
+    let server = PostgresServer::start().unwrap();
+    let url = server.create_database("log").unwrap();
+    let _original = Coordinator::start(serve(&url, &[]));
+    let copy = server.start_copy().unwrap();
+    a_copy_is_forked_and_the_original_is_not(&url, &copy.url("log"));
 }

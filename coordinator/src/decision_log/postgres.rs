@@ -29,6 +29,7 @@ mod ledger;
 mod listing;
 pub(in crate::decision_log) mod member;
 mod migration;
+mod moving;
 mod notices;
 mod options;
 pub(crate) mod parameters;
@@ -396,6 +397,11 @@ impl DecisionLog for PostgresLog {
         self.forced
             .run(move |session| Box::pin(async move { session.doubt_all(&server.ledger, &reason).await }))
             .await
+    }
+
+    async fn fork(&self, reason: &str) -> Result<Cluster, DecisionLogError> {
+        let (from, reason) = (self.cluster.clone(), reason.to_owned());
+        self.forced.run(move |session| Box::pin(async move { session.fork(&from, &reason).await })).await
     }
 
     async fn hear_committed(

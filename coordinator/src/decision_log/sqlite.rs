@@ -8,7 +8,8 @@
 //! * **An error on COMMIT is unknown.** The connection is dropped. The next use reopens the file, checkpoints the
 //!   write-ahead log and makes a forced write (a *barrier*) before anything is read. Otherwise a record that a failed
 //!   flush left only in the page cache could be taken for durable.
-//! * **Rewinds are noticed.** `generation.rs` notices a file that was replaced by an older copy; `doubt.rs` handles it.
+//! * **Rewinds are noticed.** `generation.rs` notices a file that was replaced by an older copy, and `moving.rs` a
+//!   copy at another path; `doubt.rs` handles both.
 //!
 //! All statements share one connection, since SQLite allows only one writer. Each piece of work runs in its own task,
 //! so a caller that is cancelled does not interrupt it. End records and prepare records are forced as well: there are
@@ -21,6 +22,7 @@ mod generation;
 mod heartbeat;
 mod heuristics;
 mod listing;
+mod moving;
 mod rows;
 mod sql;
 mod undecided;
@@ -109,10 +111,13 @@ impl SqliteLog {
         let lock = lock(path)?;
         let mut connection = connect(path).await?;
         let unrecorded = if access == Access::Read {
-            generation::went_back(&mut connection, path).await?
+            generation::went_back(&mut connection, path)
+                .await?
+                .or(moving::moved(&mut connection, path).await?)
         } else {
             run_migrations(&mut connection).await?;
             generation::advance(&mut connection, path).await?;
+            moving::arrive(&mut connection, path).await?;
             None
         };
         let cluster: String = sqlx::query_scalar("SELECT cluster FROM log_state")
@@ -438,6 +443,11 @@ impl DecisionLog for SqliteLog {
     async fn doubt_all(&self, reason: &str) -> Result<(), DecisionLogError> {
         let reason = reason.to_owned();
         self.inner.run(move |connection| Box::pin(doubt::doubt_all(connection, reason))).await
+    }
+
+    async fn fork(&self, reason: &str) -> Result<Cluster, DecisionLogError> {
+        let (from, reason) = (self.cluster.clone(), reason.to_owned());
+        self.inner.run(move |connection| Box::pin(moving::fork(connection, from, reason))).await
     }
 
     async fn doubted_of(

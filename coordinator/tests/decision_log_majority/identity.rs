@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use pactum_coordinator::decision_log::contract::{beginning, commit, gid};
+use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::{MajorityLog, found};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{DecisionLog as _, Release};
@@ -124,6 +124,27 @@ async fn a_base_backup_of_one_server_does_not_vote_as_another() {
         copy.restore(&backup, how).unwrap();
         scene.stays_out(&copy, "given twice").await;
     }
+}
+
+/// The original has voted for a commit since, which the copy and the third server would abort.
+#[tokio::test]
+async fn a_base_backup_has_none_of_the_votes_of_its_original() {
+    let Scene { servers, urls, log, own, _relay, .. } = Scene::start().await;
+    let copy = servers[0].start_copy().unwrap();
+    servers[2].stop().unwrap();
+    assert_eq!(write(&log, own, &commit(own, gid(1), 1)).await, ProposalResult::Won);
+    drop(log);
+    servers[0].stop().unwrap();
+    servers[1].stop().unwrap();
+    servers[2].restart().unwrap();
+
+    let log = open(&[urls[0].clone(), copy.url("log"), urls[2].clone()]).await.unwrap();
+    let closer = settled(async || log.start_incarnation("there").await).await;
+    let mut writer = settled(async || log.open_writer().await).await;
+    let closed = writer.write(closer, &[abort(own, gid(1))]).await;
+    assert!(matches!(closed[..], [ProposalResult::Doubted | ProposalResult::Unknown]), "{closed:?}");
+    let doubted = copy.psql("log", &format!("SELECT doubted FROM pactum.incarnations WHERE id = '{own}'"));
+    assert_eq!(doubted.unwrap(), "t");
 }
 
 /// It has another system identifier and other object ids, but the votes of the original.

@@ -55,6 +55,24 @@ async fn b5_a_copy_on_the_same_timeline_is_noticed_by_its_position() {
 }
 
 #[tokio::test]
+async fn b18_a_restart_or_a_new_address_alone_is_no_copy() {
+    let (server, fixture) = of_its_own().await;
+    let switches = async |url: &str| open(url).await.status().await.unwrap().switches;
+    let by_name = fixture.url.replace("127.0.0.1", "localhost");
+    assert_ne!(by_name, fixture.url);
+    drop(fixture.log);
+    server.restart().unwrap();
+    assert_eq!(switches(&fixture.url).await, 0);
+    assert_eq!(switches(&by_name).await, 0);
+    server.restart().unwrap();
+    assert_eq!(switches(&by_name).await, 0, "both addresses are known");
+
+    let copy = server.start_copy().unwrap();
+    let url = copy.url("log");
+    assert_eq!(futures::join!(switches(&url), switches(&url), switches(&url)), (1, 1, 1));
+}
+
+#[tokio::test]
 async fn b5_a_restore_is_noticed_by_its_timeline_once_whoever_comes_first() {
     let (server, fixture) = of_its_own().await;
     let (ended, mut writer) = fixture.started().await;

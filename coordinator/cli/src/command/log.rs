@@ -1,6 +1,7 @@
 //! `pactum log`: maintenance of a decision log. It connects to the log directly and needs no coordinator.
 
 mod doubt;
+mod fork;
 mod found;
 mod migrate;
 mod release;
@@ -44,6 +45,11 @@ pub(crate) enum Log {
     /// Use this after a log was restored from a copy of its files while all coordinators were stopped. Run it before
     /// they start. Coordinators that are running start new incarnations and vouch for their old ones.
     Doubt(doubt::Doubt),
+    /// Make a copy of a log a cluster of its own, which leaves the original's branches alone
+    ///
+    /// Use this for a test system that was made from a backup. Stop the coordinators of the copy first. A log that is
+    /// not in doubt is refused, since it may be the original.
+    Fork(fork::Fork),
 }
 
 /// Options that name the log.
@@ -124,6 +130,7 @@ impl Log {
             Self::Status(status) => status.run(output).await,
             Self::Release(release) => release.run(output).await,
             Self::Doubt(doubt) => doubt.run(output).await,
+            Self::Fork(fork) => fork.run(output).await,
         }
     }
 }

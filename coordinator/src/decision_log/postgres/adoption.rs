@@ -1,9 +1,10 @@
 //! Checks on every new connection whether the log went back in time, and handles it if so (B4, B5).
 //!
-//! The log stores the identity of the server that it was last used on. Each new connection compares four things:
+//! The log stores the identity of the server that it was last used on. Each new connection compares five things:
 //! * the system identifier, which copies of a server share;
 //! * the timeline, which changes with each promotion and each restore through the archive;
 //! * the object ids of the log's tables, which change with a restore by `pg_dump`;
+//! * the address, which differs for a copy that runs beside the original (`moving.rs`);
 //! * what this process saw before (`ledger.rs`), which exposes a copy that kept all of the above.
 //!
 //! If something differs, the log is *adopted* before it is used. In one forced transaction every live incarnation is
@@ -22,6 +23,7 @@
 use sqlx::Row as _;
 
 use super::ledger::{Era, Ledger, Observation, Verdict};
+use super::moving::{self, Place};
 use super::rows::{self, get};
 use super::session::{Session, SessionError};
 use super::sql;
@@ -45,6 +47,9 @@ impl Session {
             let seen = self.observe().await?;
             match ledger.judge(&seen, before) {
                 Verdict::Fits(era) => {
+                    if seen.place == Place::New && !self.reads_only {
+                        self.list_address().await?;
+                    }
                     ledger.saw_standbys(era, self.required);
                     self.era = Some(era);
                     return Ok(era);
@@ -88,6 +93,7 @@ impl Session {
             switches: get::<i64>(&row, "switches")?.unsigned_abs(),
             objects: get(&row, "objects")?,
             stored_objects: get(&row, "stored_objects")?,
+            place: if get(&row, "has_addresses")? { self.place().await? } else { Place::Unchecked },
         })
     }
 
@@ -108,6 +114,9 @@ impl Session {
             }
             Verdict::WentBack { why, switches } => {
                 let doubted = self.doubt(Some(&seen), switches, &why).await?;
+                if seen.place != Place::Unchecked {
+                    self.execute(moving::FORGET).await?;
+                }
                 tracing::error!(
                     incarnations = doubted,
                     switches,

@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{Gid, Incarnation};
 
+use super::moving::Place;
 use super::seat::Seat;
 use crate::decision_log::{DecisionLogError, ServerIdentity};
 
@@ -53,6 +54,7 @@ pub(super) struct Observation {
     pub(super) objects: String,
     /// The object ids that are stored in the log.
     pub(super) stored_objects: Option<String>,
+    pub(super) place: Place,
 }
 
 /// The result of comparing an observation with what is known.
@@ -181,6 +183,9 @@ impl Ledger {
                 ));
             }
             Some(_) => {}
+        }
+        if let Place::Moved(why) = &seen.place {
+            return went_back(why.clone());
         }
         let era = Era { server: seen.server, switches: seen.switches };
         if let Some(known) = state.current.filter(|known| known.server == era.server) {

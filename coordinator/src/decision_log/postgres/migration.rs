@@ -8,7 +8,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::session::{Commits, Session, SessionError};
-use super::{PostgresLogOptions, pooler, seat, sql};
+use super::{PostgresLogOptions, moving, pooler, seat, sql};
 use crate::decision_log::schema::{self, Migrated};
 use crate::decision_log::{Access, DecisionLogError};
 
@@ -73,6 +73,8 @@ pub(super) async fn prepare(
     };
     if !missing.is_empty() {
         run_migrations(options, is_member).await?;
+    } else if access != Access::Read {
+        moving::prepare(&mut session.connection).await?;
     }
     Ok(())
 }
@@ -206,6 +208,7 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
         }
         migrator.run_direct(None, &mut connection, false).await.map_err(failed)?;
     }
+    moving::prepare(&mut connection).await?;
     connection.close().await.map_err(SessionError::from)?;
     Ok(schema::done(&migrator, missing))
 }

@@ -139,6 +139,8 @@ pub(super) struct Session {
     pub(super) forced: &'static str,
     /// A random value, set as `pactum.session` on the server process of this session.
     pub(super) mark: String,
+    /// The host and port, or the socket, by which it was reached.
+    pub(super) address: String,
     /// Whether nothing may be changed, not even to record that the log went back in time.
     pub(super) reads_only: bool,
     /// Whether this is one of several servers of a log.
@@ -227,6 +229,7 @@ impl Session {
         let connection = options.connect().await.map_err(SessionError::from)?;
         let notices = Notices::new();
         let mark = format!("{:032x}", rand::random::<u128>());
+        let host = options.get_socket().map_or(options.get_host().into(), |socket| socket.to_string_lossy());
         let mut session = Self {
             connection,
             notices,
@@ -234,6 +237,7 @@ impl Session {
             required: 0,
             forced: "on",
             mark,
+            address: format!("{host}:{}", options.get_port()),
             reads_only: commits == Commits::Never,
             is_member: false,
             era: None,

@@ -323,6 +323,8 @@ pub(super) const OBSERVE: &str = concat!(
     ", (pg_current_wal_flush_lsn() - '0/0'::pg_lsn)::int8 AS position,
        coalesce(current_setting('pactum.session', true) = $1, false) AS own_session,
        s.system_identifier AS stored_system, s.timeline AS stored_timeline, s.switches,
+       coalesce(has_table_privilege(to_regclass('pactum.addresses'), 'SELECT')
+                AND has_table_privilege(to_regclass('pactum.addresses'), 'DELETE'), false) AS has_addresses,
        to_jsonb(s) ->> 'objects' AS stored_objects, ",
     objects!(),
     " AS objects

@@ -14,7 +14,7 @@ use crate::decision_log::{
     DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release, codec,
 };
 
-async fn note(
+pub(super) async fn note(
     tx: &mut Transaction<'_, Sqlite>,
     kind: LogEventKind,
     incarnation: Option<Incarnation>,

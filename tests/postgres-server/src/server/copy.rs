@@ -44,6 +44,18 @@ impl PostgresServer {
         Ok(copy)
     }
 
+    /// Starts a copy of the running server on another port, as for a test system: with the same system identifier, timeline
+    /// and password.
+    ///
+    /// # Errors
+    /// As [`copy`](Self::copy), or the copy does not start.
+    pub fn start_copy(&self) -> Result<Self, ServerError> {
+        let copy = Self::prepare(self.lock().settings.clone(), self.password.clone())?;
+        self.base_backup(&copy.data)?;
+        copy.restart()?;
+        Ok(copy)
+    }
+
     /// Kills the server if it runs, replaces its data by the copy, and starts it on the same port
     /// with the settings that it had: whatever was committed or prepared since the copy is lost. On
     /// return it accepts writes. The copy can be used again.

@@ -19,6 +19,7 @@ fn seen(timeline: u32, switches: u64, position: u64) -> Observation {
         switches,
         objects,
         stored_objects,
+        place: Place::Listed,
     }
 }
 

@@ -1,0 +1,105 @@
+//! Notices a copy of the server's files at another address, and forks it (`decision_log/copy.rs`).
+//!
+//! The log lists the addresses at which it was used. While its server runs, any number may be added. A copy always begins
+//! with a new start of the server. If the first connection after a start comes by an unknown address, the log has moved.
+
+use pactum_core::id::Cluster;
+use sqlx::PgConnection;
+
+use super::rows::get;
+use super::session::{Session, SessionError};
+use super::sql;
+use crate::decision_log::{DecisionLogError, LogEventKind, copy};
+
+const TABLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/addresses.sql"));
+
+/// `$1` address.
+const COMPARE: &str = "\
+SELECT coalesce(bool_or(address = $1 AND server_started_at = pg_postmaster_start_time()), false) AS is_listed,
+       CASE WHEN NOT bool_or(address = $1 OR server_started_at = pg_postmaster_start_time())
+            THEN (array_agg(address ORDER BY server_started_at DESC, address))[1] END AS moved_from
+FROM pactum.addresses";
+
+/// `$1` address. The next forced write makes it durable.
+const LIST: &str = "\
+INSERT INTO pactum.addresses SELECT $1, pg_postmaster_start_time()
+WHERE set_config('synchronous_commit', 'off', true) = 'off'
+ON CONFLICT (address) DO UPDATE SET server_started_at = excluded.server_started_at";
+
+/// For the transaction that puts the log in doubt.
+pub(super) const FORGET: &str = "DELETE FROM pactum.addresses";
+
+const FORKABLE: &str = "\
+SELECT absent_doubted, (SELECT count(*) FROM pactum.incarnations WHERE ended_at IS NULL) FROM pactum.log_state";
+
+const LEAVE_TO_THE_ORIGINAL: &str = "\
+UPDATE pactum.incarnations SET doubted = false, recovered_at = coalesce(recovered_at, now());
+DELETE FROM pactum.stragglers; DELETE FROM pactum.undecided";
+
+/// `$1` cluster.
+const RENAME: &str = "UPDATE pactum.log_state SET cluster = $1, absent_doubted = false";
+
+/// What the log knows of the address of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// The table is missing, or this role may not use it.
+    Unchecked,
+    /// It was used since the server has started.
+    Listed,
+    /// It is not listed for this run of the server, which is no sign of a copy.
+    New,
+    /// The log may be a copy. Says why, for people.
+    Moved(String),
+}
+
+/// Makes the table of addresses if it is missing. The log works without it.
+pub(super) async fn prepare(connection: &mut PgConnection) -> Result<(), SessionError> {
+    match sqlx::raw_sql(TABLE).execute(connection).await {
+        Err(sqlx::Error::Database(error)) => {
+            tracing::warn!(%error, "a copy of this log would not be noticed: run `pactum log migrate` as its owner");
+            Ok(())
+        }
+        made => made.map(drop).map_err(SessionError::from),
+    }
+}
+
+impl Session {
+    /// Needs the table.
+    pub(super) async fn place(&mut self) -> Result<Place, DecisionLogError> {
+        let statement = sqlx::query(COMPARE).bind(&self.address).fetch_one(&mut self.connection);
+        let row = self.notices.watch(self.limit, statement).await?;
+        Ok(match get::<Option<String>>(&row, "moved_from")? {
+            Some(known) => Place::Moved(copy::moved(&known, &self.address)),
+            None if get(&row, "is_listed")? => Place::Listed,
+            None => Place::New,
+        })
+    }
+
+    /// Adds this connection's address. A log that takes no writes can still be read.
+    pub(super) async fn list_address(&mut self) -> Result<(), SessionError> {
+        let statement = sqlx::query(LIST).bind(&self.address).execute(&mut self.connection);
+        match self.notices.watch(self.limit, statement).await {
+            Err(error) if !error.refuses_writes() => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// See [`DecisionLog::fork`](crate::decision_log::DecisionLog::fork).
+    pub(super) async fn fork(&mut self, from: &Cluster, reason: &str) -> Result<Cluster, DecisionLogError> {
+        self.begin_forced().await?;
+        self.execute(sql::LOCK_HISTORY).await?;
+        let statement = sqlx::query_as(FORKABLE).fetch_one(&mut self.connection);
+        let (is_in_doubt, live) = self.notices.watch(self.limit, statement).await?;
+        if let Err(refused) = copy::check_fork(is_in_doubt, live) {
+            self.execute("ROLLBACK").await?;
+            return Err(refused);
+        }
+        let cluster = copy::new_cluster();
+        self.execute(LEAVE_TO_THE_ORIGINAL).await?;
+        let statement = sqlx::query(RENAME).bind(cluster.as_str()).execute(&mut self.connection);
+        self.notices.watch(self.limit, statement).await?;
+        self.note(LogEventKind::Released, None, &copy::forked(from, &cluster, reason)).await?;
+        self.execute("COMMIT").await?;
+        Ok(cluster)
+    }
+}
