@@ -141,8 +141,8 @@ async fn a_base_backup_has_none_of_the_votes_of_its_original() {
     let log = open(&[urls[0].clone(), copy.url("log"), urls[2].clone()]).await.unwrap();
     let closer = settled(async || log.start_incarnation("there").await).await;
     let mut writer = settled(async || log.open_writer().await).await;
-    let closed = writer.write(closer, &[abort(own, gid(1))]).await;
-    assert!(matches!(closed[..], [ProposalResult::Doubted | ProposalResult::Unknown]), "{closed:?}");
+    let results = writer.write(closer, &[abort(own, gid(1))]).await;
+    assert!(matches!(results[..], [ProposalResult::Doubted | ProposalResult::Unknown]), "{results:?}");
     let doubted = copy.psql("log", &format!("SELECT doubted FROM pactum.incarnations WHERE id = '{own}'"));
     assert_eq!(doubted.unwrap(), "t");
 }
