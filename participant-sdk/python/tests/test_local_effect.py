@@ -210,6 +210,8 @@ ENDS: dict[str, Callable[[psycopg.Connection[Any]], object]] = {
     "statement": lambda connection: connection.execute("COMMIT"),
     "chain": lambda connection: connection.cursor().execute(b"commit and chain"),
     "script": lambda connection: connection.execute(sql.SQL("select {}; -- done\n/* now */ End; begin").format(1)),
+    "many": lambda connection: connection.cursor().executemany("commit", [()]),
+    "stream": lambda connection: list(connection.cursor().stream("commit")),
     "rollback statement": lambda connection: connection.execute("rollback"),
 }
 
@@ -273,6 +275,73 @@ def test_a_joined_block_that_fails_aborts_all(shop: Shop, orders: Database) -> N
                 add(order, "a")
             raise KeyError
     assert orders.keys() == []
+
+
+def test_a_task_cannot_join_a_transaction_that_has_ended(shop: Shop, orders: Database) -> None:
+    async def late(go: asyncio.Event) -> None:
+        await go.wait()
+        async with pactum.transaction(join=True), shop.orders.begin() as order:
+            await order.execute("insert into ledger values ('late', '0', 0)")
+
+    async def run() -> None:
+        go = asyncio.Event()
+        with pytest.raises(KeyError):
+            async with pactum.transaction():
+                task = asyncio.create_task(late(go))
+                raise KeyError
+        go.set()
+        with pytest.raises(pactum.PactumError, match="has ended"):
+            await task
+
+    asyncio.run(run())
+    assert orders.keys() == []
+
+
+def test_half_of_a_joined_block_is_not_committed(shop: Shop, orders: Database) -> None:
+    joined = pactum.transaction(join=True)
+    with pytest.raises(pactum.Aborted, match="had joined it"), pactum.transaction():
+        joined.__enter__()
+        with shop.orders.begin() as order:
+            add(order, "a")
+    assert orders.keys() == []
+
+
+def test_a_connection_that_is_used_too_late_commits_nothing(coordinator: Coordinator, orders: Database) -> None:
+    with ConnectionPool(orders.url, min_size=1, max_size=1, open=True) as pool:
+        database = pactum.Postgres("orders", orders.url, pool=pool)
+        with pactum.connect(coordinator.url, databases=[database]):
+            with pactum.transaction(), database.begin() as order:
+                add(order, "a")
+            eventually(lambda: pool.get_stats()["pool_available"] == 1)
+            add(order, "after its transaction")
+            with pactum.transaction(), database.begin() as order:
+                add(order, "b")
+
+            with pytest.raises(psycopg.OperationalError, match="closed"), pactum.transaction() as tx:
+                with database.begin() as order:
+                    add(order, "c")
+                pactum._client._default.transaction()._abort(tx, KeyError())
+                eventually(lambda: order.closed)
+                add(order, "after an abort from outside")
+    assert orders.keys() == ["a", "b"]
+
+
+def test_streams_and_batches_work_in_a_block(shop: Shop) -> None:
+    insert, select = "insert into ledger values (%s, '0', 0)", "select key from ledger order by key"
+
+    async def run() -> list[Any]:
+        async with shop.orders.begin() as order:
+            await order.cursor().executemany(insert, [("c",)])
+            return [row async for row in order.cursor().stream(select)]
+
+    async def both() -> None:
+        async with pactum.transaction():
+            with shop.orders.begin() as order:
+                order.cursor().executemany(insert, [("a",), ("b",)])
+                assert list(order.cursor().stream(select)) == [("a",), ("b",)]
+            assert await run() == [("a",), ("b",), ("c",)]
+
+    asyncio.run(both())
 
 
 def test_a_wrapped_conflict_can_be_retried(shop: Shop) -> None:

@@ -125,7 +125,7 @@ class BranchWork:
         around = frozenset(turn for turn in _around.get() if not turn.is_over)
         self._turn = Turn(around)
         _around.set(around | {self._turn})
-        self._work.ask(self._turn)
+        self._work.ask(self._turn, self.context)
         return self._turn
 
     def _waiting(self, turn: Turn) -> Iterator[None]:

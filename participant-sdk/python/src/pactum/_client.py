@@ -166,6 +166,8 @@ class Transaction:
         if self._context is not None or self._joined is not None:
             raise PactumError("this transaction has begun before: call pactum.transaction() for each block")
         outer = active.get()
+        if outer is not None and outer._ended and self._join:
+            raise PactumError("the transaction that this block would join has ended: await its task before that")
         if outer is None or outer._ended:
             return None
         if self._join is None:
@@ -175,7 +177,9 @@ class Transaction:
                 RuntimeWarning,
                 stacklevel=3,
             )
-        self._joined = outer if self._join else None
+        if self._join:
+            self._joined = outer
+            outer._joined.add(self)
         return self._joined
 
     def _enter(self, context: Context) -> Context:
@@ -190,11 +194,13 @@ class Transaction:
         if error is not None:
             context._fail(Failure.of("a block of the transaction", error))
         if joined is not None:
+            joined._joined.discard(self)
             return None
         assert self._token is not None
         with contextlib.suppress(ValueError):
             # It was entered in another thread or task, as by a dependency of FastAPI.
             active.reset(self._token)
+        context._cut_short = bool(context._joined)
         self._context, context._ended = None, True
         return context
 
@@ -210,6 +216,8 @@ class Transaction:
             return self._abort(context, error)
         branches, may_miss, broken = context._branch_set()
         failure = context._failure
+        if context._cut_short:
+            failure = failure or Failure("commit was requested before a block that had joined it was done")
         if context._open:
             # It may not have enlisted yet.
             names = ", ".join(sorted({block.database.name for block in list(context._open)}))

@@ -73,6 +73,9 @@ class Context:
         self._blocks = False
         #: The blocks of `begin()` that have not ended.
         self._open: set[BranchWork] = set()
+        #: The blocks with `join=True` that have not ended, and whether there was one when its own block ended.
+        self._joined: set[object] = set()
+        self._cut_short = False
         #: Whether the response has started, so that its caller learns of no more branches.
         self._answered = False
         #: Whether its block has ended, or its response is complete.

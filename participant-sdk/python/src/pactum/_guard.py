@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import re
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 import psycopg
@@ -92,17 +92,40 @@ def _guarded(base: Any) -> type:
         guard: Guard | None = vars(cursor.connection).get("_pactum_guard")
         return guard.statement(query) if guard else contextlib.nullcontext()
 
-    def execute(self: Any, query: Any, *args: Any, **options: Any) -> Any:
-        with guarding(self, query) as before:
+    @contextlib.contextmanager
+    def guarded(cursor: Any, query: Any) -> Iterator[None]:
+        with guarding(cursor, query) as before:
             if before:
-                psycopg.Cursor(self.connection).execute(before, prepare=False)
-            return base.execute(self, query, *args, **options)
+                psycopg.Cursor(cursor.connection).execute(before, prepare=False)
+            yield
 
-    async def execute_async(self: Any, query: Any, *args: Any, **options: Any) -> Any:
-        with guarding(self, query) as before:
+    @contextlib.asynccontextmanager
+    async def guarded_async(cursor: Any, query: Any) -> AsyncIterator[None]:
+        with guarding(cursor, query) as before:
             if before:
-                await psycopg.AsyncCursor(self.connection).execute(before, prepare=False)
-            return await base.execute(self, query, *args, **options)
+                await psycopg.AsyncCursor(cursor.connection).execute(before, prepare=False)
+            yield
+
+    def call(method: Any) -> Any:
+        def run(self: Any, query: Any, *args: Any, **options: Any) -> Any:
+            with guarded(self, query):
+                return method(self, query, *args, **options)
+
+        async def run_async(self: Any, query: Any, *args: Any, **options: Any) -> Any:
+            async with guarded_async(self, query):
+                return await method(self, query, *args, **options)
+
+        return run_async if is_async else run
+
+    def stream(self: Any, query: Any, *args: Any, **options: Any) -> Iterator[Any]:
+        with guarded(self, query):
+            yield from base.stream(self, query, *args, **options)
+
+    async def stream_async(self: Any, query: Any, *args: Any, **options: Any) -> AsyncIterator[Any]:
+        async with guarded_async(self, query), contextlib.aclosing(base.stream(self, query, *args, **options)) as rows:
+            async for row in rows:
+                yield row
 
     is_async = issubclass(base, psycopg.AsyncCursor)
-    return type(base.__name__, (base,), {"execute": execute_async if is_async else execute})
+    methods = {"execute": call(base.execute), "executemany": call(base.executemany)}
+    return type(base.__name__, (base,), methods | {"stream": stream_async if is_async else stream})

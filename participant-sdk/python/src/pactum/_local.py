@@ -12,6 +12,7 @@ import time
 from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 import psycopg
 from psycopg import sql
@@ -71,6 +72,10 @@ class LocalWork:
         self.steps = 0
         #: Whether a statement was cancelled. The cancellation may still be on its way.
         self._cancelled = False
+        #: The contexts whose blocks have had the connection.
+        self._users: WeakSet[Context] = WeakSet()
+        #: Whether it was stopped from outside while the service's code ran on, which may still use the connection.
+        self._interrupted = False
         #: psycopg warns if an object is deleted while its connection is open.
         self._replaced: list[Session] = []
         self.session: Session | None = None
@@ -95,9 +100,10 @@ class LocalWork:
 
     # ---- for blocks ----------------------------------------------------------------------------
 
-    def ask(self, turn: Turn) -> None:
+    def ask(self, turn: Turn, context: Context) -> None:
         """Adds a block to the queue. It must call `leave` later."""
         with self._lock:
+            self._users.add(context)
             self._waiting.append(turn)
             self._admit()
 
@@ -130,6 +136,7 @@ class LocalWork:
         try:
             self.ensure_open()
             if session.pooled:
+                session.refuse_stray_work(patience or self.answer_wait)
                 self.database.own.check_pool(session.connection)
             left = self.time_left
             # A lock timeout comes before the deadline, so that it is reported as such.
@@ -212,10 +219,11 @@ class LocalWork:
             if self.failure is None or self._inside or self.session is None:
                 return
             session, self.session = self.session, None
+        release = partial(session.release, close=self._cancelled or self._interrupted)
         if session.blocks_its_loop():
-            self._threads.submit(partial(session.release, close=self._cancelled))
+            self._threads.submit(release)
         else:
-            session.release(close=self._cancelled)
+            release()
 
     # ---- for the participant -------------------------------------------------------------------
 
@@ -230,6 +238,8 @@ class LocalWork:
 
     def stop(self, problem: str) -> Failure:
         """Makes sure that the work never commits, and ends its running statement. Returns why."""
+        with self._lock:
+            self._interrupted |= self.failure is None and any(not user._ended for user in self._users)
         failure = self._mark(Failure(problem))
         with self._lock:
             running = self.session if self._inside and not self._cancelled else None

@@ -37,6 +37,11 @@ _STOPPED = (
     "instead of `async with`"
 )
 
+#: An attribute of the connections that a branch has given back to their pool.
+_RETURNED = "_pactum_returned"
+
+_HAS_WRITTEN: LiteralString = "SELECT pg_current_xact_id_if_assigned() IS NOT NULL"
+
 #: How long a rollback may take before the connection is closed instead.
 _ROLLBACK_WAIT = 5.0
 
@@ -104,6 +109,16 @@ class Session(ABC):
     def __init__(self, *, pooled: bool) -> None:
         self.pooled = pooled
 
+    def refuse_stray_work(self, seconds: float) -> None:
+        """Raises if the connection of an earlier branch was used after it went back to its pool."""
+        status = self.connection.pgconn.transaction_status
+        if status == TransactionStatus.IDLE or _RETURNED not in vars(self.connection):
+            return
+        if status != TransactionStatus.INTRANS or self.run(_HAS_WRITTEN, seconds)[1] == (True,):
+            problem = "a connection was used after its transaction had ended, and that work is rolled back"
+            log.error("%s: do not use it after its block", problem)
+            raise psycopg.OperationalError(problem)
+
     def blocks_its_loop(self) -> bool:
         """Whether this thread runs the connection's event loop. This method does not block."""
         try:
@@ -154,6 +169,7 @@ class Session(ABC):
             close = True
         if close or not self.pooled:
             self._close()
+        vars(self.connection)[_RETURNED] = True
         try:
             self._put_back()
         except Exception as error:
