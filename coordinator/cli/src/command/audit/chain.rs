@@ -3,7 +3,7 @@
 
 use std::str::FromStr;
 
-use pactum_proto::audit::{AuditEntry, verify};
+use pactum_proto::audit::{AuditEntry, CHAIN_STEP, verify};
 use pactum_proto::error::ErrorCode;
 
 use crate::exit::Exit;
@@ -38,15 +38,17 @@ impl FromStr for Expected {
 pub(super) struct Chain {
     last: Option<AuditEntry>,
     count: u64,
-    expected: Option<Expected>,
-    met: bool,
+    /// Those that have not come yet.
+    expected: Vec<Expected>,
+    /// `NUMBER:HASH` of the last entry of each earlier chain. A log on several servers has several.
+    ends: Vec<String>,
     /// The first problem.
     broken: Option<String>,
 }
 
 impl Chain {
     /// Starts a check.
-    pub(super) fn new(expected: Option<Expected>) -> Self {
+    pub(super) fn new(expected: Vec<Expected>) -> Self {
         Self { expected, ..Self::default() }
     }
 
@@ -60,8 +62,10 @@ impl Chain {
         if let Err(broken) = verify([&entry].into_iter(), self.last.as_ref()) {
             self.breaks(format!("entry {number}: {}", broken.why));
         }
-        if let Some(expected) = self.expected.as_ref().filter(|expected| expected.number == number) {
-            self.met = true;
+        let ended = self.last.as_ref().filter(|last| last.number / CHAIN_STEP != number / CHAIN_STEP);
+        self.ends.extend(ended.filter(|_| self.broken.is_none()).map(named));
+        let met: Vec<_> = self.expected.extract_if(.., |expected| expected.number == number).collect();
+        for expected in met {
             if expected.hash != view.hash {
                 let text =
                     format!("entry {number} has the hash {}, not the expected {}", view.hash, expected.hash);
@@ -77,6 +81,11 @@ impl Chain {
         self.count
     }
 
+    /// The last entry of each chain, as `--expect` takes them.
+    pub(super) fn to_keep(&self) -> String {
+        self.ends.iter().cloned().chain(self.last.as_ref().map(named)).collect::<Vec<_>>().join(",")
+    }
+
     /// Ends the check. Returns the last number and its hash in hexadecimal digits. The number is 0 if there are no
     /// entries.
     pub(super) fn end(self) -> Result<(u64, String), Failure> {
@@ -84,7 +93,7 @@ impl Chain {
             None => (0, String::new()),
             Some(last) => (last.number, format!("{:?}", last.hash)),
         };
-        let cut_off = self.expected.filter(|_| !self.met).map(|expected| {
+        let cut_off = self.expected.first().map(|expected| {
             format!(
                 "entry {} is expected, and the last one is {number}: the end was cut off",
                 expected.number
@@ -104,6 +113,10 @@ impl Chain {
     }
 }
 
+fn named(entry: &AuditEntry) -> String {
+    format!("{}:{:?}", entry.number, entry.hash)
+}
+
 #[cfg(test)]
 mod tests {
     use pactum_proto::audit::{AuditDraft, AuditHash, AuditKind};
@@ -112,8 +125,12 @@ mod tests {
     use super::*;
 
     fn entries(count: u64) -> Vec<AuditEntryView> {
+        entries_after(0, count)
+    }
+
+    fn entries_after(start: u64, count: u64) -> Vec<AuditEntryView> {
         let mut previous = AuditHash::default();
-        (1..=count)
+        (start + 1..=start + count)
             .map(|number| {
                 let draft = AuditDraft {
                     kind: if number % 2 == 1 { AuditKind::Begun } else { AuditKind::Done },
@@ -137,7 +154,9 @@ mod tests {
     }
 
     fn verdict(entries: &[AuditEntryView], expected: Option<&str>) -> Result<(u64, String), String> {
-        let mut chain = Chain::new(expected.map(|text| text.parse().unwrap()));
+        let mut chain = Chain::new(
+            expected.iter().flat_map(|all| all.split(',')).map(|text| text.parse().unwrap()).collect(),
+        );
         for entry in entries {
             chain.add(entry);
         }
@@ -151,6 +170,18 @@ mod tests {
         assert_eq!(verdict(&[], None), Ok((0, String::new())));
         let kept = format!("3:{}", entries[2].hash);
         assert_eq!(verdict(&entries, Some(&kept)).unwrap().0, 4, "it has grown since");
+    }
+
+    #[test]
+    fn a_chain_that_is_missing_shows_against_what_was_kept() {
+        let entries = [entries(2), entries_after(CHAIN_STEP, 2)].concat();
+        let mut chain = Chain::default();
+        for entry in &entries {
+            chain.add(entry);
+        }
+        let kept = chain.to_keep();
+        assert!(verdict(&entries, Some(&kept)).is_ok());
+        assert!(verdict(&entries[2..], Some(&kept)).unwrap_err().contains("entry 2 is expected"));
     }
 
     /// Tries all ways to tamper with the audit. Each must be detected.

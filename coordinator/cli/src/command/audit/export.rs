@@ -51,13 +51,11 @@ impl Export {
             })
             .await?;
         }
-        let count = chain.count();
-        let (number, hash) = chain.end()?;
-        output.hint(match number {
+        let (count, keep) = (chain.count(), chain.to_keep());
+        chain.end()?;
+        output.hint(match count {
             0 => "the audit has no entries yet".to_owned(),
-            number => format!(
-                "{count} entries, chain of hashes intact. Keep this elsewhere: --expect {number}:{hash}"
-            ),
+            _ => format!("{count} entries, chain of hashes intact. Keep this elsewhere: --expect {keep}"),
         });
         Ok(Exit::Ok)
     }

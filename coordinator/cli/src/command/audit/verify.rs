@@ -16,9 +16,9 @@ pub(crate) struct Verify {
     /// Check an export instead of the coordinator's audit; `-` is stdin
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// An entry that must exist, as printed by an earlier export or verify
-    #[arg(long, value_name = "NUMBER:HASH")]
-    expect: Option<Expected>,
+    /// Entries that must exist, as printed by an earlier export or verify
+    #[arg(long, value_name = "NUMBER:HASH", value_delimiter = ',')]
+    expect: Vec<Expected>,
 }
 
 impl Verify {
@@ -47,7 +47,7 @@ impl Verify {
                 })??;
             }
         }
-        let count = chain.count();
+        let (count, keep) = (chain.count(), chain.to_keep());
         let (number, hash) = chain.end()?;
         if output.for_people() {
             output.text(match number {
@@ -55,14 +55,16 @@ impl Verify {
                 number => format!("intact: {count} entries, the last is {number}:{hash}"),
             })?;
             if number > 0 {
-                output.hint(
+                output.hint(format_args!(
                     "keep this elsewhere; it later shows whether the newest entries were removed: \
-                    pactum audit verify --expect NUMBER:HASH",
-                );
+                    pactum audit verify --expect {keep}"
+                ));
             }
         } else {
             let last = (number > 0).then(|| serde_json::json!({ "number": number, "hash": hash }));
-            output.document(&serde_json::json!({ "whole": true, "entries": count, "last": last }))?;
+            output.document(
+                &serde_json::json!({ "whole": true, "entries": count, "last": last, "expect": keep }),
+            )?;
         }
         Ok(Exit::Ok)
     }
