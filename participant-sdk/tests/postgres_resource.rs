@@ -8,6 +8,7 @@ mod checks;
 mod contract;
 mod examine;
 mod finish;
+mod guard;
 mod identity;
 mod leases;
 mod locks;

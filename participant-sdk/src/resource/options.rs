@@ -43,7 +43,8 @@ impl BeginOptions {
         self
     }
 
-    /// `ISOLATION LEVEL READ COMMITTED`.
+    /// `ISOLATION LEVEL READ COMMITTED`. At PostgreSQL, the branch is also
+    /// [guarded](crate::PostgresResource::guarded).
     #[must_use]
     pub fn read_committed(mut self) -> Self {
         self.isolation = Some(Isolation::ReadCommitted);

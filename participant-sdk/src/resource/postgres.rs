@@ -49,6 +49,7 @@ pub mod evidence;
 mod examine;
 mod execute;
 mod finish;
+mod guard;
 mod hooked;
 mod inside;
 mod install;
@@ -143,6 +144,7 @@ struct Inner {
 struct Settings {
     operations: BTreeMap<String, Handler>,
     witness: bool,
+    guarded: bool,
     ending_connections_max: Option<u32>,
     statement_connections_max: Option<u32>,
     branch_owner: Option<Identifier>,
@@ -353,10 +355,23 @@ impl PostgresResource {
         self
     }
 
+    /// Makes the server refuse a `COMMIT`, `END` or `PREPARE TRANSACTION` that your code sends in a branch or in a
+    /// handler. The statement fails with `pactum: do not commit here`, the work is rolled back, and the transaction
+    /// aborts. Without this setting, only branches that are begun with [`BeginOptions::read_committed`] refuse it.
+    ///
+    /// A branch then takes its snapshot when it begins. So choose its isolation level with [`BeginOptions`]:
+    /// `SET TRANSACTION ISOLATION LEVEL` fails. Under REPEATABLE READ and SERIALIZABLE, a branch does not see what was
+    /// committed while its `LOCK TABLE` waited.
+    #[must_use]
+    pub fn guarded(self) -> Self {
+        self.inner.settings().guarded = true;
+        self
+    }
+
     /// Adds a handler for one-shot transactions. It gets an open local transaction and the operation's
     /// payload, and does the branch's work. If it [votes no](NoVote) or panics, the whole transaction aborts.
-    /// It must not end the local transaction. It must not have effects outside of it either, because it may
-    /// run again, and a run may be rolled back. A second handler with the same name replaces the first.
+    /// It must not [end the local transaction](Self::guarded). It must not have effects outside of it either, because it
+    /// may run again, and a run may be rolled back. A second handler with the same name replaces the first.
     ///
     /// ```no_run
     /// # async fn example(pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {

@@ -184,7 +184,7 @@ async fn a_pool_full_of_waiting_branches_does_not_keep_a_prepared_one_from_endin
 }
 
 /// sqlx 0.9: if a nested begin is dropped half-way, the *whole* transaction is rolled back, and later
-/// statements run outside of it. Such a branch must not vote yes.
+/// statements run outside of it. They must not commit, and the branch must not vote yes.
 #[tokio::test]
 async fn a_cancelled_nested_begin_makes_the_branch_vote_no() {
     let bank = Bank::open().await;
@@ -205,11 +205,11 @@ async fn a_cancelled_nested_begin_makes_the_branch_vote_no() {
             break work;
         }
     };
-    write(&mut work, 2).await;
-    assert!(bank.sees(2).await, "the premise of this test");
+    let outside = sqlx::raw_sql("INSERT INTO ledger (key) VALUES (2)").execute(&mut *work).await.unwrap_err();
+    assert!(outside.to_string().contains("read-only"), "the premise of this test: {outside}");
     let enlisted = work.enlist().await;
     assert!(matches!(enlisted, Err(BranchError::Ended(_))), "{enlisted:?}");
-    assert!(!bank.sees(1).await);
+    assert!(!bank.sees(1).await && !bank.sees(2).await);
     assert_eq!(bank.prepared_count().await, 0);
 }
 

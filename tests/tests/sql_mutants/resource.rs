@@ -195,7 +195,7 @@ async fn a_yes_vote_keeps_all_of_an_operation(front: &Front, between: &'static s
 async fn not_checking_whether_an_operation_ended_its_transaction_is_caught() {
     let mutant = [Rule::Replace("IS NOT DISTINCT FROM $1)", "IS DISTINCT FROM $1 || 'other')")];
     caught("check after an operation accepts another transaction", &mutant, async |front: &Front| {
-        a_yes_vote_keeps_all_of_an_operation(front, "rollback; begin").await
+        a_yes_vote_keeps_all_of_an_operation(front, "rollback; begin read write").await
     })
     .await;
 }

@@ -11,11 +11,12 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgRow, PgTransactionManager};
-use sqlx::{PgConnection, PgPool, Postgres, Row as _, SqlSafeStr as _};
+use sqlx::{PgConnection, PgPool, Postgres, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::Inner;
-use super::settings::{self, Limits, Usual, shorter};
+use super::guard::{Guard, TAKES_WRITES};
+use super::settings::{self, Before, Limits, Usual, shorter};
 use super::sql::{Sql, abort_reason, simple};
 use super::statement::Statement;
 use crate::resource::ages::Age;
@@ -32,19 +33,15 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long a rollback may take before the session is closed instead. The server then rolls back by itself.
 const ROLLBACK_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The server may be a standby after a failover, or read-only.
-const TAKES_WRITES: &str =
-    "SELECT NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool)";
-
 /// The statements that begin a branch.
-fn statement(options: BeginOptions, name: &PreparedName, left: Duration, usual: Limits) -> Sql {
+fn statement(options: BeginOptions, guard: Guard, name: &PreparedName, left: Duration, usual: Limits) -> Sql {
     let sql = Sql::default().text("BEGIN");
     let sql = match options.isolation {
         None => sql,
         Some(isolation) => sql.text(" ISOLATION LEVEL ").text(isolation.sql()),
     };
-    let sql = sql
-        .text(if options.read_only { " READ ONLY" } else { "" })
+    let sql = guard
+        .set(sql.text(if options.read_only { " READ ONLY" } else { "" }))
         .text("; SET LOCAL pactum.branch = '")
         .splice(name)
         .text("'; SET LOCAL application_name = '")
@@ -121,6 +118,11 @@ impl LocalTransaction {
         Ok(())
     }
 
+    /// The start of the message that prepares or commits it.
+    pub(super) fn unguarded(&self) -> Sql {
+        self.session.how().guard.lift()
+    }
+
     /// The session is not used again after the transaction.
     pub(super) fn spoil_session(&mut self) {
         self.session.close_afterwards();
@@ -142,7 +144,8 @@ impl LocalTransaction {
         self.deadline.saturating_duration_since(Instant::now()).saturating_add(GRACE)
     }
 
-    /// Returns the session to the pool. For a transaction in which nothing has happened.
+    /// Returns the session to the pool. For a transaction in which nothing has happened, after the branch was prepared
+    /// or committed.
     ///
     /// `settings`: the session's settings after the branch ended, if they may have changed. The session is
     /// closed if they have.
@@ -219,11 +222,12 @@ pub(super) async fn begin_on(
         return Err(BranchError::DeadlinePassed);
     }
     let mut beginning = Doubtful::new(connection);
-    let (settings, limits) = match inner.usual.known() {
-        Some(settings) => settings,
+    let Before { settings, limits, writes_by_default } = match inner.usual.known() {
+        Some(before) => before,
         None => ask_settings(&inner.usual, beginning.session(), left).await?,
     };
-    let statement = statement(options, &name, left, limits).trusted().into_sql_str();
+    let guard = Guard::new(options, inner.settings().guarded, writes_by_default);
+    let statement = statement(options, guard, &name, left, limits).trusted().into_sql_str();
     let begun = tokio::time::timeout(
         left.saturating_add(GRACE),
         PgTransactionManager::begin(beginning.session(), Some(statement)),
@@ -231,7 +235,8 @@ pub(super) async fn begin_on(
     .await;
     let message = match begun {
         Ok(Ok(())) => {
-            let how = PlainRollback { pool: inner.pool.clone(), cancelling: Arc::clone(&inner.cancelling) };
+            let how =
+                PlainRollback { pool: inner.pool.clone(), cancelling: Arc::clone(&inner.cancelling), guard };
             let session = InTransaction::new(beginning, how);
             return Ok(LocalTransaction {
                 session,
@@ -257,12 +262,12 @@ async fn ask_settings(
     usual: &Usual,
     session: &mut PgConnection,
     left: Duration,
-) -> Result<(i64, Limits), BranchError> {
-    let ask = sqlx::query(settings::ASK).try_map(|row: PgRow| Ok((row.try_get(0)?, Limits::read(&row, 1)?)));
+) -> Result<Before, BranchError> {
+    let ask = sqlx::query(settings::ASK).try_map(|row: PgRow| Before::read(&row));
     let message = match tokio::time::timeout(left, ask.fetch_one(session)).await {
-        Ok(Ok((settings, limits))) => {
-            usual.seen(settings, limits);
-            return Ok((settings, limits));
+        Ok(Ok(before)) => {
+            usual.seen(before);
+            return Ok(before);
         }
         Ok(Err(error)) => describe(&error).into(),
         Err(_) => return Err(BranchError::DeadlinePassed),
@@ -276,6 +281,7 @@ async fn ask_settings(
 struct PlainRollback {
     pool: PgPool,
     cancelling: Arc<Cancelling>,
+    guard: Guard,
 }
 
 impl RollBack for PlainRollback {
@@ -292,7 +298,10 @@ impl RollBack for PlainRollback {
         if PgTransactionManager::get_transaction_depth(session) == 1 {
             let rolled_back = async {
                 PgTransactionManager::rollback(session).await?;
-                sqlx::query_scalar::<_, bool>(TAKES_WRITES).fetch_one(session).await
+                sqlx::query_scalar::<_, bool>(TAKES_WRITES)
+                    .bind(self.guard.after_rollback)
+                    .fetch_one(session)
+                    .await
             };
             takes_writes =
                 tokio::time::timeout(ROLLBACK_TIME_MAX, rolled_back).await.ok().and_then(Result::ok);

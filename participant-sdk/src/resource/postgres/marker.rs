@@ -93,7 +93,7 @@ impl Register for Inner {
     async fn commit_open(&self, name: &PreparedName, open: Open) -> Result<(), AbortReason> {
         let Open { mut local, checked: probe } = open;
         // The branch's role may have no right to the marker table.
-        let sql = Sql::default().text("SET LOCAL statement_timeout = 0; ");
+        let sql = local.unguarded().text("SET LOCAL statement_timeout = 0; ");
         let sql = probe::as_owner(sql, self, probe.other_role).text("SELECT 1/");
         let sql = commit_sql(guard(sql, name).text("::int, "), name);
         // BEGIN at the end, so that the connection can be returned with an ordinary rollback.

@@ -47,7 +47,7 @@ async fn end_read_only(
     mut local: LocalTransaction,
     probe: &Probe,
 ) -> Result<Prepared, AbortReason> {
-    let sql = guard(Sql::default().text("SELECT 1/"), &local.name).text("::int; COMMIT; BEGIN");
+    let sql = guard(local.unguarded().text("SELECT 1/"), &local.name).text("::int; COMMIT; BEGIN");
     let ending = simple(local.connection(), settings_left(sql, probe));
     let ended = inner.ending().hear_out(probe.pid, ending).await;
     match ended.and_then(|rows| read_settings(probe, &rows)) {
@@ -69,7 +69,7 @@ async fn prepare_open(
     xid: u64,
     probe: Probe,
 ) -> Result<Prepared, AbortReason> {
-    let message = prepare_message(inner, &branch.name, &probe);
+    let message = prepare_message(local.unguarded(), inner, &branch.name, &probe);
     let answer = match inner.ending().hear_out(probe.pid, listen(local.connection(), message)).await {
         Ok((_, Some(warning))) if !Box::pin(confirmed(inner, branch, &warning)).await => {
             Err(sqlx::Error::Protocol(format!("it may not have reached the synchronous standby: {warning}")))
@@ -123,8 +123,8 @@ pub(super) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &s
     matches!(tokio::time::timeout_at(branch.deadline.into(), writing).await, Ok(Ok(())))
 }
 
-fn prepare_message(inner: &Inner, name: &PreparedName, probe: &Probe) -> Sql {
-    let sql = as_owner(Sql::default(), inner, probe.other_role);
+fn prepare_message(sql: Sql, inner: &Inner, name: &PreparedName, probe: &Probe) -> Sql {
+    let sql = as_owner(sql, inner, probe.other_role);
     let sql = if inner.keeps_witness() { marker::insert(sql, name, "true").text("; ") } else { sql };
     // The savepoint comes after the marker, which would otherwise belong to a subtransaction.
     let sql = sql.text("SAVEPOINT pactum; PREPARE TRANSACTION '").splice(name);

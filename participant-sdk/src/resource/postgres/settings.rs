@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 
+use super::guard::writes_by_default;
+
 /// The usual settings are read again after this time, since a change of the time limits does not show otherwise.
 const TRUSTED_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -70,8 +72,30 @@ pub(super) fn shorter(of_session: u32, of_branch: u32) -> u32 {
     if of_session == 0 { of_branch } else { of_session.min(of_branch) }
 }
 
-/// Reads only the settings and the time limits.
-pub(super) const ASK: &str = concat!("SELECT ", session_settings!(), ", ", session_limits!());
+/// Reads only the columns of [`Before`].
+pub(super) const ASK: &str =
+    concat!("SELECT ", session_settings!(), ", ", session_limits!(), ", ", writes_by_default!());
+
+/// A session before its branch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Before {
+    /// The hash of its settings.
+    pub(super) settings: i64,
+    pub(super) limits: Limits,
+    /// See `guard.rs`.
+    pub(super) writes_by_default: bool,
+}
+
+impl Before {
+    /// Reads the answer to [`ASK`].
+    pub(super) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
+        Ok(Self {
+            settings: row.try_get(0)?,
+            limits: Limits::read(row, 1)?,
+            writes_by_default: row.try_get(4)?,
+        })
+    }
+}
 
 /// The usual settings of the pool's connections.
 #[derive(Debug, Default)]
@@ -80,7 +104,7 @@ pub(super) struct Usual(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// What was read last, and when.
-    last: Option<(i64, Limits, Instant)>,
+    last: Option<(Before, Instant)>,
     /// Whether two connections in a row had this hash, and none has returned with another.
     settled: bool,
     /// Whether connections have had different time limits.
@@ -88,19 +112,19 @@ struct State {
 }
 
 impl Usual {
-    /// The hash and the time limits that a connection has before its branch. `None` if they must be read.
-    pub(super) fn known(&self) -> Option<(i64, Limits)> {
+    /// How a connection is before its branch. `None` if that must be read.
+    pub(super) fn known(&self) -> Option<Before> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (hash, limits, read) = state.last?;
-        (state.settled && !state.limits_vary && read.elapsed() < TRUSTED_TIME_MAX).then_some((hash, limits))
+        let (before, read) = state.last?;
+        (state.settled && !state.limits_vary && read.elapsed() < TRUSTED_TIME_MAX).then_some(before)
     }
 
     /// Notes the settings of a connection before its branch.
-    pub(super) fn seen(&self, hash: i64, limits: Limits) {
+    pub(super) fn seen(&self, now: Before) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = state.last.replace((hash, limits, Instant::now()));
-        state.settled = before.is_some_and(|before| before.0 == hash);
-        state.limits_vary |= before.is_some_and(|before| before.1 != limits);
+        let last = state.last.replace((now, Instant::now()));
+        state.settled = last.is_some_and(|(last, _)| last.settings == now.settings);
+        state.limits_vary |= last.is_some_and(|(last, _)| last.limits != now.limits);
     }
 
     /// Call this if a branch ended with other settings than expected. They are then read again.
@@ -115,20 +139,21 @@ mod tests {
 
     #[test]
     fn connections_are_asked_until_two_in_a_row_agree_and_again_after_a_difference() {
-        let (usual, limits) = (Usual::default(), Limits::default());
+        let usual = Usual::default();
+        let [one, two] = [1, 2].map(|settings| Before { settings, ..Before::default() });
         assert_eq!(usual.known(), None);
-        usual.seen(1, limits);
+        usual.seen(one);
         assert_eq!(usual.known(), None);
-        usual.seen(1, limits);
-        assert_eq!(usual.known(), Some((1, limits)));
+        usual.seen(one);
+        assert_eq!(usual.known(), Some(one));
         usual.doubt();
         assert_eq!(usual.known(), None);
-        usual.seen(2, limits);
+        usual.seen(two);
         assert_eq!(usual.known(), None);
-        usual.seen(2, limits);
-        assert_eq!(usual.known(), Some((2, limits)));
+        usual.seen(two);
+        assert_eq!(usual.known(), Some(two));
         for _ in 0..2 {
-            usual.seen(2, Limits { statement: 500, ..limits });
+            usual.seen(Before { limits: Limits { statement: 500, ..two.limits }, ..two });
             assert_eq!(usual.known(), None);
         }
     }

@@ -212,7 +212,10 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
         _ if error.as_database_error().is_some_and(is_conflict) => (AbortKind::LockTimeout, ""),
         "57014" => (AbortKind::Deadline, ""),
         "42710" => (AbortKind::VotedNo, "; a branch of this name is prepared already"),
-        "25006" => (AbortKind::LocalFailure, "; this server takes no writes: it is a standby, or read-only"),
+        "25006" => (
+            AbortKind::LocalFailure,
+            "; this server takes no writes (it is a standby, or read-only), or the branch was rolled back by hand",
+        ),
         _ if names(error, "max_prepared_transactions") => (AbortKind::VotedNo, NO_ROOM),
         _ if names(error, "wal_level") => (AbortKind::VotedNo, WAL_LEVEL),
         "0A000" => (

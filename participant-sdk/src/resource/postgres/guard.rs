@@ -1,0 +1,72 @@
+//! Keeps a service from committing in a branch's database alone. sqlx does not show what the service sends, so the
+//! server must refuse it.
+//!
+//! * **A COMMIT** fails while a cursor WITH HOLD is open whose query fails. The server runs that query at the commit,
+//!   and rolls back. It also refuses `PREPARE TRANSACTION` then. Declaring the cursor takes the transaction's snapshot,
+//!   and no statement without one can make a COMMIT fail. After that the service's own
+//!   `SET TRANSACTION ISOLATION LEVEL` would fail. So not every branch has the cursor.
+//! * **After a rollback**, each statement would commit by itself. So the session is made read-only before the branch,
+//!   and the branch's first statement takes that back. A commit or PREPARE keeps this statement's effect, and a rollback
+//!   undoes it. This takes no snapshot.
+
+use super::sql::Sql;
+use crate::resource::BeginOptions;
+use crate::resource::options::Isolation;
+
+/// A column: whether the session takes writes, and still does after a `RESET`. It must come last, because it changes the
+/// setting until the end of its statement.
+macro_rules! writes_by_default {
+    () => {
+        "NOT (current_setting('default_transaction_read_only')::bool \
+         OR set_config('default_transaction_read_only', NULL, true)::bool)"
+    };
+}
+pub(super) use writes_by_default;
+
+/// Asks after a rollback whether the server takes writes: it may be a standby after a failover, or read-only. Makes the
+/// session as it was if `$1`, which is [`Guard::after_rollback`].
+pub(super) const TAKES_WRITES: &str = "SELECT NOT (CASE WHEN $1 \
+     THEN set_config('default_transaction_read_only', NULL, false) \
+     ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery())";
+
+/// What the server refuses in one branch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Guard {
+    /// A COMMIT.
+    commit: bool,
+    /// Writes after a rollback.
+    pub(super) after_rollback: bool,
+}
+
+impl Guard {
+    /// `asked`: the resource is [guarded](super::PostgresResource::guarded). `writes_by_default`: the column of that name.
+    pub(super) fn new(options: BeginOptions, asked: bool, writes_by_default: bool) -> Self {
+        // The service has chosen its level, and at this one each statement has a new snapshot.
+        let is_harmless = options.isolation == Some(Isolation::ReadCommitted);
+        let writes = !options.read_only;
+        Self { commit: writes && (asked || is_harmless), after_rollback: writes && writes_by_default }
+    }
+
+    /// The statements that follow BEGIN.
+    pub(super) fn set(self, mut sql: Sql) -> Sql {
+        if self.after_rollback {
+            // The chained transaction has the options of the BEGIN.
+            sql = sql.text(
+                "; SET default_transaction_read_only = on; COMMIT AND CHAIN; RESET default_transaction_read_only",
+            );
+        }
+        if self.commit {
+            sql = sql.text(
+                "; DECLARE pactum_guard NO SCROLL CURSOR WITH HOLD FOR \
+                 SELECT current_setting('pactum: do not commit here')",
+            );
+        }
+        sql
+    }
+
+    /// The start of the message that prepares or commits the branch.
+    pub(super) fn lift(self) -> Sql {
+        // Not by name, since the service may have closed all cursors.
+        Sql::default().text(if self.commit { "CLOSE ALL; " } else { "" })
+    }
+}

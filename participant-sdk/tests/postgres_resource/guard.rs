@@ -1,0 +1,133 @@
+//! A service that ends the local transaction of its branch by hand.
+
+use pactum::resource::{BeginOptions, Operation, PostgresResource, Prepared, RegisterAnswer, Resource as _};
+use pactum::testing;
+use sqlx::{PgConnection, PgPool};
+
+use crate::postgres_resource::bank::{Bank, pool, write, yes};
+
+const COMMITS: [&str; 5] =
+    ["COMMIT", "END", "COMMIT AND CHAIN", "PREPARE TRANSACTION 'mine'", "SAVEPOINT s; COMMIT; BEGIN"];
+
+async fn send(session: &mut PgConnection, sql: &'static str) -> Result<(), sqlx::Error> {
+    sqlx::raw_sql(sql).execute(session).await.map(drop)
+}
+
+/// The process behind the pool's only connection, and whether its session is read-only.
+async fn session(single: &PgPool) -> (i32, bool) {
+    let ask = sqlx::query_as("SELECT pg_backend_pid(), current_setting('transaction_read_only')::bool");
+    ask.fetch_one(single).await.unwrap()
+}
+
+/// [C6]
+#[tokio::test]
+async fn a_commit_by_hand_is_refused_before_it_happens() {
+    let bank = Bank::open().await;
+    let (plain, guarded) = (BeginOptions::new(), bank.restarted().guarded());
+    for commit in COMMITS {
+        for (resource, options) in
+            [(&bank.resource, plain.read_committed()), (&guarded, plain), (&guarded, plain.serializable())]
+        {
+            let mut work = testing::begin(resource, &bank.branch(), options).await.unwrap();
+            write(&mut work, 1).await;
+            send(&mut work, commit).await.unwrap_err();
+            send(&mut work, "INSERT INTO ledger (key) VALUES (1)").await.unwrap_err();
+            work.enlist().await.unwrap_err();
+        }
+        let resource = guarded.clone().operation("careless", move |session, _| {
+            Box::pin(async move {
+                write(session, 1).await;
+                Ok(send(session, commit).await?)
+            })
+        });
+        let careless = Operation { name: "careless".into(), payload: [].into() };
+        let reason = resource.prepare(&bank.branch(), Some(&careless)).await.unwrap_err();
+        assert!(
+            ["do not commit", "WITH HOLD"].iter().any(|cause| reason.message.contains(cause)),
+            "{reason}"
+        );
+        assert_eq!((bank.sees(1).await, bank.prepared_count().await), (false, 0), "{commit}");
+    }
+}
+
+/// [C6] Each of them would commit by itself.
+#[tokio::test]
+async fn writes_after_a_rollback_by_hand_are_refused() {
+    let bank = Bank::open().await;
+    for rest in
+        ["ROLLBACK; INSERT INTO ledger VALUES (1)", "ABORT; BEGIN; INSERT INTO ledger VALUES (1); END"]
+    {
+        let mut work = bank.begin(&bank.branch()).await;
+        let refused = send(&mut work, rest).await.unwrap_err();
+        assert!(refused.to_string().contains("read-only"), "{refused}");
+        work.enlist().await.unwrap_err();
+        assert!(!bank.sees(1).await);
+    }
+}
+
+#[tokio::test]
+async fn a_guarded_branch_ends_in_every_way_and_leaves_its_session_as_it_was() {
+    let bank = Bank::open_with_marker().await;
+    let single = pool(&bank.url, 1);
+    let (resource, before) =
+        (PostgresResource::new("bank", single.clone()).unwrap().guarded(), session(&single).await);
+    let worked = async |sql| {
+        assert_eq!(session(&single).await, before);
+        let branch = bank.branch();
+        let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
+        drop(send(&mut work, sql).await);
+        drop(work.enlist().await);
+        branch
+    };
+    for sql in ["INSERT INTO ledger VALUES (1)", "CLOSE ALL; INSERT INTO ledger VALUES (2)"] {
+        let branch = worked(sql).await;
+        let evidence = yes(resource.prepare(&branch, None).await);
+        resource.commit(&branch, &evidence, None).await.unwrap();
+    }
+    let alone = worked("INSERT INTO ledger VALUES (3)").await;
+    assert_eq!(resource.commit_one_phase(&alone, None).await, RegisterAnswer::Committed);
+    assert_eq!(resource.prepare(&worked("SELECT").await, None).await, Ok(Prepared::ReadOnly));
+    resource.abort(&worked("INSERT INTO ledger VALUES (4)").await, None).await.unwrap();
+    for sql in ["COMMIT", "ROLLBACK", "SELECT 1/0", "NOTIFY changes; INSERT INTO ledger VALUES (4)"] {
+        resource.prepare(&worked(sql).await, None).await.unwrap_err();
+    }
+    assert_eq!(session(&single).await, before);
+    let keys = sqlx::query_scalar::<_, i64>("SELECT key FROM ledger ORDER BY key").fetch_all(&single).await;
+    assert_eq!(keys.unwrap(), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn a_session_keeps_its_own_choice_between_reading_and_writing() {
+    for (default, own) in [("on", "off"), ("off", "on")] {
+        let bank = Bank::open().await;
+        let single = pool(&format!("{}?options[default_transaction_read_only]={default}", bank.url), 1);
+        let set = sqlx::query("SELECT set_config('default_transaction_read_only', $1, false)");
+        set.bind(own).execute(&single).await.unwrap();
+        let (resource, before) =
+            (PostgresResource::new("bank", single.clone()).unwrap(), session(&single).await);
+        let mut work = testing::begin(&resource, &bank.branch(), BeginOptions::new()).await.unwrap();
+        let setting = sqlx::query_scalar::<_, String>("SHOW default_transaction_read_only");
+        assert_eq!(setting.fetch_one(&mut *work).await.unwrap(), own);
+        work.leave().await;
+        // A read-only session is taken for one of an old primary, and is closed.
+        assert_eq!(session(&single).await == before, own == "off");
+    }
+}
+
+/// These programs would break if every branch refused a commit.
+#[tokio::test]
+async fn a_branch_takes_no_snapshot_before_its_service_does() {
+    let bank = Bank::open().await;
+    let repeatable = BeginOptions::new().repeatable_read();
+    for (key, options, first) in [
+        (1, BeginOptions::new(), "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"),
+        (2, repeatable, "LOCK TABLE ledger IN ROW SHARE MODE"),
+    ] {
+        let mut work = testing::begin(&bank.resource, &bank.branch(), options).await.unwrap();
+        send(&mut work, first).await.unwrap();
+        write(&mut bank.outside.acquire().await.unwrap(), key).await;
+        let ask = sqlx::query_as("SELECT count(*), current_setting('transaction_isolation') FROM ledger");
+        let seen: (i64, String) = ask.fetch_one(&mut *work).await.unwrap();
+        assert_eq!(seen, (key, "repeatable read".to_owned()));
+    }
+}
