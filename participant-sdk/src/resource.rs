@@ -25,6 +25,7 @@ pub mod mysql;
 mod operation;
 mod options;
 mod pool;
+mod pooler;
 pub mod postgres;
 mod register;
 mod sql;

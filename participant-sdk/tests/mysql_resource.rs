@@ -8,5 +8,6 @@ mod contract;
 mod examine;
 mod finish;
 mod marker;
+mod pooler;
 mod waits;
 mod work;

@@ -39,6 +39,7 @@ mod finish;
 mod holders;
 mod marker;
 mod names;
+mod pooler;
 mod prepare;
 mod server;
 mod sessions;
@@ -110,6 +111,8 @@ struct Inner {
     own_sessions: Arc<OwnSessions>,
     cancelling: Arc<Cancelling>,
     telling: Telling,
+    /// Set by the first check that found no fault.
+    passed: OnceLock<()>,
     settings: Mutex<Settings>,
 }
 
@@ -198,7 +201,8 @@ impl Database for Inner {
     /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
     async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {
         let read = bounded(local.connection().flush()).await;
-        read.map_err(|error| abort_reason("the last statement failed", &error))
+        read.map_err(|error| abort_reason("the last statement failed", &error))?;
+        local.end_part().await
     }
 }
 
@@ -229,6 +233,7 @@ impl MysqlResource {
                 own_sessions: Arc::default(),
                 cancelling: Arc::default(),
                 telling: Telling::default(),
+                passed: OnceLock::new(),
                 settings: Mutex::default(),
             }),
         })

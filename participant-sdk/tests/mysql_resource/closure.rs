@@ -1,6 +1,7 @@
 //! Branches that the closure of a transaction drops.
 
 use pactum::Pactum;
+use pactum::resource::BeginOptions;
 use pactum_postgres_server::{MysqlKind, PostgresServer};
 
 use crate::mysql_resource::bank::{Bank, pool, write};
@@ -36,6 +37,52 @@ async fn the_last_statement_need_not_be_read_to_its_end() {
             assert_eq!(bank.sees(entry).await, commits, "{kind}: {entry}");
         }
         assert!(bank.sees(100).await, "{kind}");
+    }
+    pactum.shutdown().await;
+}
+
+/// The server cannot make a running transaction read-only.
+#[tokio::test]
+async fn a_read_only_part_that_writes_is_never_committed() {
+    let log = PostgresServer::start().unwrap();
+    let pactum = Pactum::embedded(log.url("postgres")).await.unwrap();
+    for (number, kind) in MysqlKind::under_test().into_iter().enumerate() {
+        let bank = Bank::open(kind).await;
+        bank.run("CREATE FUNCTION sly() RETURNS INT DETERMINISTIC BEGIN INSERT INTO ledger VALUES (0, 0); RETURN 1; END")
+            .await;
+        let resource = pactum.mysql(&format!("bank-{number}"), pool(&bank.url, 1)).await.unwrap();
+        let parts = [
+            // It writes a temporary table of the server.
+            ("SELECT amount FROM ledger GROUP BY amount UNION SELECT 2", "drop", true),
+            ("INSERT INTO ledger VALUES (0, 0)", "leave", true),
+            ("INSERT INTO ledger VALUES (0, 0)", "drop", false),
+            ("UPDATE ledger SET amount = 0", "enlist", false),
+            ("DELETE FROM ledger", "go on", false),
+            ("SELECT sly()", "drop", false),
+        ];
+        for (entry, (sql, then, commits)) in (1..).zip(parts) {
+            let done = pactum.transaction(async |tx| {
+                write(&mut *resource.begin(&tx).await?, entry).await;
+                let mut reader = resource.begin_with(&tx, BeginOptions::new().read_only()).await?;
+                sqlx::query(sql).execute(&mut *reader).await?;
+                match then {
+                    "leave" => reader.leave().await,
+                    "enlist" => reader.enlist().await?,
+                    _ => drop(reader),
+                }
+                if commits || then == "go on" {
+                    write(&mut *resource.begin(&tx).await?, -entry).await;
+                }
+                Ok(())
+            });
+            match done.await {
+                Ok(()) => assert!(commits, "{kind}: {sql}"),
+                Err(error) => {
+                    assert!(!commits && format!("{error:?}").contains("read-only"), "{kind}: {error}");
+                }
+            }
+            assert_eq!((bank.sees(entry).await, bank.sees(0).await), (commits, false), "{kind}: {sql}");
+        }
     }
     pactum.shutdown().await;
 }

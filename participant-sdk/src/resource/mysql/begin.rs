@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 use sqlx::mysql::MySqlTransactionManager;
 use sqlx::pool::PoolConnection;
 use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
@@ -21,7 +21,7 @@ use sqlx_core::transaction::TransactionManager as _;
 
 use super::names::Xid;
 use super::server::{Kind, Server};
-use super::sql::{NO_SUCH_XID, Sql, abort_reason, is_lost, is_on, number, send};
+use super::sql::{NO_SUCH_XID, Sql, abort_reason, count, is_lost, is_on, number, send};
 use super::waits::{self, HasSession};
 use super::{Inner, marker};
 use crate::resource::database::Local;
@@ -36,6 +36,10 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// How long a rollback may take before the session is closed instead.
 const ROLLBACK_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// How many statements that change rows the session has run, also in routines and without effect.
+const WRITES: &str = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select', 'Com_replace', \
+     'Com_replace_select', 'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_load')";
 
 /// The settings that a branch may change for good, in one text. See [`LocalTransaction::reusable`].
 fn settings(sql: Sql, kind: Kind) -> Sql {
@@ -135,6 +139,8 @@ pub(super) struct LocalTransaction {
     pub(super) server: Arc<Server>,
     options: BeginOptions,
     has_session: HasSession,
+    /// The sum of [`WRITES`] before the present part, if that is read-only.
+    writes_before: Option<u64>,
 }
 
 impl LocalTransaction {
@@ -151,6 +157,27 @@ impl LocalTransaction {
             server.map_err(|error| BranchError::NoConnection { message: error.to_string().into() })?;
         let begin_on = |connection| begin_on(inner, &server, connection, name, deadline, options);
         pool::begin(&inner.pool, deadline, begin_on).await
+    }
+
+    /// Ends the service's last part of the work. The server cannot make a running transaction read-only, so a read-only
+    /// part is checked afterwards.
+    ///
+    /// # Errors
+    /// The branch must vote no.
+    pub(super) async fn end_part(&mut self) -> Result<(), AbortReason> {
+        match self.writes_before.take() {
+            Some(before) if self.writes().await? != before => Err(AbortReason::new(
+                AbortKind::LocalFailure,
+                "a branch that was begun read-only has written",
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn writes(&mut self) -> Result<u64, AbortReason> {
+        let rows = bounded(send(self.connection(), Sql::default().text(WRITES))).await;
+        let sum = rows.and_then(|rows| rows.iter().map(|row| count(row, 1)).sum());
+        sum.map_err(|error| abort_reason("the read-only branch cannot be checked", &error))
     }
 
     /// Takes the connection, whose branch has been committed, or prepared at MySQL.
@@ -181,6 +208,10 @@ impl Local for LocalTransaction {
     }
 
     async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
+        self.end_part().await?;
+        if options.read_only && !self.is_read_only() {
+            self.writes_before = Some(self.writes().await?);
+        }
         let left = deadline.saturating_duration_since(Instant::now());
         let sql = lock_limits(Sql::default().text("SET SESSION "), options, left);
         let begun = bounded(send(self.connection(), sql.text("; SAVEPOINT pactum_part"))).await;
@@ -189,7 +220,9 @@ impl Local for LocalTransaction {
 
     async fn undo_part(&mut self) -> Result<(), AbortReason> {
         let undone = bounded(send(self.connection(), Sql::default().text("ROLLBACK TO pactum_part"))).await;
-        undone.map(drop).map_err(|error| abort_reason("the work cannot be left", &error))
+        undone.map_err(|error| abort_reason("the work cannot be left", &error))?;
+        self.writes_before = None;
+        Ok(())
     }
 
     /// This cannot be known: `fetch_one` also leaves the rest of its answer unread. The check reads it.
@@ -247,6 +280,7 @@ async fn begin_on(
         server: Arc::clone(server),
         options,
         has_session: inner.own_sessions.add(name),
+        writes_before: None,
     })
 }
 

@@ -9,7 +9,7 @@ use super::sessions::{anchor, is_denied};
 use super::sql::{NO_SUCH_TABLE, SYNTAX, Sql, column, number, send};
 use super::{Inner, marker};
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, Registration, describe, unsettled};
+use crate::resource::{HookError, Registration, describe, pooler, unsettled};
 
 /// The server's variables that decide whether promises are kept. Operators see them. None is secret.
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'version_comment', 'log_bin', \
@@ -26,12 +26,16 @@ type Variables = BTreeMap<String, String>;
 
 /// The hook `check`.
 pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
+    // Once: it takes new connections, and this runs before each attach.
+    if inner.passed.get().is_none() {
+        pooler::check::<MySqlConnection>(&inner.name, &inner.pool.connect_options()).await?;
+    }
     let server = inner.server().await?;
     let mut control = inner.control().await?;
     match bounded(ask(inner, control.session(), &server)).await {
         Ok(registration) => {
             control.answered();
-            registration
+            registration.inspect(|_| *inner.passed.get_or_init(|| ()))
         }
         Err(error) => Err(unsettled(&format!("checking the database of resource {}", inner.name), &error)),
     }

@@ -7,11 +7,11 @@ use pactum_core::id::PreparedName;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
+use super::Inner;
 use super::notices::can_hear;
 use super::sql::{WAL_LEVEL, names};
-use super::{Inner, pooler};
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, Registration, describe, unsettled};
+use crate::resource::{HookError, Registration, describe, pooler, unsettled};
 
 /// The hooks need `pg_current_xact_id` and `xid8`, which came with 13. Version 13 is no longer maintained.
 const VERSION_MIN: i32 = 140_000;
@@ -56,7 +56,7 @@ const OTHERS: &str = "SELECT string_agg(DISTINCT coalesce(quote_ident(owner), 'a
 pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     // Once: it takes new connections, and this runs before each attach. `connections.rs` notices a later change.
     if inner.passed.get().is_none() {
-        pooler::check(inner).await?;
+        pooler::check::<PgConnection>(&inner.name, &inner.pool.connect_options()).await?;
     }
     let mut control = inner.control().await?;
     let asked = bounded(ask(inner, control.session())).await;

@@ -1,0 +1,18 @@
+//! What the check for poolers (`resource/pooler.rs`) needs of MySQL and MariaDB.
+
+use sqlx::MySqlConnection;
+
+use super::sql::{Sql, column, send};
+use crate::resource::pooler::Served;
+
+impl Served for MySqlConnection {
+    const CURE: &'static str = "a proxy between here and the database, such as ProxySQL or MaxScale, must keep each \
+         connection on a session of its own: connect to the server itself, or through a TCP proxy";
+
+    async fn session(&mut self, before: &'static str) -> Result<String, sqlx::Error> {
+        // Inside an expression, since a proxy may answer the plain question itself.
+        let rows = send(self, Sql::default().text(before).text("SELECT CONCAT('session ', CONNECTION_ID())"))
+            .await?;
+        column(rows.first().ok_or(sqlx::Error::RowNotFound)?, 0)?.ok_or(sqlx::Error::RowNotFound)
+    }
+}
