@@ -16,6 +16,7 @@
 //! A spawned task does not inherit the context. Wrap its work in [`WithTransaction::with`] again.
 
 mod layer;
+mod split;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -34,6 +35,7 @@ use tokio::task::futures::TaskLocalFuture;
 pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
+use self::split::Splits;
 pub(crate) use pactum_proto::headers::is_traceparent;
 use pactum_proto::headers::{self, EnlistedHeader};
 pub use pactum_proto::headers::{BRANCHES_MAX, CONTEXT_HEADER, ENLISTED_HEADER, HeaderError, TIME_LEFT_MAX};
@@ -79,14 +81,15 @@ impl Drop for Closure {
 struct Enlisted {
     branches: BTreeSet<Branch>,
     /// Set if the transaction can only abort: more than [`BRANCHES_MAX`] branches enlisted, a response could not be
-    /// understood, or a closure that had joined it failed.
-    broken: Option<&'static str>,
+    /// understood, a closure that had joined it failed, or split work is refused.
+    broken: Option<Arc<str>>,
     /// Whether some of the branches hold work that must not commit.
     spoilt: bool,
     /// Calls that were sent with the context and have not been answered.
     unanswered: usize,
     /// Whether commit or abort has read the branches. Later ones would not be named.
     read: bool,
+    splits: Splits,
 }
 
 /// What commit needs to know about the branches.
@@ -97,7 +100,7 @@ pub(crate) struct BranchSet {
     /// Whether other branches may have enlisted.
     pub(crate) may_miss: bool,
     /// Why the transaction can only abort.
-    pub(crate) broken: Option<&'static str>,
+    pub(crate) broken: Option<Arc<str>>,
 }
 
 impl Context {
@@ -190,27 +193,29 @@ impl Context {
     /// Reads the branches from the `pactum-enlisted` headers of a response. Call it once for each call that
     /// carried [`Self::header_value`], also if the response is an error.
     pub fn record_response(&self, headers: &HeaderMap) {
-        let mut enlisted = self.lock();
-        enlisted.unanswered = enlisted.unanswered.saturating_sub(1);
-        for value in headers.get_all(ENLISTED_HEADER) {
-            let parsed = value.to_str().ok().and_then(|text| headers::parse_enlisted(text).ok());
-            match parsed {
-                Some(found) => enlisted.take(found),
-                None => {
-                    enlisted.broken = Some("the list of branches in a response is malformed");
+        self.change(|enlisted| {
+            enlisted.unanswered = enlisted.unanswered.saturating_sub(1);
+            for value in headers.get_all(ENLISTED_HEADER) {
+                let parsed = value.to_str().ok().and_then(|text| headers::parse_enlisted(text).ok());
+                match parsed {
+                    Some(found) => enlisted.take(found),
+                    None => {
+                        enlisted.broken = Some("the list of branches in a response is malformed".into());
+                    }
                 }
             }
-        }
+        });
     }
 
     /// Adds a branch that has enlisted. Adding it again changes nothing. With more than [`BRANCHES_MAX`]
     /// branches the transaction can only abort.
     pub fn record_enlisted(&self, branch: Branch) {
-        self.lock().add(branch);
+        self.change(|enlisted| enlisted.add(branch));
     }
 
     /// The branches known to have enlisted, in the order of their ids. Empty after a closure that had
-    /// [joined](crate::Pactum::join) the transaction has failed: the commit must not name its work.
+    /// [joined](crate::Pactum::join) the transaction has failed, or after split work was refused: the commit must not
+    /// name this work.
     pub fn enlisted(&self) -> Vec<Branch> {
         let enlisted = self.lock();
         if enlisted.spoilt { Vec::new() } else { enlisted.branches.iter().cloned().collect() }
@@ -218,11 +223,12 @@ impl Context {
 
     /// Adds a branch that no coordinator was told of. Returns false if commit or abort was called before.
     pub(crate) fn record_declared(&self, branch: Branch) -> bool {
-        let mut enlisted = self.lock();
-        if !enlisted.read {
-            enlisted.add(branch);
-        }
-        !enlisted.read
+        self.change(|enlisted| {
+            if !enlisted.read {
+                enlisted.add(branch);
+            }
+            !enlisted.read
+        })
     }
 
     /// Whether both are clones of one context. A service has another one for each call.
@@ -237,7 +243,7 @@ impl Context {
         BranchSet {
             branches: enlisted.branches.iter().cloned().collect(),
             may_miss: enlisted.unanswered > 0,
-            broken: enlisted.broken,
+            broken: enlisted.broken.clone(),
         }
     }
 
@@ -254,9 +260,7 @@ impl Context {
 
     /// From now on, the transaction can only abort.
     pub(crate) fn spoil(&self, why: &'static str) {
-        let mut enlisted = self.lock();
-        enlisted.spoilt = true;
-        enlisted.broken.get_or_insert(why);
+        self.lock().spoil(why.into());
     }
 
     /// The same context for a closure that runs in the transaction.
@@ -315,13 +319,19 @@ fn now() -> Instant {
 }
 
 impl Enlisted {
+    fn spoil(&mut self, why: Arc<str>) {
+        self.spoilt = true;
+        self.broken.get_or_insert(why);
+    }
+
     fn add(&mut self, branch: Branch) {
         if self.branches.contains(&branch) {
             return;
         }
         if self.branches.len() == BRANCHES_MAX {
-            self.broken = Some("more than 64 branches enlisted");
+            self.broken = Some("more than 64 branches enlisted".into());
         } else {
+            self.look_for_split(&branch);
             self.branches.insert(branch);
         }
     }
@@ -335,7 +345,8 @@ impl Enlisted {
             self.unanswered += 1;
         }
         if found.too_many {
-            self.broken = Some("a service could not list all of its branches, or a part of its work failed");
+            self.broken =
+                Some("a service could not list all of its branches, or a part of its work failed".into());
         }
     }
 }

@@ -20,6 +20,8 @@ mod refused;
 mod released;
 mod roles;
 mod sessions;
+#[cfg(feature = "embedded")]
+mod split;
 mod standby;
 mod statements;
 mod turns;

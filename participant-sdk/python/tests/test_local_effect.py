@@ -105,18 +105,31 @@ def test_a_service_is_called_twice(lost: str | None, shop: Shop, orders: Databas
     agree(orders, orders, [] if lost else ["a!!", "b!"])
 
 
-@pytest.mark.parametrize("independent", [False, True])
-def test_another_process_cannot_continue(
-    independent: bool, shop: Shop, coordinator: Coordinator, orders: Database
+@pytest.mark.parametrize("refused", [None, "by the caller", "afterwards", "by a service between"])
+def test_work_in_two_processes_is_warned_of_or_refused(
+    refused: str | None,
+    shop: Shop,
+    coordinator: Coordinator,
+    orders: Database,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr("pactum._context._warned", set())
     other = pactum.Postgres("orders", orders.url)
-    refused = contextlib.nullcontext() if independent else pytest.raises(pactum.PactumError, match="another process")
-    with pactum.Pactum([coordinator.url], databases=[other]), refused, pactum.transaction():
-        with shop.orders.begin() as order:
-            add(order, "a")
-        with other.begin(independent=independent) as order:
-            order.execute("insert into ledger values ('b', '0', 0)")
-    agree(orders, orders, ["a", "b"] * independent)
+    cause = "called service failed" if refused == "by a service between" else "work in orders is split"
+    aborts = pytest.raises(pactum.Aborted, match=cause) if refused else contextlib.nullcontext()
+    with pactum.Pactum([coordinator.url], databases=[other]), aborts, pactum.transaction() as tx:
+        with call(tx) as between:
+            if refused in ("by the caller", "by a service between"):
+                (tx if refused == "by the caller" else between).refuse_split_work()
+            for key, database in (("a", shop.orders), ("b", shop.orders), ("c", other)):
+                assert "is split" not in caplog.text
+                with call(between) as called, database.begin(called) as order:
+                    order.execute("insert into ledger values (%s, '0', 0)", [key])
+        if refused == "afterwards":
+            tx.refuse_split_work()
+    agree(orders, orders, [] if refused else ["a", "b", "c"])
+    assert caplog.text.count("refuse_split_work()") == 1
 
 
 def test_ids_do_not_come_from_the_seed(shop: Shop, orders: Database, stock: Database) -> None:

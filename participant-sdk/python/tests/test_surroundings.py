@@ -64,8 +64,6 @@ def test_a_setting_does_not_reach_the_next_transaction(coordinator: Coordinator,
         # The connection is used again until a setting stays. PREPARE TRANSACTION makes it stay.
         assert run("set search_path = tenant") == first
         assert run("select")[1] == first[1]
-        locks = "select from pg_locks join pg_database on oid = database where locktype = 'advisory'"
-        eventually(lambda: not orders.run(locks + " and datname = current_database()"))
 
 
 def test_shorter_time_limits_are_kept(coordinator: Coordinator, orders: Database) -> None:

@@ -233,7 +233,7 @@ impl Commit {
         let transaction = &self.transaction;
         let id = transaction.id();
         let set = transaction.context.branch_set();
-        if let Some(problem) = set.broken {
+        if let Some(problem) = &set.broken {
             // The coordinator would refuse an incomplete set (law 9), and committing a part is forbidden.
             // Commit has not been requested yet, so any coordinator may abort.
             transaction.tell_abort(&set, problem);

@@ -17,7 +17,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{BranchId, PreparedName, ResourceName};
@@ -25,9 +24,13 @@ use pactum_core::vote::{AbortKind, AbortReason};
 
 /// The branches that were begun at one resource. `L` is an open local transaction.
 pub(crate) struct BegunBranches<L> {
-    all: Mutex<BTreeMap<PreparedName, Work<L>>>,
-    /// Whether an overlap of two branches was reported.
-    overlapped: AtomicBool,
+    all: Mutex<BTreeMap<PreparedName, Entry<L>>>,
+}
+
+struct Entry<L> {
+    work: Work<L>,
+    /// Whether later work of its transaction would expect to see its changes.
+    is_shared_writer: bool,
 }
 
 /// How far the service is with a branch.
@@ -74,9 +77,9 @@ impl Unfinished {
 
 impl<L> BegunBranches<L> {
     /// Adds a branch that has no work yet. Call this before the coordinator knows of the branch.
-    pub(crate) fn begin(self: &Arc<Self>, name: PreparedName) -> InProgress<L> {
+    pub(crate) fn begin(self: &Arc<Self>, name: PreparedName, is_shared_writer: bool) -> InProgress<L> {
         let work = Work::Unfinished(Unfinished::InProgress);
-        let earlier = self.lock().insert(name.clone(), work);
+        let earlier = self.lock().insert(name.clone(), Entry { work, is_shared_writer });
         debug_assert!(earlier.is_none(), "branch ids are drawn at random");
         InProgress { begun: Arc::clone(self), name, dropped: Some(Unfinished::Left) }
     }
@@ -88,7 +91,7 @@ impl<L> BegunBranches<L> {
         fits: impl Fn(&L) -> bool,
     ) -> Option<(InProgress<L>, L)> {
         let mut begun = self.lock();
-        let mut siblings = begun.range_mut(siblings(name));
+        let mut siblings = begun.range_mut(siblings(name)).map(|(name, entry)| (name, &mut entry.work));
         let (name, work) = siblings.find(|(_, work)| matches!(work, Work::Finished(local) if fits(local)))?;
         let Work::Finished(local) = std::mem::replace(work, Work::Unfinished(Unfinished::InProgress)) else {
             return None;
@@ -105,25 +108,23 @@ impl<L> BegunBranches<L> {
         name: &PreparedName,
         mut look: impl FnMut(&mut L) -> Option<T>,
     ) -> Option<T> {
-        self.lock().range_mut(siblings(name)).find_map(|(_, work)| match work {
+        self.lock().range_mut(siblings(name)).find_map(|(_, entry)| match &mut entry.work {
             Work::Finished(local) => look(local),
             Work::Unfinished(_) => None,
         })
     }
 
-    /// Whether a new branch would miss changes of its own transaction: those of work that is in progress, or finished
-    /// and `written`. True only the first time that this happens at the resource.
-    pub(crate) fn is_first_overlap(&self, name: &PreparedName, written: impl Fn(&L) -> bool) -> bool {
-        let overlaps = self.lock().range(siblings(name)).any(|(_, work)| match work {
-            Work::Finished(local) => written(local),
-            Work::Unfinished(how) => *how == Unfinished::InProgress,
-        });
-        overlaps && !self.overlapped.swap(true, Ordering::Relaxed)
+    /// Whether this branch misses changes of its own transaction, because another branch has them.
+    pub(crate) fn overlaps(&self, name: &PreparedName) -> bool {
+        self.lock().range(siblings(name)).any(|(other, entry)| {
+            let has_work = matches!(entry.work, Work::Finished(_) | Work::Unfinished(Unfinished::InProgress));
+            other != name && entry.is_shared_writer && has_work
+        })
     }
 
     /// Drops finished work that was not asked to vote. The branch then votes no.
     pub(crate) fn abandon(&self, name: &PreparedName) {
-        let dropped = match self.lock().get_mut(name) {
+        let dropped = match self.lock().get_mut(name).map(|entry| &mut entry.work) {
             Some(work @ Work::Finished(_)) => {
                 std::mem::replace(work, Work::Unfinished(Unfinished::Abandoned))
             }
@@ -135,7 +136,7 @@ impl<L> BegunBranches<L> {
 
     /// Takes a branch. If its work is not finished, its service can no longer finish it.
     pub(crate) fn take(&self, name: &PreparedName) -> Option<Work<L>> {
-        self.lock().remove(name)
+        self.lock().remove(name).map(|entry| entry.work)
     }
 
     /// Whether the branch was begun here and has not been asked to vote yet.
@@ -144,7 +145,7 @@ impl<L> BegunBranches<L> {
     }
 
     /// No panic is possible while the lock is held.
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Work<L>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Entry<L>>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -177,8 +178,8 @@ impl<L> InProgress<L> {
     pub(crate) fn finish(mut self, local: L) -> Result<(), L> {
         self.dropped = None;
         match self.begun.lock().get_mut(&self.name) {
-            Some(work) => {
-                *work = Work::Finished(local);
+            Some(entry) => {
+                entry.work = Work::Finished(local);
                 Ok(())
             }
             None => Err(local),
@@ -211,9 +212,9 @@ impl<L> Drop for InProgress<L> {
     fn drop(&mut self) {
         // If the branch has ended meanwhile, there is nothing to change.
         if let Some(how) = self.dropped.take()
-            && let Some(work) = self.begun.lock().get_mut(&self.name)
+            && let Some(entry) = self.begun.lock().get_mut(&self.name)
         {
-            *work = Work::Unfinished(how);
+            entry.work = Work::Unfinished(how);
         }
     }
 }
@@ -226,7 +227,7 @@ impl<L> fmt::Debug for InProgress<L> {
 
 impl<L> Default for BegunBranches<L> {
     fn default() -> Self {
-        Self { all: Mutex::default(), overlapped: AtomicBool::new(false) }
+        Self { all: Mutex::default() }
     }
 }
 
@@ -255,21 +256,21 @@ mod tests {
     fn a_vote_takes_what_the_service_made_of_the_branch() {
         let begun = Arc::new(BegunBranches::default());
         let finished = name();
-        assert_eq!(begun.begin(finished.clone()).finish("work"), Ok(()));
+        assert_eq!(begun.begin(finished.clone(), true).finish("work"), Ok(()));
         assert_eq!(begun.take(&finished), Some(Work::Finished("work")));
 
         let reason = AbortReason::new(AbortKind::VotedNo, "no");
         let [working, idle, left, lost, failed] = [(); 5].map(|()| name());
-        let in_progress = begun.begin(working.clone());
-        drop(begun.begin(idle.clone()));
+        let in_progress = begun.begin(working.clone(), true);
+        drop(begun.begin(idle.clone(), true));
         let works = |name: &PreparedName| {
-            let mut in_progress = begun.begin(name.clone());
+            let mut in_progress = begun.begin(name.clone(), true);
             in_progress.may_lose_work();
             in_progress
         };
         works(&left).leave();
         drop(works(&lost));
-        begun.begin(failed.clone()).fail(reason.clone());
+        begun.begin(failed.clone(), true).fail(reason.clone());
         for (name, how) in [
             (&working, Unfinished::InProgress),
             (&idle, Unfinished::Left),
@@ -288,7 +289,7 @@ mod tests {
     fn work_that_ends_after_its_branch_goes_back_to_be_rolled_back() {
         let begun = Arc::new(BegunBranches::default());
         let name = name();
-        let in_progress = begun.begin(name.clone());
+        let in_progress = begun.begin(name.clone(), true);
         begun.take(&name);
         assert_eq!(in_progress.finish("work"), Err("work"));
         assert!(!begun.contains(&name));

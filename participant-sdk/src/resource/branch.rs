@@ -9,7 +9,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use pactum_core::id::{Branch as Identity, BranchId, PreparedName};
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begun::InProgress;
 use super::database::{Database, Finished, Local as _};
@@ -61,16 +61,15 @@ impl<D: Database> Branch<D> {
             return Ok(Self { work: Some(work), database: Arc::clone(database), global });
         }
         let name = draw();
-        let written = |earlier: &Finished<D>| earlier.local.options().is_shared_writer();
-        if !options.separate && database.begun().is_first_overlap(&name, written) {
-            tracing::warn!(
-                resource = %database.name(), transaction = %context.id(),
-                "a transaction has two branches in one database, which do not see each other's changes: the first is \
-                 still in use, or has another isolation level; `BeginOptions::separate` says that this is intended"
-            );
-        }
         // Until the service works, the transaction may commit without this branch.
-        let place = database.begun().begin(name.clone());
+        let place = database.begun().begin(name.clone(), options.is_shared_writer());
+        if !options.separate
+            && database.begun().overlaps(&name)
+            && let Some(problem) = context.found_overlap(database.name())
+        {
+            place.forget();
+            return Err(BranchError::Ended(AbortReason::new(AbortKind::LocalFailure, &problem)));
+        }
         // It need not wait for a coordinator to learn that its own application has given up.
         let (begun, abandoned) = (Arc::clone(database.begun()), name.clone());
         context.at_end(move || begun.abandon(&abandoned));
@@ -89,7 +88,7 @@ impl<D: Database> Branch<D> {
         branch: &BranchContext,
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
-        let place = database.begun().begin(branch.name.clone());
+        let place = database.begun().begin(branch.name.clone(), options.is_shared_writer());
         match database.begin(branch.name.clone(), branch.deadline, options).await {
             Ok(local) => Ok(Self::new(local, place, Arc::clone(database), None)),
             Err(error) => {
@@ -197,7 +196,7 @@ impl<D: Database> Work<D> {
         if !context.would_be_missed() {
             // The work is of an earlier call, and this one may be repeated. An empty branch makes the transaction abort
             // then, instead of working twice.
-            begun.begin(name.clone()).leave();
+            begun.begin(name.clone(), false).leave();
             let added = add(Arc::clone(database), context.clone(), name.clone(), enlister.clone());
             added.await.map_err(BranchError::NotEnlisted)?;
         }

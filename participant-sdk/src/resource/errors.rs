@@ -27,7 +27,8 @@ pub enum BranchError {
         /// The database's error.
         message: Arc<str>,
     },
-    /// The local transaction cannot be prepared, because a statement failed or it was ended by hand.
+    /// The local transaction cannot be prepared, because a statement failed or it was ended by hand. Or it would
+    /// [split the work](crate::Context::refuse_split_work) of its transaction.
     Ended(AbortReason),
     /// The coordinator did not accept the branch.
     NotEnlisted(EnlistError),

@@ -33,9 +33,9 @@ _around: ContextVar[frozenset[Turn]] = ContextVar("pactum blocks", default=froze
 class BranchWork:
     """Made by :meth:`pactum.Postgres.begin`, for use with ``with`` or ``async with``."""
 
-    def __init__(self, database: Postgres, participant: Participant, context: Context, independent: bool) -> None:
+    def __init__(self, database: Postgres, participant: Participant, context: Context) -> None:
         self.database, self.context = database, context
-        self._participant, self._independent = participant, independent
+        self._participant = participant
         self._work = participant.work(database, context)
         self._turn: Turn | None = None
         #: The last step that was given to a thread.
@@ -156,11 +156,6 @@ class BranchWork:
     def _connection(self) -> object:
         work = self._work
         work.ensure_open()
-        if not (work.is_first or self._independent):
-            raise PactumError(
-                f"another process has work of this transaction in {self.database.name}, and this block would not see "
-                "it: do all that work in one call, or use begin(independent=True) if the calls use different rows"
-            )
         assert work.session is not None
         return work.session.connection
 

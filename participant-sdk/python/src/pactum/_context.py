@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 import threading
 import time
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from ._branch import BranchWork
     from ._local import LocalWork
 
+log = logging.getLogger("pactum")
+
 CONTEXT_HEADER = "pactum-context"
 ENLISTED_HEADER = "pactum-enlisted"
 BRANCHES_MAX = 64
@@ -26,6 +29,10 @@ TIME_LEFT_MAX = 3600.0
 _CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.ASCII)
 _BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
 _NIL = bytes(16)
+
+#: The resources of whose split work this process has warned, and how many there may be: responses can name any.
+_warned: set[str] = set()
+_WARNED_MAX = 1000
 
 #: The current context, for each thread and each asyncio task.
 active: ContextVar[Context | None] = ContextVar("pactum", default=None)
@@ -85,6 +92,9 @@ class Context:
         self._enlisted_work: set[LocalWork] = set()
         #: Why the transaction must abort.
         self._failure: Failure | None = None
+        #: The resources in which two processes have worked, and whether the transaction then aborts.
+        self._split: list[str] = []
+        self._refuses_split = False
 
     @classmethod
     def parse(cls, header: str) -> Context:
@@ -109,6 +119,16 @@ class Context:
     def time_left(self) -> float:
         """Seconds until the transaction is aborted if it is undecided."""
         return max(0.0, self._deadline - time.monotonic())
+
+    def refuse_split_work(self) -> None:
+        """Makes the transaction abort if two processes work in one database, earlier or later.
+
+        That happens if two calls reach different processes of a service. Each then has a local transaction of its own,
+        and does not see the other's changes. Without this call the transaction may commit, and a warning is logged once
+        for each database.
+        """
+        self._refuses_split = True
+        self._judge_split()
 
     def __repr__(self) -> str:
         return f"<pactum.Context {self.id}>"
@@ -138,6 +158,7 @@ class Context:
                     self._unanswered += 1
                 else:
                     self._broken = True
+        self._judge_split()
 
     def enlisted_header(self) -> str | None:
         """The value of ``pactum-enlisted`` for the response to the call that brought this context, if it needs one."""
@@ -184,8 +205,26 @@ class Context:
     def _enlisted(self, branch: Branch) -> None:
         with self._lock:
             self._add(branch)
+        self._judge_split()
+
+    def _judge_split(self) -> None:
+        """Whether split work does harm cannot be known: an UPDATE may also be right to find no row."""
+        for resource in list(self._split):
+            problem = (
+                f"the work in {resource} is split between two local transactions, which do not see each other's "
+                "changes: two processes have worked there"
+            )
+            if resource not in _warned and len(_warned) < _WARNED_MAX:
+                _warned.add(resource)
+                log.warning("transaction %s: %s; refuse_split_work() makes such a transaction abort", self.id, problem)
+            if self._refuses_split:
+                self._fail(Failure(problem))
 
     def _add(self, branch: Branch) -> None:
+        if any(
+            known.resource == branch.resource and known.instance != branch.instance for known in self._branches.values()
+        ):
+            self._split.append(branch.resource)
         self._branches[branch.id] = branch
         self._broken |= len(self._branches) > BRANCHES_MAX
 

@@ -5,7 +5,6 @@ All blocks of `begin()` in this process share it, so that each sees what the ear
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import threading
 import time
@@ -62,9 +61,6 @@ class LocalWork:
 
     def __init__(self, database: Postgres, context: Context, threads: Threads) -> None:
         self.database, self._deadline, self._threads = database, context._deadline, threads
-        #: An advisory lock by which the processes of a service notice each other.
-        digest = hashlib.sha256(context._id.gid + database.name.encode()).digest()
-        self._key = int.from_bytes(digest[:8], "big") >> 1
         self._lock = threading.Lock()
         self._inside: set[Turn] = set()
         self._waiting: list[Turn] = []
@@ -83,8 +79,6 @@ class LocalWork:
         self.name = ""
         #: Whether the coordinator is known to have the branch of that name.
         self.is_enlisted = False
-        #: Whether no other process had work of this transaction in this database at the begin.
-        self.is_first = True
         #: Why it takes no more work.
         self.failure: Failure | None = None
 
@@ -143,7 +137,7 @@ class LocalWork:
             limits = (left * 0.9, left)
             _, gid, branch = self.name.rsplit(":", 2)
             then = sql.SQL(_BEGIN).format(self.name, f"pactum {gid} {branch}", *_milliseconds(left + _GRACE, *limits))
-            found = session.begin(self._key, then, patience or self.answer_wait)
+            found = session.begin(then, patience or self.answer_wait)
             if patience and not found.takes_writes:
                 return session.release(close=True)
             own = (found.lock_timeout, found.statement_timeout)
@@ -155,7 +149,6 @@ class LocalWork:
             if patience and isinstance(error, psycopg.OperationalError):
                 return
             raise
-        self.is_first = found.locked
         self._use(session)
 
     def replace(self, session: Session) -> None:

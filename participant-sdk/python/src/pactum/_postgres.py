@@ -177,15 +177,15 @@ class Postgres:
     def __repr__(self) -> str:
         return f"<pactum.Postgres {self.name}>"
 
-    def begin(self, transaction: Context | None = None, *, independent: bool = False) -> BranchWork:
+    def begin(self, transaction: Context | None = None) -> BranchWork:
         """Begins this database's part of a transaction, for use with ``with`` or ``async with``.
 
         The block gets a connection of psycopg: a ``Connection``, or with ``async with`` an ``AsyncConnection``. It is
         in a local transaction, which ends with the global one. So its ``commit``, ``rollback`` and ``close``
         are refused. For a part of the work that may fail, use ``with connection.transaction()``.
 
-        A further block for the same transaction continues the work of the earlier ones. It is refused if they ran in
-        another process, unless it is ``independent``: it uses no row that they change, and they none that it changes.
+        A further block for the same transaction continues the work of the earlier ones. If they ran in another
+        process, it does not see their changes: see :meth:`Context.refuse_split_work`.
 
         If this call or the block raises, the whole transaction aborts.
 
@@ -197,7 +197,7 @@ class Postgres:
             if (context := transaction or current()) is not None:
                 context._fail(Failure(str(error)))
             raise error
-        return BranchWork(self, participant, required(transaction), independent)
+        return BranchWork(self, participant, required(transaction))
 
     # ---- for the participant: these block ------------------------------------------------------
 

@@ -58,8 +58,7 @@ _SETTINGS: LiteralString = (
 
 #: The columns of `Found`.
 _LOOK: LiteralString = (
-    "SELECT pg_try_advisory_lock({}), "
-    "NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool), "
+    "SELECT NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool), "
     "extract(epoch FROM current_setting('lock_timeout')::interval)::float8, "
     "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, " + _SETTINGS
 )
@@ -85,8 +84,6 @@ class AsyncPool(Protocol):
 class Found:
     """A session before its branch."""
 
-    #: Whether it got the advisory lock.
-    locked: bool
     takes_writes: bool
     #: In seconds; 0 for no limit.
     lock_timeout: float
@@ -102,7 +99,6 @@ class Session(ABC):
     loop: asyncio.AbstractEventLoop | None = None
     guard: Guard | None = None
     _found: Found | None = None
-    _key = 0
     #: Whether the session is as it was before its branch. `None` until that was asked.
     _unchanged: bool | None = None
 
@@ -131,8 +127,8 @@ class Session(ABC):
         with limited(self.connection, seconds):
             return self._run(query)
 
-    def begin(self, key: int, then: sql.Composed, seconds: float) -> Found:
-        """Tries to take the advisory lock `key` until the release, begins a transaction, and runs `then` in it."""
+    def begin(self, then: sql.Composed, seconds: float) -> Found:
+        """Looks at the session, begins a transaction, and runs `then` in it."""
         connection = self.connection
         # No query runs in the new transaction, so that the service can still choose its isolation level.
         between: LiteralString = "; COMMIT AND CHAIN; "
@@ -140,20 +136,19 @@ class Session(ABC):
             between = "; "  # The pool has begun it.
         elif connection.autocommit:
             between = "; BEGIN; COMMIT; " + _begin_statement(connection)
-        _, row = self.run(sql.SQL(_LOOK + between).format(key) + then, seconds)
+        _, row = self.run(sql.SQL(_LOOK + between) + then, seconds)
         assert row is not None
-        self._key, self._found = key, Found(*row)
+        self._found = Found(*row)
         return self._found
 
     def take_over(self, other: Session) -> None:
         """Continues the work of another object for the same connection."""
-        self._key, self._found = other._key, other._found
+        self._found = other._found
 
     def leaving(self) -> sql.Composed:
         """An expression to run after the transaction. Pass its value to `left`."""
         assert self._found is not None
-        unlock: LiteralString = " AND pg_advisory_unlock({1})" if self._found.locked else ""
-        return sql.SQL(_SETTINGS + " = {0}" + unlock).format(self._found.settings, self._key)
+        return sql.SQL(_SETTINGS + " = {}").format(self._found.settings)
 
     def left(self, unchanged: bool) -> None:
         """Notes the value of `leaving`."""

@@ -27,8 +27,8 @@ impl MysqlResource {
     ///
     /// If the transaction has worked in this database before, in this process, the new branch continues that work and
     /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. While it is still
-    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate), and a warning
-    /// is logged.
+    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate). A warning is
+    /// then logged, or the transaction [aborts](Context::refuse_split_work).
     ///
     /// # Failed statements
     /// As in any transaction of MySQL, a failed statement does not end the branch: only that statement has no effect. If

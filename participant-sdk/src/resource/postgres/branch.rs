@@ -30,8 +30,8 @@ impl PostgresResource {
     ///
     /// If the transaction has worked in this database before, in this process, the new branch continues that work and
     /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. While it is still
-    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate), and a warning
-    /// is logged.
+    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate). A warning is
+    /// then logged, or the transaction [aborts](Context::refuse_split_work).
     ///
     /// # Errors
     /// See [`BranchError`]. No branch was begun.
@@ -62,7 +62,8 @@ impl PostgresResource {
 /// [`Pactum::transaction`](crate::Pactum::transaction) dropped branches are enlisted when the closure returns
 /// `Ok`, unless they were dropped in the middle of a statement.
 ///
-/// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no, but what you committed stays. For a
+/// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no. After a `ROLLBACK`, writes fail. A `COMMIT`
+/// fails if the resource is [guarded](PostgresResource::guarded); otherwise what you committed may stay. For a
 /// savepoint, use a nested transaction (`branch.begin()`). If the future of a nested begin is dropped half-way,
 /// sqlx 0.9 rolls back the whole local transaction. Drop the branch in that case; it votes no.
 #[must_use = "a branch that is dropped without enlist or leave aborts its transaction"]
