@@ -7,6 +7,8 @@ use pactum_coordinator::open_log;
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::Decision;
 use pactum_proto::v1;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use uuid::Uuid;
 
 use super::gid;
@@ -101,6 +103,18 @@ fn without_one_of_the_new_servers_the_commands_say_that_they_cannot_tell() {
     });
 }
 
+async fn console_offers_no_abort(node: &Node, gid: &str) {
+    let address = node.coordinator.admin_addr();
+    let request = format!("GET /transactions/{gid} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    let (mut socket, mut page) = (TcpStream::connect(address).await.unwrap(), String::new());
+    socket.write_all(request.as_bytes()).await.unwrap();
+    socket.read_to_string(&mut page).await.unwrap();
+    assert!(page.contains("its commit survives") && page.contains("pactum quarantine release"), "{page}");
+    for act in ["do=resolve", "do=retry"] {
+        assert!(!page.contains(act), "{act}: {page}");
+    }
+}
+
 #[test]
 fn a_coordinator_shows_a_surviving_commit_and_never_aborts_it() {
     let (scene, name) = survivor();
@@ -115,6 +129,7 @@ fn a_coordinator_shows_a_surviving_commit_and_never_aborts_it() {
             assert_exit(&output, code);
         };
         says(&["tx", "show", &gid], 0).await;
+        console_offers_no_abort(&node, &gid).await;
         // From now on the coordinator tries to close it.
         let mut participant = Participant::attach(&node, Uuid::now_v7(), &[("bank-a", false)]).await.unwrap();
         assert_eq!(inquire(&mut participant, &id, evidence.clone()).await, "quarantine");
@@ -126,6 +141,7 @@ fn a_coordinator_shows_a_surviving_commit_and_never_aborts_it() {
             let shown = ask(&node, command).await;
             assert!(!(stdout(&shown) + &stderr(&shown)).contains("tx resolve"), "{shown:?}");
         }
+        console_offers_no_abort(&node, &gid).await;
         says(&["quarantine", "list"], 0).await;
         says(&["tx", "resolve", &gid, "--reason", "it waits", "--yes"], 6).await;
         says(&["quarantine", "release", "--all", "--reason", "two were lost", "--yes"], 0).await;

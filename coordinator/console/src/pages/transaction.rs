@@ -6,8 +6,10 @@ use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header;
 use pactum_proto::v1;
+use pactum_proto::v1::act::Act as Kind;
 use serde::Deserialize;
 
+use super::acting::make_plan;
 use super::{Frame, failed, render};
 use crate::gate::Visitor;
 use crate::live::Live;
@@ -58,18 +60,27 @@ struct Act {
     name: &'static str,
     label: &'static str,
     what: &'static str,
+    /// The act on the transaction with this gid.
+    on: fn(String) -> Kind,
 }
 
 const RETRY: Act = Act {
     name: "retry",
     label: "Retry now",
     what: "try its unfinished branches now, without waiting for the next try",
+    on: |gid| Kind::Retry(v1::RetryAct { gid }),
 };
-const RESOLVE: Act = Act { name: "resolve", label: "Resolve", what: "abort it: it is not decided yet" };
+const RESOLVE: Act = Act {
+    name: "resolve",
+    label: "Resolve",
+    what: "abort it: it is not decided yet",
+    on: |gid| Kind::Resolve(v1::ResolveAct { gid }),
+};
 const FORGET: Act = Act {
     name: "forget",
     label: "Forget",
     what: "delete its heuristic outcomes, after the data has been corrected",
+    on: |gid| Kind::Forget(v1::ForgetAct { gid }),
 };
 
 fn is_unfinished(branch: &v1::BranchStatus) -> bool {
@@ -187,10 +198,32 @@ pub(super) async fn page(
         Ok(transaction) => transaction,
         Err(status) => return failed(&console, &visitor, "Transactions", &status),
     };
-    render(&Page::new(frame, &transaction, examined))
+    let mut page = Page::new(frame, &transaction, examined);
+    // A plan asks the databases, so it is made only if no coordinator is getting on with the transaction.
+    if transaction.state() == v1::TransactionState::Undecided
+        || transaction.waits_for.starts_with("an operator")
+    {
+        page.drop_refused_acts(&console, &visitor).await;
+    }
+    render(&page)
 }
 
 impl Page {
+    /// The state does not show all that forbids an act, such as a commit that may have been lost. The act's plan does.
+    async fn drop_refused_acts(&mut self, console: &Console, visitor: &Visitor) {
+        for act in std::mem::take(&mut self.acts) {
+            let asked = v1::Act { act: Some((act.on)(self.gid.clone())) };
+            let refusal = match make_plan(console, visitor, asked).await {
+                Ok(plan) => plan.refusal.map(|refusal| refusal.message),
+                Err(status) => Some(status.message().to_owned()),
+            };
+            match refusal {
+                Some(refusal) => self.advice = format!("{} is refused: {refusal}.", act.label),
+                None => self.acts.push(act),
+            }
+        }
+    }
+
     fn new(mut frame: Frame, transaction: &v1::Transaction, examined: bool) -> Self {
         let gid = show::gid(transaction.id.as_ref());
         let details = transaction.details.clone().unwrap_or_default();
