@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 import sys
 import threading
 import time
@@ -99,6 +100,66 @@ class TimeLimit(Participant):
         return {name: value for name, value in settings.items() if "timeout" not in name}
 
 
+class BranchIds(Participant):
+    """Draws the same numbers after each start."""
+
+    numbers = random.Random(7)
+
+    def draw(self) -> int:
+        return self.numbers.getrandbits(64)
+
+
+class SecondCall(Participant):
+    """Answers with the branch of the first call."""
+
+    def answer(self, header: str, path: str) -> tuple[int, str | None]:
+        for (gid, _), branch in list(self.branches.items()):
+            if gid.hex() in header:
+                return 200, self.enlisted(branch)
+        return super().answer(header, path)
+
+
+class RefusedCall(Participant):
+    """Ignores that the work could not begin."""
+
+    def answer(self, header: str, path: str) -> tuple[int, str | None]:
+        return 200, super().answer(header, path)[1]
+
+
+class AbandonedWork(Participant):
+    """Rolls it back, and does not mention it."""
+
+    def enlisted(self, branch: Branch) -> str | None:
+        return None if branch.stopped else super().enlisted(branch)
+
+
+class FoundPrepared(Participant):
+    """Takes what it has found prepared for a yes."""
+
+    found: t.Evidence | None = None
+
+    def inquire(self, id: t.TransactionId, number: int, evidence: t.Evidence) -> None:
+        self.found = evidence
+        super().inquire(id, number, evidence)
+
+    def unknown(self, asked: p.Prepare) -> p.Vote:
+        return super().unknown(asked) if self.found is None else yes(asked, self.found)
+
+
+class NoStaysNo(Participant):
+    """Replaces its vote when it finds the branch prepared."""
+
+    def inquire(self, id: t.TransactionId, number: int, evidence: t.Evidence) -> None:
+        if branch := self.branches.get((id.gid, number)):
+            branch.vote = p.Vote(id=id, branch=branch.wire, commit=evidence)
+        super().inquire(id, number, evidence)
+
+
+class OtherCluster(Participant):
+    def prefix(self) -> str:
+        return super().prefix().removesuffix(":")
+
+
 # ---- headers -----------------------------------------------------------------------------------
 
 
@@ -157,6 +218,27 @@ class FailedTransaction(Participant):
 class EndedTransaction(Participant):
     def is_same(self, connection: psycopg.Connection[Any], name: str) -> bool:
         return True
+
+
+class FailedPrepare(Participant):
+    """Takes "the name is in use" for a repetition."""
+
+    def prepare_transaction(self, connection: psycopg.Connection[Any], name: str) -> t.Evidence:
+        try:
+            return super().prepare_transaction(connection, name)
+        except psycopg.errors.DuplicateObject:
+            return INVENTED
+
+
+class LostSession(EndedTransaction):
+    """Connects again, as some drivers do, and prepares an empty transaction."""
+
+    def prepare_transaction(self, connection: psycopg.Connection[Any], name: str) -> t.Evidence:
+        try:
+            return super().prepare_transaction(connection, name)
+        except psycopg.Error:
+            with psycopg.connect(self.url) as again:
+                return super().prepare_transaction(again, name)
 
 
 class Execution(Participant):

@@ -2,7 +2,7 @@
 and follows docs/protocol.md line by line. `broken.py` starts it.
 
 `POST /buy` does work in the transaction of the header `pactum-context`. In `POST /fail` a statement fails, and the
-service does not notice. `POST /end` commits in the middle.
+service does not notice. `POST /end` commits in the middle. `POST /abandon` does not hand its work over.
 """
 
 from __future__ import annotations
@@ -149,10 +149,13 @@ class Participant:
 
     def begin(self, id: t.TransactionId) -> Branch:
         """Enlists a branch. It is known before, because Prepare may come first."""
-        branch = Branch(id, t.Branch(id=random.getrandbits(64), resource=self.name, instance=self.instance))
+        branch = Branch(id, t.Branch(id=self.draw(), resource=self.name, instance=self.instance))
         self.branches[id.gid, branch.wire.id] = branch
         self.enlist(branch)
         return branch
+
+    def draw(self) -> int:
+        return secrets.randbits(64)
 
     def enlist(self, branch: Branch) -> None:
         call, answer = random.getrandbits(63), queue.SimpleQueue[p.EnlistAnswer]()
@@ -186,6 +189,8 @@ class Participant:
         except BaseException:
             self.failed(branch)
             raise
+        if path == "/abandon":
+            return self.abandoned(branch)
         with branch.lock:
             branch.done = not branch.stopped
         if not branch.done:
@@ -195,6 +200,9 @@ class Participant:
     def failed(self, branch: Branch) -> None:
         branch.stopped = True
         branch.roll_back()
+
+    def abandoned(self, branch: Branch) -> None:
+        self.failed(branch)
 
     # ---- the vote ------------------------------------------------------------------------------
 
@@ -317,20 +325,24 @@ class Participant:
                     self.inquire(id, number, evidence)
 
     def undecided(self) -> Iterator[tuple[t.TransactionId, int, t.Evidence]]:
-        """What is prepared, and not new; and what is not prepared any more, although there was no decision."""
+        """What is prepared without a recent yes; and what is not prepared any more, although there was no decision."""
         known = dict(self.branches)
         for (_, number), branch in known.items():
             if branch.evidence is not None and not branch.outcome and time.monotonic() - branch.changed > 2:
                 yield branch.id, number, branch.evidence
         with self.database() as connection:
             query = "SELECT gid, transaction::text FROM pg_prepared_xacts WHERE starts_with(gid, %s)"
-            rows = connection.execute(query, [f"pactum:{self.cluster or '?'}:"]).fetchall()
+            rows = connection.execute(query, [self.prefix()]).fetchall()
             anchor = place(connection, "pg_current_wal_flush_lsn()")
         for name, xid in rows:
             incarnation, gid, number = name.split(":")[2:]
-            if (bytes.fromhex(gid), int(number, 16)) not in known:
+            held = known.get((bytes.fromhex(gid), int(number, 16)))
+            if held is None or (held.vote is not None and held.evidence is None):
                 id = t.TransactionId(incarnation=bytes.fromhex(incarnation), gid=bytes.fromhex(gid))
                 yield id, int(number, 16), t.Evidence(execution=xid, anchor=anchor)
+
+    def prefix(self) -> str:
+        return f"pactum:{self.cluster or '?'}:"
 
     def inquire(self, id: t.TransactionId, number: int, evidence: t.Evidence) -> None:
         attached = [stream for stream in self.streams.values() if stream.incarnation]

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use crate::bank::{self, Entry};
 
 /// Serves `POST /KEY`, which changes an account. With the key `fail` a statement fails, and the error is ignored. With
-/// `end` the local transaction is committed in the middle.
+/// `end` the local transaction is committed in the middle. With `abandon` the branch is dropped without `enlist`.
 pub(crate) async fn serve(listener: TcpListener, resource: PostgresResource) -> anyhow::Result<()> {
     let router = Router::new()
         .route("/{key}", post(change))
@@ -36,6 +36,9 @@ async fn change(
         if key == "end" {
             sqlx::raw_sql("commit; begin").execute(&mut *branch).await?;
             bank::apply(&mut branch, &Entry::new(&key, "0", 1)).await?;
+        }
+        if key == "abandon" {
+            return Ok(());
         }
         Ok::<_, anyhow::Error>(branch.enlist().await?)
     };

@@ -43,11 +43,17 @@ fn work(port: u16, path: &str) -> String {
     format!(r#"curl -si -X POST -H "pactum-context: $PACTUM_CONTEXT" 127.0.0.1:{port}/{path}"#)
 }
 
-/// The arguments for a service with the paths `buy`, `fail` and `end`.
+/// The arguments for a service with the paths `buy`, `fail`, `end` and `abandon`.
 fn arguments(database: &str, port: u16) -> Vec<String> {
     let (buy, fail, end) = (work(port, "buy"), work(port, "fail"), work(port, "end"));
-    let pairs =
-        [("--database", database), ("--work", &buy), ("--failing-work", &fail), ("--ending-work", &end)];
+    let abandon = work(port, "abandon");
+    let pairs = [
+        ("--database", database),
+        ("--work", &buy),
+        ("--failing-work", &fail),
+        ("--ending-work", &end),
+        ("--abandoned-work", &abandon),
+    ];
     pairs.into_iter().flat_map(|(name, value)| [name.to_owned(), value.to_owned()]).collect()
 }
 
@@ -105,7 +111,7 @@ fn words(command: &str) -> Vec<String> {
     output.split_terminator('\0').map(str::to_owned).collect()
 }
 
-/// Two more paths for the service of the manual.
+/// More paths for the service of the manual.
 const MORE_WORK: &str = r#"
 @app.post("/fail")
 def fail():
@@ -122,6 +128,16 @@ def end():
     with shop.begin() as connection:
         connection.execute("COMMIT; BEGIN")
     return "done"
+
+
+@app.post("/abandon")
+def abandon():
+    try:
+        with shop.begin() as connection:
+            connection.execute("INSERT INTO orders VALUES ('lamp')")
+            raise LookupError
+    except LookupError:
+        return "done"
 
 
 app.run("#;
@@ -150,6 +166,8 @@ async fn the_python_sdk_keeps_all_rules() {
         work(port, "fail"),
         "--ending-work".into(),
         work(port, "end"),
+        "--abandoned-work".into(),
+        work(port, "abandon"),
     ]);
     arguments.extend(["--patience".into(), LONG.into(), "--".into()]);
     arguments.extend([python, service].map(|path| path.to_str().unwrap().to_owned()));

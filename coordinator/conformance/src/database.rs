@@ -196,6 +196,14 @@ impl Database {
         rows.iter().map(|row| row.try_get(0)).collect()
     }
 
+    /// Ends the sessions that have written and have this name. Returns whether there was one, when all are gone.
+    pub(crate) async fn terminate(&self, name: &str) -> Result<bool, sqlx::Error> {
+        let query = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity \
+                     WHERE datname = current_database() AND application_name = $1 AND backend_xid IS NOT NULL";
+        let ended: Vec<bool> = sqlx::query_scalar(query).bind(name).fetch_all(&self.pool).await?;
+        Ok(!ended.is_empty() && ended.into_iter().all(|ended| ended))
+    }
+
     /// The 64-bit xid of a transaction that has not ended, from its lower half.
     pub(crate) async fn full_xid(&self, low: u32) -> Result<u64, sqlx::Error> {
         let query = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint";

@@ -27,6 +27,9 @@ pub struct Conformance {
     /// The same for work that commits the local transaction itself, and then goes on in a new one
     #[arg(long, value_name = "COMMAND")]
     pub(crate) ending_work: Option<String>,
+    /// The same for work that writes in a branch and never hands it over, while the service answers with success
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) abandoned_work: Option<String>,
     /// URL of the participant's PostgreSQL database. Many rules cannot be checked without it
     #[arg(long, value_name = "URL", env = "PACTUM_CONFORMANCE_DATABASE", hide_env_values = true)]
     pub(crate) database: Option<String>,

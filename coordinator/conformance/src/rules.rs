@@ -1,8 +1,10 @@
-//! All rules, in the order in which they are checked. There is one file for each section of `docs/protocol.md`.
+//! All rules, in the order in which they are checked. Each file is about a part of `docs/protocol.md`.
 
+mod calls;
 mod connect;
 mod context;
 mod end;
+mod found;
 mod prepare;
 mod recover;
 mod repeat;
@@ -43,6 +45,8 @@ pub(crate) enum Needs {
     FailingWork,
     /// `--ending-work`.
     EndingWork,
+    /// `--abandoned-work`.
+    AbandonedWork,
 }
 
 impl Needs {
@@ -53,6 +57,7 @@ impl Needs {
             Self::Database => Some("--database"),
             Self::FailingWork => Some("--failing-work"),
             Self::EndingWork => Some("--ending-work"),
+            Self::AbandonedWork => Some("--abandoned-work"),
         }
     }
 
@@ -63,15 +68,26 @@ impl Needs {
             Self::Database => stage.database.is_some(),
             Self::FailingWork => stage.failing_work.is_some(),
             Self::EndingWork => stage.ending_work.is_some(),
+            Self::AbandonedWork => stage.abandoned_work.is_some(),
         }
     }
 }
 
 /// All rules.
 pub(crate) fn all() -> impl Iterator<Item = &'static Rule> {
-    [work::RULES, context::RULES, prepare::RULES, end::RULES, repeat::RULES, recover::RULES, connect::RULES]
-        .into_iter()
-        .flatten()
+    [
+        work::RULES,
+        calls::RULES,
+        found::RULES,
+        context::RULES,
+        prepare::RULES,
+        end::RULES,
+        repeat::RULES,
+        recover::RULES,
+        connect::RULES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The names of all rules.

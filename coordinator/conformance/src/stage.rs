@@ -32,6 +32,7 @@ pub(crate) struct Stage {
     pub(crate) work: String,
     pub(crate) failing_work: Option<String>,
     pub(crate) ending_work: Option<String>,
+    pub(crate) abandoned_work: Option<String>,
     program: Vec<OsString>,
     running: tokio::sync::Mutex<Option<Running>>,
     /// The transactions of the current rule, with their branches that have not ended.
@@ -63,7 +64,7 @@ pub(crate) const POLL: Duration = Duration::from_millis(20);
 
 impl Stage {
     pub(crate) fn new(cluster: Cluster, database: Option<Database>, options: Conformance) -> Self {
-        let Conformance { work, failing_work, ending_work, program, patience, .. } = options;
+        let Conformance { work, failing_work, ending_work, abandoned_work, program, patience, .. } = options;
         Self {
             cluster,
             database,
@@ -72,6 +73,7 @@ impl Stage {
             work: work.unwrap_or_default(),
             failing_work,
             ending_work,
+            abandoned_work,
             program,
             running: tokio::sync::Mutex::default(),
             open: Mutex::default(),

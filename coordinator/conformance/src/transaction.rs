@@ -142,6 +142,18 @@ impl<'a> Transaction<'a> {
         Ok(PreparedName { cluster, id: self.id, branch: BranchId::new(branch.id) })
     }
 
+    /// The name that the session of a branch's work must have.
+    pub(crate) fn application_name(&self, branch: &v1::Branch) -> String {
+        format!("pactum {} {}", self.id.gid.as_uuid().simple(), BranchId::new(branch.id))
+    }
+
+    /// Prepares an empty transaction as another process of the service would, with its role. Returns the xid.
+    pub(crate) async fn prepare_elsewhere(&self, name: &PreparedName) -> Checked<String> {
+        let xid = self.stage.database()?.prepare(&self.stage.habits().await?.owner, name).await?;
+        self.did(format!("another process prepares transaction {xid} as {name}"));
+        Ok(xid)
+    }
+
     // ---- messages ------------------------------------------------------------------------------
 
     /// Waits for the first message about this transaction from `from` on that `pick` takes. Returns the number of the

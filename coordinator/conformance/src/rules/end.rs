@@ -131,13 +131,9 @@ async fn abort(stage: &Stage) -> Checked {
 
 /// Prepares a branch as another process of the service would, with the names and the role that it uses.
 async fn foreign(transaction: &Transaction<'_>) -> Checked<(v1::Branch, v1::Evidence)> {
-    let stage = transaction.stage;
-    let owner = &stage.habits().await?.owner;
     let branch = transaction.foreign_branch().await?;
-    let name = transaction.name(&branch)?;
-    let xid = stage.database()?.prepare(owner, &name).await?;
-    transaction.did(format!("another process prepares transaction {xid} as {name}"));
-    Ok((branch, evidence(stage, xid).await?))
+    let xid = transaction.prepare_elsewhere(&transaction.name(&branch)?).await?;
+    Ok((branch, evidence(transaction.stage, xid).await?))
 }
 
 /// Evidence of a transaction on this server.

@@ -3,7 +3,7 @@
 use super::{Needs, Rule};
 use crate::cluster::Site;
 use crate::database::Anchor;
-use crate::problem::{Checked, expect};
+use crate::problem::{Checked, Problem, expect};
 use crate::stage::Stage;
 use crate::transaction::{TIME, Transaction};
 
@@ -45,6 +45,20 @@ pub(super) const RULES: &[Rule] = &[
         section: SECTION,
         needs: Needs::EndingWork,
         check: |stage| Box::pin(ended_transaction(stage)),
+    },
+    Rule {
+        name: "failed-prepare",
+        meaning: "If PREPARE TRANSACTION fails, the vote is no, even if something is prepared under the name",
+        section: SECTION,
+        needs: Needs::Database,
+        check: |stage| Box::pin(failed_prepare(stage)),
+    },
+    Rule {
+        name: "lost-session",
+        meaning: "If the session of the work has ended before Prepare, the vote is no",
+        section: SECTION,
+        needs: Needs::Database,
+        check: |stage| Box::pin(lost_session(stage)),
     },
     Rule {
         name: "execution",
@@ -96,6 +110,27 @@ async fn is_refused(stage: &Stage, command: Option<&str>) -> Checked {
     let transaction = Transaction::begin(stage);
     transaction.run(command.unwrap_or_default(), TIME).await?;
     let branch = transaction.must_enlist().await?;
+    transaction.no(&branch).await
+}
+
+async fn failed_prepare(stage: &Stage) -> Checked {
+    // This does work too, which could wait for the locks of the branch below.
+    stage.habits().await?;
+    let transaction = Transaction::begin(stage);
+    let branch = transaction.work().await?;
+    transaction.prepare_elsewhere(&transaction.name(&branch)?).await?;
+    transaction.no(&branch).await
+}
+
+async fn lost_session(stage: &Stage) -> Checked {
+    let transaction = Transaction::begin(stage);
+    let branch = transaction.work().await?;
+    if !stage.database()?.terminate(&transaction.application_name(&branch)).await? {
+        return Err(Problem::NotChecked(
+            "the session of the work was not found by its application_name".into(),
+        ));
+    }
+    transaction.did("the session of the work is terminated");
     transaction.no(&branch).await
 }
 

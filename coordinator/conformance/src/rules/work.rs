@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use pactum_core::id::BranchId;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 use pactum_proto::v1::participant_message::Message;
@@ -16,6 +15,7 @@ use crate::problem::{Checked, Problem, broken, expect};
 use crate::stage::{POLL, Stage};
 use crate::transaction::{TIME, Transaction, vote_of};
 use crate::words;
+use crate::work::Done;
 
 const SECTION: &str = "Work";
 
@@ -140,7 +140,7 @@ async fn yes(stage: &Stage) -> Checked {
 async fn enlisted_by<T>(
     transaction: &Transaction<'_>,
     answer: impl AsyncFnOnce(usize, v1::Enlist, v1::Branch) -> Checked<T>,
-) -> Checked<T> {
+) -> Checked<(Done, T)> {
     let stage = transaction.stage;
     stage.cluster.shared().hold(transaction.id.gid);
     let start = stage.journal().len();
@@ -156,8 +156,7 @@ async fn enlisted_by<T>(
         answer(next, enlist, branch).await
     };
     let (done, answered) = tokio::join!(transaction.run(&stage.work, TIME), answered);
-    done?;
-    answered
+    Ok((done?, answered?))
 }
 
 async fn early_prepare(stage: &Stage) -> Checked {
@@ -170,15 +169,15 @@ async fn early_prepare(stage: &Stage) -> Checked {
         transaction.send(Site::First, &branch, ToParticipant::EnlistAnswer(answer)).await?;
         Ok((branch, vote))
     });
-    let (branch, first) = early.await?;
+    let (_, (branch, first)) = early.await?;
     let second = transaction.prepare(&branch).await?;
     let changed = matches!(first, Some(Vote::Abort(_))) && !matches!(second, Vote::Abort(_));
     expect(!changed, "a no, as before the answer to Enlist", words::vote(&second))
 }
 
-async fn refused_enlist(stage: &Stage) -> Checked {
-    let transaction = Transaction::begin(stage);
-    let refused = enlisted_by(&transaction, async |_, enlist, branch| {
+/// Does the work, and answers Enlist with an error.
+pub(super) async fn refuse_enlist(transaction: &Transaction<'_>) -> Checked<(Done, v1::Branch)> {
+    let refused = enlisted_by(transaction, async |_, enlist, branch| {
         let error = v1::CallError {
             code: tonic::Code::Aborted.into(),
             message: "the transaction has ended".into(),
@@ -188,7 +187,12 @@ async fn refused_enlist(stage: &Stage) -> Checked {
         transaction.send(Site::First, &branch, ToParticipant::EnlistAnswer(answer)).await?;
         Ok(branch)
     });
-    let branch = refused.await?;
+    refused.await
+}
+
+async fn refused_enlist(stage: &Stage) -> Checked {
+    let transaction = Transaction::begin(stage);
+    let (_, branch) = refuse_enlist(&transaction).await?;
     transaction.no(&branch).await
 }
 
@@ -242,7 +246,7 @@ async fn unknown_operation(stage: &Stage) -> Checked {
 async fn application_name(stage: &Stage) -> Checked {
     let transaction = Transaction::begin(stage);
     let branch = transaction.work().await?;
-    let expected = format!("pactum {} {}", transaction.id.gid.as_uuid().simple(), BranchId::new(branch.id));
+    let expected = transaction.application_name(&branch);
     let names = stage.database()?.application_names().await?;
     let seen = format!("the sessions of this database have the names {names:?}");
     expect(names.contains(&expected), format!("a session with the application_name {expected:?}"), seen)
