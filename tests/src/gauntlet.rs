@@ -1,5 +1,5 @@
 //! The gauntlet: kills, stops and disconnects real processes, PostgreSQL and MariaDB servers while applications make transfers,
-//! and then compares the books.
+//! and then compares the books. Some transfers have a flaw (`work`), and must be refused.
 //!
 //! ```text
 //! cargo run -p pactum-tests --bin gauntlet -- --seed 7 -o json
@@ -36,6 +36,7 @@ mod stage;
 mod status;
 mod tally;
 mod targets;
+mod work;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -233,6 +234,7 @@ async fn follow(stage: &Stage, mut end: End) -> anyhow::Result<()> {
             journals.read_on(&application.directory)?;
         }
         stage.tally.lock().committed = journals.committed;
+        stage.tally.lock().refusals.clone_from(&journals.refusals);
         let counters = stage.tally.lock().counters(journals.begun, journals.committed);
         if told.elapsed() >= PROGRESS {
             told = Instant::now();

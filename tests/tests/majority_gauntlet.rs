@@ -1,5 +1,5 @@
 //! The gauntlet with the log on three servers, of which one at a time is killed, paused, cut off, or replaced by an empty
-//! one.
+//! one. Meanwhile one coordinator reaches another of them at two addresses (B16).
 
 use pactum_tests::gauntlet::Outcome;
 

@@ -7,6 +7,7 @@
 //! Faults wait for commits. By the clock alone they would come faster than a slow machine restarts its processes, and
 //! hardly a transaction would get as far as its decision.
 
+mod addresses;
 mod log_servers;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,6 +114,7 @@ pub(crate) async fn run(stage: &Arc<Stage>, seed: u64, stop: watch::Receiver<boo
     tasks.spawn(Arc::clone(&attack).pauses(dice.fork(3)));
     tasks.spawn(Arc::clone(&attack).servers(dice.fork(4)));
     tasks.spawn(Arc::clone(&attack).links(dice.fork(5)));
+    tasks.spawn(Arc::clone(&attack).bank_addresses(dice.fork(7)));
     if has_calm {
         tasks.spawn(Arc::clone(&attack).log_servers(dice.fork(6)));
     }

@@ -5,6 +5,7 @@
 
 mod answers;
 mod books;
+mod flaws;
 mod legs;
 mod order;
 mod register;
@@ -107,6 +108,7 @@ impl View<'_> {
 pub(crate) fn check(history: &History) -> Vec<String> {
     let mut view = View { lines: history.lines(), history, found: Vec::new() };
     legs::check(&mut view);
+    flaws::check(&mut view);
     books::check(&mut view);
     answers::check(&mut view);
     register::check(&mut view);

@@ -5,13 +5,15 @@
 //!
 //! ```text
 //! B KEY i|s BANK ACCOUNT AMOUNT BANK ACCOUNT AMOUNT   a transfer begins: interactive, or one-shot
+//! F KEY FLAW                                          it has this flaw, and must be refused
 //! C KEY INCARNATION GID BRANCH,…|-                    the application is about to request the commit
 //! A KEY c|a|e|u INCARNATION|- GID|- TIME TEXT         the answer: committed, aborted,
 //!                                                     an error that says it did not happen, unknown
+//! R KEY KIND                                          it was refused for its flaw
 //! Q KEY c|a|u                                         the answer to a later question
 //! ```
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -21,6 +23,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use pactum::{Branch, TransactionId};
 
 use super::ledger::Leg;
+use super::work::Flaw;
 
 /// The file's name, inside the application's directory.
 const NAME: &str = "journal";
@@ -73,6 +76,8 @@ pub(crate) struct Transfer {
     pub(crate) shape: Shape,
     /// The index of a bank, and what to change there. One leg at each of two banks.
     pub(crate) legs: Vec<(usize, Leg)>,
+    /// Why it must be refused.
+    pub(crate) flaw: Option<Flaw>,
     /// The transaction, as far as the application knew it.
     pub(crate) id: Option<TransactionId>,
     /// The branches that the request to commit named.
@@ -95,6 +100,7 @@ impl Transfer {
             key,
             shape,
             legs,
+            flaw: None,
             id: None,
             branches: Vec::new(),
             // A one-shot transaction is itself a request to commit.
@@ -132,6 +138,14 @@ impl Journal {
             .map(|(bank, leg)| format!("{bank} {} {}", leg.account, leg.amount))
             .collect();
         self.write(&format!("B {} {shape} {}", transfer.key, legs.join(" ")));
+        if let Some(flaw) = transfer.flaw {
+            self.write(&format!("F {} {}", transfer.key, flaw.name()));
+        }
+    }
+
+    /// `kind` names the sort of application, the way and the flaw.
+    pub(crate) fn refused(&self, key: &str, kind: &str) {
+        self.write(&format!("R {key} {kind}"));
     }
 
     pub(crate) fn asked(&self, key: &str, id: TransactionId, branches: &[Branch]) {
@@ -163,6 +177,8 @@ pub(crate) struct Follower {
     pub(crate) begun: u64,
     /// Those whose application was told so.
     pub(crate) committed: u64,
+    /// Those that were refused for their flaw, by kind.
+    pub(crate) refusals: BTreeMap<String, u64>,
     /// How many bytes of each journal are counted.
     positions: HashMap<PathBuf, u64>,
 }
@@ -180,10 +196,11 @@ impl Follower {
         for line in new.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
             *position += line.len() as u64;
             let line = String::from_utf8_lossy(line);
-            let mut words = line.split(' ');
-            match (words.next(), words.nth(1).and_then(Told::read)) {
+            let mut words = line.trim_end().split(' ');
+            match (words.next(), words.nth(1)) {
                 (Some("B"), _) => self.begun += 1,
-                (Some("A"), Some(Told::Committed)) => self.committed += 1,
+                (Some("A"), Some(told)) if Told::read(told) == Some(Told::Committed) => self.committed += 1,
+                (Some("R"), Some(kind)) => *self.refusals.entry(kind.to_owned()).or_default() += 1,
                 _ => {}
             }
         }
@@ -241,6 +258,8 @@ fn parse(text: &str) -> anyhow::Result<Vec<Transfer>> {
                 transfer.told_at = word()?.parse().map_err(|_bad| malformed())?;
                 word()?.clone_into(&mut transfer.text);
             }
+            "F" => transfer.flaw = Some(Flaw::parse(word()?).ok_or_else(malformed)?),
+            "R" => {}
             "Q" => transfer.told_later.push(Told::read(word()?).ok_or_else(malformed)?),
             _ => return Err(malformed()),
         }
@@ -267,6 +286,7 @@ mod tests {
             incarnation: pactum::Incarnation::from_uuid(uuid),
             gid: pactum::Gid::from_uuid(uuid),
         };
+        let transfer = Transfer { flaw: Some(Flaw::Deferred), ..transfer };
         journal.begun(&transfer);
         journal.asked("a-1", id, &[]);
         journal.answered("a-1", Told::Unknown, Some(id), "nobody\nanswered");
@@ -278,6 +298,7 @@ mod tests {
         let read = parse(&text).unwrap();
         assert_eq!(read.len(), 2);
         assert_eq!(read[0].legs, transfer.legs);
+        assert_eq!((read[0].flaw, read[1].flaw), (transfer.flaw, None));
         assert_eq!((read[0].id, read[0].told), (Some(id), Some(Told::Unknown)));
         assert_eq!((read[0].asked, &*read[0].text), (true, "nobody answered"));
         assert!(read[0].told_at > 0);

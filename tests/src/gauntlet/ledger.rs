@@ -21,14 +21,11 @@ pub(crate) const ACCOUNTS: i32 = 4000;
 pub(crate) const POPULAR: i32 = 40;
 /// The first balance of each account.
 pub(crate) const OPENING: i64 = 1_000_000;
-/// The one-shot operation that moves money.
-pub(crate) const MOVE: &str = "move";
-/// The one-shot operation that moves money and then votes no.
-pub(crate) const REFUSE: &str = "refuse";
 
 const SCHEMA: &str = "
     create table accounts (id int primary key, balance bigint not null, turns bigint not null) with (fillfactor = 50);
     create table ledger (key text not null, account int not null, turn bigint not null, amount bigint not null);
+    create table once (id int unique deferrable initially deferred);
     insert into accounts select id, 1000000, 0 from generate_series(0, 3999) id;
 ";
 
@@ -109,10 +106,13 @@ impl Books {
     }
 
     /// Makes the schema in an empty database.
-    pub(crate) async fn create(&self) -> Result<(), sqlx::Error> {
+    pub(crate) async fn create(&self) -> anyhow::Result<()> {
         match self {
-            Self::Postgres(pool) => sqlx::raw_sql(SCHEMA).execute(pool).await.map(drop),
-            Self::Mariadb(pool) => mariadb::create(pool).await,
+            Self::Postgres(pool) => {
+                sqlx::raw_sql(SCHEMA).execute(pool).await?;
+                Ok(pactum::Lease::install(pool).await?)
+            }
+            Self::Mariadb(pool) => Ok(mariadb::create(pool).await?),
         }
     }
 

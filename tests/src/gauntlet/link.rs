@@ -104,6 +104,18 @@ impl Link {
         self.state.target.send_replace(target);
     }
 
+    /// Sets the address behind the link, and closes all connections. Returns the address before.
+    pub(crate) fn switch_to(&self, target: Option<SocketAddr>) -> Option<SocketAddr> {
+        let before = self.state.target.send_replace(target);
+        self.state.sky.send_modify(|sky| sky.cuts += 1);
+        before
+    }
+
+    /// How many connections it has accepted.
+    pub(crate) fn connections(&self) -> u64 {
+        self.state.connections.load(Ordering::Relaxed)
+    }
+
     /// Sets the weather for this percentage of the connections, chosen by their numbers.
     pub(crate) fn set(&self, weather: Weather, percent: u64) {
         self.state.sky.send_modify(|sky| (sky.weather, sky.percent) = (weather, percent));
@@ -120,6 +132,8 @@ impl Link {
 
 /// Serves a connection, if there is an address behind the link.
 fn connect(client: TcpStream, state: &State) -> impl Future<Output = ()> + use<> {
+    // Before the target, so that a connection to an earlier one is closed by the cut that follows the change.
+    let cuts = state.sky.borrow().cuts;
     let target = *state.target.borrow();
     // Distributes the numbers of connections evenly over 0 to 99.
     let luck = state.connections.fetch_add(1, Ordering::Relaxed).wrapping_mul(61) % 100;
@@ -129,7 +143,7 @@ fn connect(client: TcpStream, state: &State) -> impl Future<Output = ()> + use<>
         let Ok(server) = TcpStream::connect(target).await else { return };
         drop(client.set_nodelay(true));
         drop(server.set_nodelay(true));
-        serve(client, server, Conditions { sky, luck }).await;
+        serve(client, server, Conditions { sky, luck }, cuts).await;
     }
 }
 
@@ -160,11 +174,10 @@ impl Conditions {
 }
 
 /// Forwards both directions until one ends or the connection is cut.
-async fn serve(client: TcpStream, server: TcpStream, conditions: Conditions) {
+async fn serve(client: TcpStream, server: TcpStream, conditions: Conditions, cuts: u64) {
     let ((mut client_reads, mut client_writes), (mut server_reads, mut server_writes)) =
         (client.into_split(), server.into_split());
     let (mut cut, mut half_open) = (conditions.clone(), conditions.clone());
-    let cuts = cut.sky.borrow().cuts;
     let carried = async {
         let is_half_open = tokio::select! {
             biased;

@@ -26,6 +26,8 @@ pub(crate) struct Report {
     pub(crate) transactions: usize,
     pub(crate) committed: usize,
     pub(crate) aborted: usize,
+    /// Transfers that were refused for their flaw, by the sort of application, the way and the flaw.
+    pub(crate) refusals: std::collections::BTreeMap<String, u64>,
     /// SIGKILLs of coordinators, banks and applications.
     pub(crate) kills: u64,
     /// Kills of processes with a transaction between its first Prepare and its last acknowledgement, by crash point.
@@ -50,6 +52,10 @@ pub(crate) struct Report {
     /// SIGSTOPs longer than the lease.
     pub(crate) pauses: u64,
     pub(crate) network_faults: u64,
+    /// Wrong addresses of a bank's server at which a process has connected.
+    pub(crate) wrong_bank_addresses: u64,
+    /// The same for the log's servers.
+    pub(crate) wrong_log_addresses: u64,
     /// Commits and submits without a definite answer.
     pub(crate) unknown_answers: usize,
     /// Transfers whose application was killed before it was answered.
@@ -85,6 +91,7 @@ impl Report {
             transactions: audit.transfers,
             committed: audit.committed,
             aborted: audit.aborted,
+            refusals: counts.refusals.clone(),
             kills: counts.kills,
             kills_mid_commit: counts.kills_mid_commit.clone(),
             kills_at: counts.kills_at.clone(),
@@ -97,6 +104,8 @@ impl Report {
             longest_return_ms: audit.pauses.longest_return,
             pauses: counts.pauses,
             network_faults: counts.network_faults,
+            wrong_bank_addresses: counts.wrong_bank_addresses,
+            wrong_log_addresses: counts.wrong_log_addresses,
             unknown_answers: audit.unknown_answers,
             unheard: audit.unheard,
             refused: audit.refused,

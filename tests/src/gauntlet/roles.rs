@@ -14,6 +14,7 @@ mod application;
 mod bank;
 mod coordinator;
 mod service;
+mod teller;
 mod throttle;
 
 use std::io::{BufRead, Write};

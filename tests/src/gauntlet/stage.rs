@@ -15,7 +15,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -43,6 +43,21 @@ const SERVICES: u64 = 2;
 const AT_ONCE: usize = if cfg!(debug_assertions) { 3 } else { 12 };
 /// The limit for all processes to start on a busy machine.
 const START_MAX: Duration = Duration::from_mins(5);
+
+/// Makes an empty database, and returns its URL.
+///
+/// All servers get a role with the same password, so that the login does not stop a process with a wrong address. It has
+/// the secret of the first server's superuser, which is much cheaper to check than one that PostgreSQL makes.
+fn create_database(server: &PostgresServer, name: &str) -> Result<String, ServerError> {
+    static FIRST: OnceLock<(String, String)> = OnceLock::new();
+    let url = server.create_database(name)?;
+    let password = url.split([':', '@']).nth(2).unwrap_or_default().to_owned();
+    let secret = server.psql(name, "select rolpassword from pg_authid where rolname = current_user")?;
+    let (password, secret) = FIRST.get_or_init(|| (password, secret));
+    let role = format!("create role gauntlet superuser login password '{secret}'");
+    server.psql(name, &format!("do $role$ begin {role}; exception when duplicate_object then end $role$"))?;
+    Ok(format!("postgres://gauntlet:{password}@127.0.0.1:{}/{name}", server.port()))
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
@@ -99,7 +114,7 @@ impl Daemon {
 
     fn database(&self, name: &str) -> Result<String, ServerError> {
         match self {
-            Self::Postgres(server) => server.create_database(name),
+            Self::Postgres(server) => create_database(server, name),
             // It was made at the start.
             Self::Mariadb(server) => Ok(server.url("bank_a")),
         }
@@ -134,9 +149,10 @@ impl Server {
         Ok(Self { name, daemon: Arc::new(Daemon::Mariadb(server)), crashing: Arc::default() })
     }
 
-    async fn database(&self, name: &'static str) -> anyhow::Result<String> {
-        let daemon = Arc::clone(&self.daemon);
-        Ok(tokio::task::spawn_blocking(move || daemon.database(name)).await??)
+    /// Makes an empty database, and returns its URL.
+    pub(crate) async fn database(&self, name: &str) -> anyhow::Result<String> {
+        let (daemon, name) = (Arc::clone(&self.daemon), name.replace('-', "_"));
+        Ok(tokio::task::spawn_blocking(move || daemon.database(&name)).await??)
     }
 
     /// Does something to a PostgreSQL server, in a thread where it may block.
@@ -149,7 +165,7 @@ impl Server {
         done.context(self.name)
     }
 
-    fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         ([127, 0, 0, 1], self.daemon.port()).into()
     }
 
@@ -200,7 +216,24 @@ impl Servers {
         for name in &BANKS[IN_POSTGRES..] {
             all.push(Server::start_mariadb(name).await?);
         }
-        Self::with(logs.len(), all).await
+        let servers = Self::with(logs.len(), all).await?;
+        for (place, name) in BANKS.iter().enumerate() {
+            if let Some(other) = servers.instead_of(place) {
+                other.database(name).await?;
+                // So no process registers it. A coordinator would send that process's decisions to no other database.
+                let close = format!(
+                    "alter database {} set default_transaction_read_only = on",
+                    name.replace('-', "_")
+                );
+                other.with(move |server| server.psql("postgres", &close).map(drop)).await?;
+            }
+        }
+        Ok(servers)
+    }
+
+    /// The server to which a wrong address of this bank leads. There is no second one of MariaDB.
+    fn instead_of(&self, bank: usize) -> Option<&Server> {
+        (bank < IN_POSTGRES).then(|| &self.banks[(bank + 1) % IN_POSTGRES])
     }
 
     /// The first `logs` are for the log.
@@ -211,7 +244,7 @@ impl Servers {
             log_urls.push(server.database(majority::DATABASE).await?);
         }
         for server in &banks {
-            let url = server.database("bank").await?;
+            let url = server.database(server.name).await?;
             let book = Books::open(&url)?;
             book.create().await?;
             bank_urls.push(url);
@@ -248,6 +281,8 @@ pub(crate) struct Stage {
     pub(crate) fronts: Vec<Arc<Link>>,
     /// Between participants and their databases.
     pub(crate) links: Vec<Arc<Link>>,
+    /// Those of them that can lead to another server, with its address.
+    pub(crate) detours: Vec<(Arc<Link>, SocketAddr)>,
     /// Between coordinators and the log, for each of its servers.
     pub(crate) log_links: Vec<Vec<Arc<Link>>>,
     pub(crate) servers: Servers,
@@ -264,7 +299,8 @@ impl Stage {
         let (directory, temporary) = directory(keep)?;
         let tally = Arc::new(Tally::listing(&directory.join("faults"))?);
         let servers = Servers::start_mixed(logs, SETTINGS).await?;
-        let (mut fronts, mut links, mut log_links) = (Vec::new(), Vec::new(), vec![Vec::new(); logs.len()]);
+        let (mut fronts, mut log_links) = (Vec::new(), vec![Vec::new(); logs.len()]);
+        let mut bank_links = vec![Vec::new(); BANKS.len()];
 
         let mut coordinator_plans = Vec::new();
         for number in 1..=COORDINATORS {
@@ -284,14 +320,11 @@ impl Stage {
             for number in 1..=PROCESSES_PER_BANK {
                 let name = format!("{bank}-{number}");
                 let front = Arc::new(Link::start(format!("applications to {name}"), None).await?);
-                let target = servers.banks[place].address();
-                let link = Link::start(format!("{name} to its database"), Some(target)).await?;
-                let database = link.lead(&servers.bank_urls[place]);
+                let database = link_to_bank(&servers, place, &name, &mut bank_links).await?;
                 let arguments = ["bank", "--name", bank, "--database", &database, "--coordinators", &urls];
                 bank_plans.push(plan(Kind::Bank, name, &directory, &arguments, &front));
                 bank_addresses.push(front.address().to_string());
                 fronts.push(front);
-                links.push(Arc::new(link));
             }
         }
 
@@ -318,11 +351,8 @@ impl Stage {
             let name = format!("service-{number}");
             let log_url = link_to_log(&servers, &name, &mut log_links).await?;
             let mut urls = Vec::new();
-            for (server, url) in servers.banks.iter().zip(&servers.bank_urls) {
-                let target = Some(server.address());
-                let link = Link::start(format!("{name} to the database of {}", server.name), target).await?;
-                urls.push(link.lead(url));
-                links.push(Arc::new(link));
+            for place in 0..BANKS.len() {
+                urls.push(link_to_bank(&servers, place, &name, &mut bank_links).await?);
             }
             let given = ["--database", &log_url, "--databases", &urls.join(",")].map(String::from);
             let number = APPLICATIONS + number;
@@ -338,7 +368,8 @@ impl Stage {
             banks,
             applications,
             fronts,
-            links,
+            detours: detours(&servers, &bank_links),
+            links: bank_links.concat(),
             log_links,
             servers,
             lost_rows: Mutex::default(),
@@ -375,6 +406,27 @@ impl Stage {
         }
         found
     }
+}
+
+/// Makes a link from a process to a bank's server, and returns the URL of the database through it.
+async fn link_to_bank(
+    servers: &Servers,
+    bank: usize,
+    name: &str,
+    links: &mut [Vec<Arc<Link>>],
+) -> anyhow::Result<String> {
+    let server = &servers.banks[bank];
+    let link =
+        Link::start(format!("{name} to the database of {}", server.name), Some(server.address())).await?;
+    let url = link.lead(&servers.bank_urls[bank]);
+    links[bank].push(Arc::new(link));
+    Ok(url)
+}
+
+fn detours(servers: &Servers, links: &[Vec<Arc<Link>>]) -> Vec<(Arc<Link>, SocketAddr)> {
+    let of_banks =
+        links.iter().enumerate().filter_map(|(bank, links)| Some((links, servers.instead_of(bank)?)));
+    of_banks.flat_map(|(links, other)| links.iter().map(|link| (Arc::clone(link), other.address()))).collect()
 }
 
 /// Makes a link from a coordinator to each of the log's servers, and returns the address of the log through them.

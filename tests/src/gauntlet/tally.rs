@@ -37,6 +37,8 @@ pub(crate) struct LogFault {
 pub(crate) struct Counts {
     /// Commits that applications were told of.
     pub(crate) committed: u64,
+    /// Transfers that were refused for their flaw, by the sort of application, the way and the flaw.
+    pub(crate) refusals: BTreeMap<String, u64>,
     /// SIGKILLs of coordinators, banks and applications.
     pub(crate) kills: u64,
     /// The same by crash point. `random`: at no crash point.
@@ -50,6 +52,10 @@ pub(crate) struct Counts {
     /// SIGSTOPs, each longer than the lease.
     pub(crate) pauses: u64,
     pub(crate) network_faults: u64,
+    /// Wrong addresses of a bank's server at which a process has connected.
+    pub(crate) wrong_bank_addresses: u64,
+    /// The same for the log's servers, if it has several.
+    pub(crate) wrong_log_addresses: u64,
     /// Faults of the log's servers, if it has several.
     pub(crate) log_faults: Vec<LogFault>,
     /// Times without other faults or their effects, each with its begin and end.
@@ -69,6 +75,8 @@ impl Counts {
         Counters::from([
             ("transactions", transactions),
             ("committed", committed),
+            ("refusals", self.refusals.values().sum()),
+            ("refusal_kinds", self.refusals.len() as u64),
             ("kills", self.kills),
             ("kills_mid_commit", self.kills_mid_commit.values().sum()),
             ("crash_points", self.kills_mid_commit.values().filter(|met| **met > 0).count() as u64),
@@ -76,6 +84,8 @@ impl Counts {
             ("mariadb_kills", self.mariadb_kills),
             ("pauses", self.pauses),
             ("network_faults", self.network_faults),
+            ("wrong_bank_addresses", self.wrong_bank_addresses),
+            ("wrong_log_addresses", self.wrong_log_addresses),
             ("server_faults", self.log_faults.len() as u64),
             ("servers_killed", servers("killed")),
             ("servers_paused", servers("paused")),

@@ -1,12 +1,14 @@
 //! Faults of the log's servers, if it has three: at any time of one only.
 //!
 //! The next one fails when the last one votes again on the transactions of all coordinators, past ones too. Until then the
-//! log cannot do without another one.
+//! log cannot do without another one. While a server is away, one coordinator also has a
+//! [wrong address](super::addresses). Not during a replacement, whose end takes longest even without that.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::future::OptionFuture;
 use pactum_postgres_server::PostgresServer;
 
 use super::{Attack, Dice};
@@ -51,6 +53,7 @@ impl Attack {
     pub(super) async fn log_servers(self: Arc<Self>, mut dice: Dice) {
         let votes = Votes::read_from(&self.stage.servers.log_urls);
         let (mut places, mut harms) = (Vec::new(), Vec::new());
+        let mut before = None;
         self.until_whole(&votes).await;
         while self.rest(dice.time(BETWEEN_MILLISECONDS)).await {
             // Each server, and each fault, once before any comes again.
@@ -65,7 +68,10 @@ impl Attack {
             let (time, name) = (dice.time(AWAY_MILLISECONDS), self.stage.servers.logs[place].name);
             self.stage.tally.list(&format!("{name} is {} for {time:?}", harm.name()));
             let from = now();
-            if let Err(error) = self.harm(place, harm, time, &mut dice).await {
+            let misled = self.log_address(place, before.replace(place), time, dice.fork(place as u64));
+            let misled = OptionFuture::from((harm != Harm::Replace).then_some(misled));
+            let (harmed, _) = tokio::join!(self.harm(place, harm, time, &mut dice), misled);
+            if let Err(error) = harmed {
                 self.stage.tally.violation(format!("{name} does not come back: {error:#}"));
                 return;
             }
@@ -123,9 +129,8 @@ impl Attack {
                 self.stage.lost_rows().extend(rows.into_iter().map(|row| Row { place, ..row }));
                 server.with(PostgresServer::wipe).await?;
                 tokio::time::sleep(time).await;
-                server
-                    .with(|server| server.restart().and_then(|()| server.create_database(DATABASE)).map(drop))
-                    .await?;
+                server.revive().await?;
+                server.database(DATABASE).await?;
                 heal(true);
                 Ok(())
             }

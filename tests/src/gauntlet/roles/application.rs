@@ -10,14 +10,15 @@ use pactum::error::Certainty;
 use pactum::{Branch, CommitError, Context, Outcome, Pactum, TransactionId};
 use tokio::task::JoinSet;
 
-use super::bank::Bank;
+use super::teller::Teller;
 use super::throttle::Throttle;
 use super::{Shared, ready};
 use crate::dice::Dice;
 use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::journal::{Journal, Shape, Told, Transfer};
-use crate::gauntlet::ledger::{self, ACCOUNTS, BANKS, Leg, MOVE, POPULAR, REFUSE};
+use crate::gauntlet::ledger::{ACCOUNTS, BANKS, Leg, POPULAR};
 use crate::gauntlet::stage::PROCESSES_PER_BANK;
+use crate::gauntlet::work::{Flaw, Way, Work};
 use crate::process::ask_bank;
 
 /// The time limit of a transaction. Mostly longer than a takeover, so that few abort because a coordinator dies.
@@ -27,6 +28,8 @@ const TIMEOUT_MILLISECONDS: std::ops::Range<u64> = 2_000..9_000;
 const GAP: Option<Duration> = if cfg!(debug_assertions) { Some(Duration::from_millis(100)) } else { None };
 /// Transfers at once, including those that wait for a process that is gone.
 const ALL_MAX: usize = if cfg!(debug_assertions) { 16 } else { 400 };
+/// One of so many transfers has a flaw.
+const FLAWED_ONE_OF: u64 = 9;
 /// The SDK's text for a commit that was requested after the deadline. If it has tried to send it, the text is another.
 const TOO_LATE: &str = "its deadline has passed";
 
@@ -45,24 +48,29 @@ pub(super) enum Banks {
     /// By the processes of the banks, at these addresses.
     Remote(Vec<Vec<SocketAddr>>),
     /// In this process.
-    Own(Vec<Bank>),
+    Own(Vec<Teller>),
 }
 
 impl Banks {
-    async fn work(&self, bank: usize, context: &Context, leg: &Leg, dice: &mut Dice) -> Result<(), String> {
+    async fn work(&self, bank: usize, context: &Context, work: &Work, dice: &mut Dice) -> Result<(), String> {
         match self {
-            Self::Remote(addresses) => ask_bank(*dice.pick(&addresses[bank]), context, &leg.text()).await,
-            Self::Own(banks) => match &banks[bank] {
-                Bank::Postgres(resource) if dice.chance(50) => {
-                    let declared = resource.at_commit(context, ledger::statement(leg)).await;
-                    declared.map_err(|error| error.to_string())
-                }
-                bank @ (Bank::Postgres(_) | Bank::Mariadb(_)) => {
-                    bank.work(context, leg).await.map_err(|error| error.to_string())
-                }
-            },
+            Self::Remote(addresses) => ask_bank(*dice.pick(&addresses[bank]), context, &work.text()).await,
+            Self::Own(banks) => banks[bank].work(context, work).await.map_err(|error| format!("{error:#}")),
         }
     }
+
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Remote(_) => "remote",
+            Self::Own(_) => "embedded",
+        }
+    }
+}
+
+/// A transfer, with the request to the bank of each leg.
+struct Order {
+    transfer: Transfer,
+    work: Vec<(usize, Work)>,
 }
 
 /// A transaction whose commit was requested.
@@ -93,6 +101,8 @@ pub(super) async fn transfer(
     let dice = Dice::new(arguments.seed);
     let throttle = Throttle::new(arguments.at_once, all_max);
     let mut transfers = JoinSet::new();
+    // In turn, so that a short run has each of them.
+    let mut flaws = Flaw::ON_WAYS.into_iter().cycle().skip(dice.fork(u64::MAX).place(Flaw::ON_WAYS.len()));
     for number in 0_u64.. {
         if let Some(gap) = GAP {
             tokio::time::sleep(gap).await;
@@ -106,8 +116,10 @@ pub(super) async fn transfer(
         let application = Arc::clone(&application);
         // Each process has another seed, and so other keys.
         let key = format!("{}-{:x}-{number}", arguments.name, arguments.seed & 0xffff_ffff);
-        let dice = dice.fork(number);
-        transfers.spawn(turn.run(async move { application.transfer(key, dice).await }));
+        let mut dice = dice.fork(number);
+        let flawed = if (number + 1).is_multiple_of(FLAWED_ONE_OF) { flaws.next() } else { None };
+        let order = draw(key, flawed, &mut dice);
+        transfers.spawn(turn.run(async move { application.transfer(&order, dice).await }));
     }
     while let Some(ended) = transfers.join_next().await {
         ended?;
@@ -117,11 +129,10 @@ pub(super) async fn transfer(
 
 impl Application {
     /// Returns whether it has committed.
-    async fn transfer(&self, key: String, mut dice: Dice) -> bool {
-        let transfer = draw(key, &mut dice);
-        let told = match transfer.shape {
-            Shape::OneShot => self.one_shot(&transfer, &mut dice).await,
-            Shape::Interactive => self.interactive(&transfer, &mut dice).await,
+    async fn transfer(&self, order: &Order, mut dice: Dice) -> bool {
+        let told = match order.transfer.shape {
+            Shape::OneShot => self.one_shot(order, &mut dice).await,
+            Shape::Interactive => self.interactive(order, &mut dice).await,
         };
         if dice.chance(3) {
             self.ask_again().await;
@@ -139,13 +150,12 @@ impl Application {
         }
     }
 
-    async fn one_shot(&self, transfer: &Transfer, dice: &mut Dice) -> Told {
-        let frozen = dice.chance(3).then(|| dice.place(2));
+    async fn one_shot(&self, order: &Order, dice: &mut Dice) -> Told {
+        let transfer = &order.transfer;
         let timeout = dice.time(TIMEOUT_MILLISECONDS);
         let mut submit = self.pactum.submit().name("transfer").label("key", &transfer.key).timeout(timeout);
-        for (place, (bank, leg)) in transfer.legs.iter().enumerate() {
-            let operation = if frozen == Some(place) { REFUSE } else { MOVE };
-            submit = submit.operation(BANKS[*bank], operation, leg.text());
+        for (bank, work) in &order.work {
+            submit = submit.operation(BANKS[*bank], work.way.name(), work.text());
         }
         self.journal.begun(transfer);
         // The SDK draws the gid itself. Any unique number is good enough for the status.
@@ -153,25 +163,24 @@ impl Application {
         self.shared.reporter.began(mark);
         let answer = submit.await;
         self.shared.reporter.ended(mark);
-        self.answered(&transfer.key, None, answer)
+        self.answered(order, None, answer)
     }
 
-    async fn interactive(&self, transfer: &Transfer, dice: &mut Dice) -> Told {
-        let key = &transfer.key;
+    async fn interactive(&self, order: &Order, dice: &mut Dice) -> Told {
+        let (transfer, key) = (&order.transfer, &order.transfer.key);
         let timeout = dice.time(TIMEOUT_MILLISECONDS);
         let tx = match self.pactum.begin().name("transfer").label("key", key).timeout(timeout).await {
             Ok(tx) => tx,
             Err(error) => {
                 self.journal.begun(transfer);
-                self.journal.answered(key, Told::Refused, None, &error.to_string());
-                return Told::Refused;
+                return self.note(order, Told::Refused, None, &error.to_string());
             }
         };
         self.journal.begun(transfer);
         let (id, context) = (tx.id(), tx.context().clone());
         let mut problem = None;
-        for (bank, leg) in &transfer.legs {
-            let asked = self.banks.work(*bank, &context, leg, dice);
+        for (bank, work) in &order.work {
+            let asked = self.banks.work(*bank, &context, work, dice);
             let answer = tokio::time::timeout(tx.time_left(), asked)
                 .await
                 .unwrap_or_else(|_late| Err("the bank does not answer".into()));
@@ -186,8 +195,7 @@ impl Application {
         if let Some(problem) = problem {
             // Even if the abort fails, the transaction cannot commit, since that was not requested.
             drop(tx.abort().await);
-            self.journal.answered(key, Told::Aborted, Some(id), &problem);
-            return Told::Aborted;
+            return self.note(order, Told::Aborted, Some(id), &problem);
         }
         let branches = tx.enlisted();
         self.journal.asked(key, id, &branches);
@@ -197,32 +205,46 @@ impl Application {
         let told = match answer {
             // The work took all the time, so the SDK sent nothing. A moment earlier the answer would have been an abort.
             Err(CommitError::NotReached { problem, .. }) if problem == TOO_LATE => {
-                self.journal.answered(key, Told::Aborted, Some(id), &problem);
-                Told::Aborted
+                self.note(order, Told::Aborted, Some(id), &problem)
             }
-            answer @ (Ok(_) | Err(_)) => self.answered(key, Some(id), answer),
+            answer @ (Ok(_) | Err(_)) => self.answered(order, Some(id), answer),
         };
         *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some((key.clone(), id, branches));
         told
     }
 
-    fn answered(&self, key: &str, id: Option<TransactionId>, answer: Result<Outcome, CommitError>) -> Told {
+    fn answered(
+        &self,
+        order: &Order,
+        id: Option<TransactionId>,
+        answer: Result<Outcome, CommitError>,
+    ) -> Told {
         match answer {
             Ok(outcome) => {
                 let text =
                     outcome.abort_reason().map(|reason| format!("{:?}: {}", reason.kind, reason.message));
-                self.journal.answered(key, told(&outcome), id, &text.unwrap_or_default());
-                told(&outcome)
+                self.note(order, told(&outcome), id, &text.unwrap_or_default())
             }
             Err(error) => {
                 let told = match error.certainty() {
                     Certainty::DidNotHappen => Told::Refused,
                     Certainty::MayHaveHappened | Certainty::ContractBroken => Told::Unknown,
                 };
-                self.journal.answered(key, told, id.or(error.id()), &error.to_string());
-                told
+                self.note(order, told, id.or(error.id()), &error.to_string())
             }
         }
+    }
+
+    /// Writes the answer to the journal, and returns it.
+    fn note(&self, order: &Order, told: Told, id: Option<TransactionId>, text: &str) -> Told {
+        let key = &order.transfer.key;
+        self.journal.answered(key, told, id, text);
+        for (_, Work { way, flaw, .. }) in &order.work {
+            if let Some(flaw) = flaw.filter(|flaw| told == Told::Aborted && flaw.is_named_in(text)) {
+                self.journal.refused(key, &format!("{}/{}/{}", self.banks.name(), way.name(), flaw.name()));
+            }
+        }
+        told
     }
 }
 
@@ -230,17 +252,31 @@ fn told(outcome: &Outcome) -> Told {
     if outcome.is_committed() { Told::Committed } else { Told::Aborted }
 }
 
-/// Draws a transfer between two banks.
-fn draw(key: String, dice: &mut Dice) -> Transfer {
-    let shape = if dice.chance(50) { Shape::OneShot } else { Shape::Interactive };
+/// Draws a transfer between two banks. One of its legs gets the flaw.
+fn draw(key: String, flawed: Option<(Way, Flaw)>, dice: &mut Dice) -> Order {
+    // The handler of a one-shot operation has only a connection, on which it cannot check a lease.
+    let is_one_shot = dice.chance(50) && flawed != Some((Way::Connection, Flaw::LostLease));
+    let shape = if is_one_shot { Shape::OneShot } else { Shape::Interactive };
     let amount = i64::try_from(1 + dice.below(9)).expect("it is small");
-    let from = dice.place(BANKS.len());
-    let to = (from + 1 + dice.place(BANKS.len() - 1)) % BANKS.len();
-    let mut account = || {
+    let banks: Vec<usize> =
+        (0..BANKS.len()).filter(|bank| flawed.is_none_or(|(way, _)| way.is_at(*bank))).collect();
+    let one = *dice.pick(&banks);
+    let other = (one + 1 + dice.place(BANKS.len() - 1)) % BANKS.len();
+    let mut part = |bank, amount, flawed: Option<(Way, Flaw)>| {
         let bound = if dice.chance(2) { POPULAR } else { ACCOUNTS };
-        i32::try_from(dice.below(bound.unsigned_abs().into())).expect("it is below an i32")
+        let account = i32::try_from(dice.below(bound.unsigned_abs().into())).expect("it is below an i32");
+        let way = match flawed {
+            Some((way, _)) => way,
+            None if Way::Mariadb.is_at(bank) => Way::Mariadb,
+            None if dice.chance(35) => Way::AtCommit,
+            None => Way::Connection,
+        };
+        let (flaw, leg) = (flawed.map(|(_, flaw)| flaw), Leg { key: key.clone(), account, amount });
+        (bank, Work { way, flaw, leg })
     };
-    let mut leg = |amount| Leg { key: key.clone(), account: account(), amount };
-    let legs = vec![(from, leg(-amount)), (to, leg(amount))];
-    Transfer::new(key, shape, legs)
+    let mut work = vec![part(one, -amount, flawed), part(other, amount, None)];
+    work.rotate_left(dice.place(2));
+    let legs = work.iter().map(|(bank, work)| (*bank, work.leg.clone())).collect();
+    let transfer = Transfer { flaw: flawed.map(|(_, flaw)| flaw), ..Transfer::new(key, shape, legs) };
+    Order { transfer, work }
 }

@@ -8,10 +8,10 @@ use pactum::observe::Observer;
 use pactum::{Pactum, Participant};
 
 use super::application::{Banks, transfer};
-use super::bank::Bank;
+use super::teller::Teller;
 use super::{Shared, bank, coordinator};
 use crate::gauntlet::arguments::RoleArguments;
-use crate::gauntlet::ledger::{self, BANKS, MOVE};
+use crate::gauntlet::ledger::BANKS;
 
 /// Transfers at once, and connections to each bank. With fewer connections, transfers that have one for their first bank
 /// could all wait for one to the second.
@@ -20,13 +20,7 @@ const ALL_MAX: u8 = if cfg!(debug_assertions) { 8 } else { 50 };
 pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut banks = Vec::new();
     for (name, url) in BANKS.iter().zip(&arguments.databases) {
-        banks.push(match Bank::open(name, url, ALL_MAX.into())? {
-            // The banks' own processes have the same operation on sqlx connections.
-            Bank::Postgres(resource) => Bank::Postgres(
-                resource.statements(MOVE, |payload| Ok(vec![ledger::statement(&bank::leg(payload)?)])),
-            ),
-            bank @ Bank::Mariadb(_) => bank,
-        });
+        banks.push(Teller::open(name, url, ALL_MAX.into())?);
     }
     let (pactum, participant) = loop {
         match start(&arguments.database, &banks, &shared).await {
@@ -46,7 +40,7 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
 
 async fn start(
     log: &str,
-    banks: &[Bank],
+    banks: &[Teller],
     shared: &Arc<Shared>,
 ) -> Result<(Pactum, Participant), Box<dyn std::error::Error>> {
     let observer = Arc::clone(shared);
