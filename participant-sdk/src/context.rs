@@ -87,6 +87,8 @@ struct Enlisted {
     spoilt: bool,
     /// Calls that were sent with the context and have not been answered.
     unanswered: usize,
+    /// Closures that have [joined](crate::Pactum::join) the transaction and still run.
+    joined: usize,
     /// Whether commit or abort has read the branches. Later ones would not be named.
     read: bool,
     splits: Splits,
@@ -243,7 +245,9 @@ impl Context {
         BranchSet {
             branches: enlisted.branches.iter().cloned().collect(),
             may_miss: enlisted.unanswered > 0,
-            broken: enlisted.broken.clone(),
+            broken: enlisted.broken.clone().or_else(|| {
+                (enlisted.joined > 0).then(|| "a closure that had joined it was still running".into())
+            }),
         }
     }
 
@@ -261,6 +265,15 @@ impl Context {
     /// From now on, the transaction can only abort.
     pub(crate) fn spoil(&self, why: &'static str) {
         self.lock().spoil(why.into());
+    }
+
+    /// Until [`end_joined`](Self::end_joined), the transaction cannot commit.
+    pub(crate) fn begin_joined(&self) {
+        self.lock().joined += 1;
+    }
+
+    pub(crate) fn end_joined(&self) {
+        self.lock().joined -= 1;
     }
 
     /// The same context for a closure that runs in the transaction.
@@ -303,7 +316,7 @@ impl Context {
         headers::format_enlisted(&EnlistedHeader {
             branches: enlisted.branches.iter().cloned().collect(),
             more: enlisted.unanswered > 0,
-            too_many: enlisted.broken.is_some(),
+            too_many: enlisted.broken.is_some() || enlisted.joined > 0,
         })
     }
 

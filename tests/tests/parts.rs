@@ -80,6 +80,35 @@ async fn a_read_only_part_sees_earlier_work_and_can_be_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_part_that_names_the_default_level_continues_earlier_work() {
+    let (_cluster, bank, pactum) = open().await;
+    let (tx, read_only) = (pactum.begin().await.unwrap(), BeginOptions::new().read_only());
+    let begin = async |options| bank.resource.begin_with(tx.context(), options).await.unwrap();
+    add(&bank.resource, tx.context(), 5).await.unwrap();
+    assert_eq!(seen(&mut *begin(read_only.repeatable_read()).await).await, 0);
+    assert_eq!(seen(&mut *begin(read_only.read_committed()).await).await, 5);
+    assert!(tx.commit().await.unwrap().is_committed());
+    assert_eq!(added(&bank).await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn half_of_a_closure_that_has_joined_is_not_committed() {
+    let (_cluster, bank, pactum) = open().await;
+    let (tx, half_done) = (pactum.begin().await.unwrap(), tokio::sync::Notify::new());
+    let context = tx.context().clone();
+    let joined = pactum.join(async |tx| {
+        add(&bank.resource, &tx, 5).await?;
+        half_done.notify_one();
+        std::future::pending::<Result<(), BoxError>>().await
+    });
+    tokio::select! {
+        _ = Box::pin(joined.with(&context)) => unreachable!(),
+        outcome = async { half_done.notified().await; tx.commit().await } => assert!(!outcome.unwrap().is_committed()),
+    }
+    assert_eq!(added(&bank).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forgotten_part_aborts_the_earlier_work_too() {
     let (_cluster, bank, pactum) = open().await;
     let tx = pactum.begin().await.unwrap();

@@ -61,7 +61,10 @@ impl Pactum {
     ///
     /// Use it in a function that may be called inside a transaction. There, `Ok` means only that the work is done. It
     /// commits or aborts with the rest. If the closure returns `Err` or is dropped, the whole transaction aborts, even
-    /// if the caller goes on.
+    /// if the caller goes on. So it does if it is committed while the closure still runs.
+    ///
+    /// **A spawned task has no current transaction**, so the closure would commit alone there. Pass it on:
+    /// `tokio::spawn(work.with(&tx))`.
     ///
     /// # Errors
     /// See [`TransactionError`]. Inside a transaction, only [`TransactionError::Failed`].
@@ -71,9 +74,11 @@ impl Pactum {
         W: Future<Output = Result<T, BoxError>>,
     {
         let Some(context) = Context::current() else { return self.transaction(work).await };
+        context.begin_joined();
         let mut unfinished = Unfinished(Some(&context));
         let value = inside(&context, &mut work).await.map_err(TransactionError::Failed)?;
         unfinished.0 = None;
+        context.end_joined();
         Ok(value)
     }
 }
@@ -85,6 +90,7 @@ impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         if let Some(context) = self.0 {
             context.spoil("a closure that had joined it failed, or was dropped");
+            context.end_joined();
         }
     }
 }

@@ -188,7 +188,7 @@ impl<D: Database> Work<D> {
         options: BeginOptions,
     ) -> Result<Option<Self>, BranchError> {
         let begun = database.begun();
-        let fits = |earlier: &Finished<D>| options.continues(earlier.local.options());
+        let fits = |earlier: &Finished<D>| options.may_continue(earlier.local.options());
         if begun.find_finished(&name, |earlier| fits(earlier).then_some(())).is_none() || context.is_closed()
         {
             return Ok(None);
@@ -202,11 +202,20 @@ impl<D: Database> Work<D> {
         }
         // Changes first: a read-only branch may be older than they are.
         let written = |earlier: &Finished<D>| fits(earlier) && !earlier.local.is_read_only();
-        let Some((place, earlier)) = begun.resume(&name, written).or_else(|| begun.resume(&name, fits))
-        else {
-            return Ok(None);
-        };
+        let surely = |earlier: &Finished<D>| written(earlier) && options.continues(earlier.local.options());
+        let found = begun.resume(&name, surely).or_else(|| begun.resume(&name, written));
+        let Some((place, earlier)) = found.or_else(|| begun.resume(&name, fits)) else { return Ok(None) };
         let mut work = Self::new(earlier.local, place, Some(options));
+        if let Some(wanted) = options.isolation.filter(|_| !options.continues(work.local.options())) {
+            match work.local.isolation().await {
+                Ok(level) if wanted.is(&level) => {}
+                Ok(_) => {
+                    work.keep();
+                    return Ok(None);
+                }
+                Err(reason) => return Err(work.fail(reason).await),
+            }
+        }
         match work.local.begin_part(context.deadline(), options).await {
             Ok(()) => Ok(Some(work)),
             Err(reason) => Err(work.fail(reason).await),

@@ -73,6 +73,9 @@ pub(super) trait Local: Send + 'static {
         self.options().read_only
     }
 
+    /// Asks for the name of its isolation level.
+    fn isolation(&mut self) -> impl Future<Output = Result<String, AbortReason>> + Send;
+
     /// Gets finished work ready for more, with these options. Sets a savepoint for [`undo_part`](Self::undo_part).
     fn begin_part(
         &mut self,

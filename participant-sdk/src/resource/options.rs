@@ -26,6 +26,11 @@ impl Isolation {
             Self::Serializable => "SERIALIZABLE",
         }
     }
+
+    /// Whether a server's name of a level means this one.
+    pub(super) fn is(self, name: &str) -> bool {
+        name.replace('-', " ").eq_ignore_ascii_case(self.sql())
+    }
 }
 
 impl BeginOptions {
@@ -43,7 +48,7 @@ impl BeginOptions {
         self
     }
 
-    /// `ISOLATION LEVEL READ COMMITTED`. At PostgreSQL, the branch is also
+    /// `ISOLATION LEVEL READ COMMITTED`. At PostgreSQL, a branch that continues no earlier work is also
     /// [guarded](crate::PostgresResource::guarded).
     #[must_use]
     pub fn read_committed(mut self) -> Self {
@@ -87,6 +92,11 @@ impl BeginOptions {
     pub(super) fn continues(self, first: Self) -> bool {
         let same_isolation = self.isolation.is_none() || self.isolation == first.isolation;
         !self.separate && !first.separate && same_isolation && (self.read_only || !first.read_only)
+    }
+
+    /// The same if the level that `first` has by default turns out to be the one of these options.
+    pub(super) fn may_continue(self, first: Self) -> bool {
+        self.continues(Self { isolation: first.isolation.or(self.isolation), ..first })
     }
 
     /// Whether later work would expect to see the changes of a local transaction with these options.

@@ -60,10 +60,12 @@ async fn a_read_only_part_that_writes_is_never_committed() {
             ("DELETE FROM ledger", "go on", false),
             ("SELECT sly()", "drop", false),
         ];
+        // The default level, so that it continues the first.
+        let options = BeginOptions::new().read_only().repeatable_read();
         for (entry, (sql, then, commits)) in (1..).zip(parts) {
             let done = pactum.transaction(async |tx| {
                 write(&mut *resource.begin(&tx).await?, entry).await;
-                let mut reader = resource.begin_with(&tx, BeginOptions::new().read_only()).await?;
+                let mut reader = resource.begin_with(&tx, options).await?;
                 sqlx::query(sql).execute(&mut *reader).await?;
                 match then {
                     "leave" => reader.leave().await,

@@ -21,7 +21,7 @@ use sqlx_core::transaction::TransactionManager as _;
 
 use super::names::Xid;
 use super::server::{Kind, Server};
-use super::sql::{NO_SUCH_XID, Sql, abort_reason, count, is_lost, is_on, number, send};
+use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::waits::{self, HasSession};
 use super::{Inner, marker};
 use crate::resource::database::Local;
@@ -205,6 +205,17 @@ impl Local for LocalTransaction {
 
     fn options(&self) -> BeginOptions {
         self.options
+    }
+
+    async fn isolation(&mut self) -> Result<String, AbortReason> {
+        let sql = Sql::default().text(match self.server.kind {
+            Kind::MariaDb => "SELECT @@SESSION.tx_isolation",
+            Kind::Mysql => "SELECT @@SESSION.transaction_isolation",
+        });
+        let rows = bounded(send(self.connection(), sql)).await;
+        let name = rows.and_then(|rows| column(rows.last().ok_or(sqlx::Error::RowNotFound)?, 0));
+        name.map(Option::unwrap_or_default)
+            .map_err(|error| abort_reason("the earlier work cannot be continued", &error))
     }
 
     async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {

@@ -21,7 +21,7 @@ use super::sql::{Sql, abort_reason, simple};
 use super::statement::Statement;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
-use crate::resource::limits::limited;
+use crate::resource::limits::{bounded, limited};
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, drop_idle, is_interrupted, let_go};
 use crate::resource::waits::{Cancelling, SessionName};
 use crate::resource::{BeginOptions, BranchError, describe};
@@ -170,6 +170,11 @@ impl Local for LocalTransaction {
 
     fn options(&self) -> BeginOptions {
         self.options
+    }
+
+    async fn isolation(&mut self) -> Result<String, AbortReason> {
+        let asked = sqlx::query_scalar("SHOW transaction_isolation").fetch_one(self.connection());
+        bounded(asked).await.map_err(|error| abort_reason("the earlier work cannot be continued", &error))
     }
 
     async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
