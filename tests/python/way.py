@@ -4,7 +4,11 @@ import asyncio
 import contextlib
 import json
 import os
+import struct
 import sys
+from collections.abc import Callable
+from datetime import datetime
+from decimal import Decimal
 from typing import Any
 
 import psycopg
@@ -12,22 +16,36 @@ from psycopg_pool import AsyncConnectionPool
 
 import pactum
 
+#: What a user would bind for each kind of tests/src/ways/value.rs.
+TYPES: dict[str, Callable[[Any], object]] = {
+    "Integer": int,
+    "Float": lambda bits: struct.unpack("d", struct.pack("Q", bits))[0],
+    "Numeric": Decimal,
+    "Text": str,
+    "Time": lambda text: datetime.strptime(text, "%Y-%m-%d %H:%M:%S" + ".%f" * ("." in text)),
+    "Bytes": bytes,
+}
+
 
 async def perform(connection: psycopg.AsyncConnection[Any], sql: dict[str, Any]) -> None:
+    text = sql["text"].replace("?", "%s")
+    values = [None if raw is None else TYPES[kind](raw) for value in sql["values"] for kind, raw in value.items()]
     if sql["guard"] == "None":
-        rows = (await connection.execute(sql["text"])).rowcount
+        rows = (await connection.execute(text, values)).rowcount
         if sql["rows"] not in (None, rows):
             raise ValueError(rows)
         return
     with contextlib.suppress(psycopg.Error):
         async with connection.transaction() if sql["guard"] == "Savepoint" else contextlib.nullcontext():
-            await connection.execute(sql["text"])
+            await connection.execute(text, values)
 
 
 async def work(databases: list[pactum.Postgres], program: dict[str, Any]) -> None:
-    async with pactum.transaction(timeout=program["timeout"]["secs"]):
+    async with contextlib.AsyncExitStack() as too_late, pactum.transaction(timeout=program["timeout"]["secs"]):
         for part in program["parts"]:
-            async with databases[part["database"]].begin() as connection:
+            async with contextlib.AsyncExitStack() as in_time:
+                block = too_late if part["end"] == "Forget" else in_time
+                connection = await block.enter_async_context(databases[part["database"]].begin())
                 for sql in part["statements"]:
                     await perform(connection, sql)
         if program["fails"]:
@@ -45,16 +63,20 @@ def answer(run: "asyncio.Task[None]") -> None:
 
 
 async def main(setup: dict[str, Any]) -> None:
-    databases = []
+    databases, pools = [], []
     for name, url in zip(("first", "second"), setup["databases"], strict=True):
         pool = AsyncConnectionPool(url, min_size=1, max_size=10, open=False)
         await pool.open()
+        pools.append(pool)
         databases.append(pactum.Postgres(name, url, pool=pool))
     async with pactum.connect(setup["coordinator"], databases=databases):
         print("ready", flush=True)
         run = None
         while line := await asyncio.to_thread(sys.stdin.readline):
-            if (order := json.loads(line)) != "Drop":
+            if "Connect" in (order := json.loads(line)):
+                for pool, url in zip(pools, order["Connect"], strict=True):
+                    pool.conninfo = url
+            elif "Run" in order:
                 run = asyncio.create_task(work(databases, order["Run"]))
                 run.add_done_callback(answer)
             elif run:

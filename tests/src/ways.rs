@@ -7,17 +7,19 @@
 //! A way supplies a *driver*: a process that runs programs as a user of that way would (`driver.rs`, or
 //! `python/way.py`). Everything else is written once:
 //!
-//! * [`situations`]: what users have done, and what must happen then.
+//! * [`situations`]: what users have done or met, and what must happen then.
 //! * [`random_programs`]: the rows are those that plain local transactions give.
 //! * [`cuts`]: each message of a transaction is lost or held, or its process is killed at it.
 
 mod cuts;
 mod databases;
 pub mod driver;
+mod events;
 mod program;
 mod random;
 mod situations;
 mod tap;
+mod value;
 mod world;
 
 use std::io::Write as _;
@@ -79,6 +81,7 @@ impl Way {
             || parts().flat_map(|part| &part.statements).any(|sql| sql.guard.handles_errors());
         let leaves = || parts().any(|part| part.end == End::Leave);
         match self {
+            Self::AtCommit if program.forgets() => Some("statements need not be handed over"),
             Self::AtCommit if leaves() || handles_errors() => {
                 Some("statements run at the commit, so a program cannot react to them")
             }

@@ -78,22 +78,6 @@ async fn commit_aborts_if_a_branch_is_not_finished_and_the_branch_cannot_enlist_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_rest_commits_if_work_was_left_on_purpose() {
-    let scene = Scene::open().await;
-    let tx = scene.pactum.begin().await.unwrap();
-    scene.a.apply(tx.context(), &entry(-5)).await.unwrap();
-    scene.b.work(tx.context(), &entry(5)).await.unwrap().leave().await;
-    let outcome = tx.commit().await.unwrap();
-    assert!(outcome.is_committed(), "{outcome:?}");
-    assert_eq!(scene.balances().await, (OPENING - 5, OPENING));
-
-    let tx = scene.pactum.begin().await.unwrap();
-    scene.b.work(tx.context(), &entry(5)).await.unwrap().leave().await;
-    assert!(tx.commit().await.unwrap().is_committed(), "nothing is left to commit");
-    assert_eq!(scene.balances().await, (OPENING - 5, OPENING));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rest_commits_although_a_read_only_branch_was_dropped() {
     let scene = Scene::open().await;
     let tx = scene.pactum.begin().await.unwrap();
@@ -176,22 +160,6 @@ async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
         // The application commits although the call failed.
         scene.aborted_for(&tx.commit().await.unwrap(), &["bank-b"]).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_commits_branches_that_it_dropped() {
-    let scene = Scene::open().await;
-    let (a, b) = (&scene.a.resource, &scene.b.resource);
-    let moved = scene
-        .pactum
-        .transaction(async |tx| {
-            apply(&mut *a.begin(&tx).await?, &entry(-5)).await?;
-            apply(&mut *b.begin(&tx).await?, &entry(5)).await?;
-            Ok(5)
-        })
-        .await;
-    assert_eq!(moved.unwrap(), 5);
-    assert_eq!(scene.balances().await, (OPENING - 5, OPENING + 5));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pactum::resource::{BeginOptions, NoVote, PostgresResource, Resource, Statement};
+use pactum::resource::{BeginOptions, NoVote, PostgresResource, Resource};
 use pactum::testing;
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::outcome::BranchOutcome;
@@ -197,21 +197,6 @@ async fn a_branch_of_a_dropped_role_is_left_to_a_superuser_and_said_so() {
     // The resource itself may act as this role.
     let outcome = bank.resource.commit(&branch, &found[0].evidence, None).await;
     assert_eq!(outcome, Ok(BranchOutcome::Committed));
-}
-
-#[tokio::test]
-async fn statements_under_another_role_are_committed() {
-    let bank = Bank::open().await;
-    let (service, tenant) = (role(&bank, "service").await, role(&bank, "tenant").await);
-    run(&bank, format!("GRANT {tenant} TO {service}")).await;
-    let resource = login(&bank, &service).statements("run", move |_| {
-        let set = Statement::new("SELECT set_config('role', $1, true)").bind(tenant.trim_matches('"'));
-        Ok(vec![set, Statement::new("INSERT INTO ledger (key) VALUES (1)")])
-    });
-    let (branch, run) = (bank.branch(), Operation { name: "run".into(), payload: [].into() });
-    let evidence = yes(resource.prepare(&branch, Some(&run)).await);
-    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, Ok(BranchOutcome::Committed));
-    assert!(bank.sees(1).await);
 }
 
 #[tokio::test]

@@ -10,13 +10,16 @@ use tokio::time::{Instant, sleep};
 
 use super::Way;
 use super::program::{Answer, Flaw, NO_DEADLINE, Program};
-use super::tap::{Cut, SILENCE};
+use super::tap::{Cut, OUTAGE, SILENCE};
 use super::world::{Run, World};
 use crate::dice::Dice;
 use crate::wait::SOON;
 
 /// The timeout of a transfer that is cut. After some cuts only the deadline can end it.
 const TIMEOUT: Duration = SILENCE.saturating_sub(Duration::from_secs(1));
+
+/// The same with an outage. The transfer is still open when the participants are back, and is asked for its votes again.
+const TIMEOUT_WITH_OUTAGE: Duration = OUTAGE.saturating_add(Duration::from_secs(3));
 
 /// How many pairs of cuts a full run makes on each way.
 const PAIRS: usize = 200;
@@ -36,6 +39,7 @@ struct Cutter {
 }
 
 /// Cuts transfers on the way: a seeded sample, or all of them at full scale. `PACTUM_SEED` chooses another sample.
+/// `PACTUM_CUTS` keeps only the cases whose description has all of its words, such as `WrongCount Outage`.
 ///
 /// # Panics
 /// A transfer is in one database only, an answer is false, or a lock is left.
@@ -64,7 +68,7 @@ impl Cutter {
         }
         let is_full = super::is_full_scale();
         let mut cases = Vec::new();
-        for cut in Cut::ALL {
+        for cut in Cut::QUICK.into_iter().chain(is_full.then_some(Cut::Outage)) {
             if is_full {
                 for &(flaw, messages) in &kinds {
                     cases.extend((0..messages).map(|at| Case { flaw, plan: vec![(at, cut)] }));
@@ -81,6 +85,8 @@ impl Cutter {
             let places = [first, first + 1 + dice.place(messages / 2)];
             cases.push(Case { flaw, plan: places.map(|at| (at, *dice.pick(&Cut::OF_NETWORK))).into() });
         }
+        let words = std::env::var("PACTUM_CUTS").unwrap_or_default();
+        cases.retain(|case| words.split_whitespace().all(|word| format!("{case:?}").contains(word)));
         for case in cases {
             self.cut(&case).await.with_context(|| format!("{case:?}"))?;
         }
@@ -89,12 +95,15 @@ impl Cutter {
 
     async fn cut(&mut self, case: &Case) -> anyhow::Result<()> {
         // A caller that is still there must not leave its locks to the deadline. With plain HTTP it is gone.
-        let is_dropped = matches!(case.plan[..], [(_, Cut::Drop)]) && self.way != Way::Http;
+        let timeout = match case.plan[..] {
+            [(_, Cut::Drop)] if self.way != Way::Http => NO_DEADLINE,
+            [(_, Cut::Outage)] => TIMEOUT_WITH_OUTAGE,
+            _ => TIMEOUT,
+        };
         let mut plan = case.plan.clone();
         loop {
             self.warm_up().await?;
-            let made =
-                self.run(case.flaw, &plan, if is_dropped { NO_DEADLINE } else { TIMEOUT }).await?.cuts.len();
+            let made = self.run(case.flaw, &plan, timeout).await?.cuts.len();
             if made > 0 {
                 super::count("cuts", 1);
                 super::count("pairs", made - 1);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::ensure;
 use pactum::Lease;
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer};
 use sqlx::{Connection as _, MySqlConnection, PgConnection, PgPool};
 
 use super::Way;
@@ -13,15 +13,20 @@ use super::program::{End, Guard, Program, Session};
 use crate::postgres;
 use crate::wait::SOON;
 
-/// The rows of `items` in each database, as `id amount`.
+/// The rows of `items` in each database, as `id amount`, followed by the other values that are not NULL.
 pub(super) type Rows = [Vec<String>; 2];
 
-const ITEMS: &str =
-    "CREATE TABLE items (id INT PRIMARY KEY, amount INT NOT NULL); INSERT INTO items VALUES (0, 0)";
+const ITEMS: &str = "\
+CREATE TABLE items (
+    id INT PRIMARY KEY, amount INT NOT NULL, large INT, price FLOAT4, moment DATE, ratio FLOAT8, note TEXT
+);
+INSERT INTO items (id, amount) VALUES (0, 0)";
 
 /// `conflict()` fails every second time. A sequence is not rolled back, and neither is a `MyISAM` table.
 const OF_POSTGRES: &str = "\
+ALTER TABLE items ADD data bytea;
 CREATE TABLE once (id int UNIQUE DEFERRABLE INITIALLY DEFERRED);
+GRANT ALL ON items, once TO tenant;
 CREATE SCHEMA tenant; CREATE TABLE tenant.items AS TABLE items;
 CREATE SEQUENCE tries;
 CREATE FUNCTION conflict() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
@@ -29,11 +34,16 @@ CREATE FUNCTION conflict() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
 END $$";
 
 const OF_MYSQL: &str = "\
+ALTER TABLE items ADD data BLOB, CONVERT TO CHARACTER SET utf8mb4;
 CREATE TABLE tries (number INT) ENGINE = MyISAM;
 CREATE FUNCTION conflict() RETURNS INT DETERMINISTIC BEGIN
     INSERT INTO tries VALUES (1);
     IF (SELECT count(*) FROM tries) % 2 = 1 THEN SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1205; END IF; RETURN 0;
 END";
+
+/// Tests that share a server race to make it.
+const TENANT: &str =
+    "DO $$ BEGIN CREATE ROLE tenant; EXCEPTION WHEN duplicate_object OR unique_violation THEN NULL; END $$";
 
 static MYSQL: LazyLock<MysqlServer> = LazyLock::new(|| {
     let kind = MysqlKind::under_test().pop().expect("there is one");
@@ -45,20 +55,107 @@ enum Database {
     Mysql(MySqlConnection),
 }
 
+/// A service's user in both databases. At PostgreSQL it is no superuser, since that may end all branches.
+#[derive(Clone, Debug)]
+pub(super) struct Login {
+    pub(super) name: String,
+    pub(super) password: &'static str,
+}
+
+impl Login {
+    fn new() -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        Self { name: format!("service_{}", NEXT.fetch_add(1, Ordering::Relaxed)), password: "first" }
+    }
+
+    /// The URL with this login.
+    pub(super) fn url(&self, url: &str) -> String {
+        let (scheme, _) = url.split_once("://").expect("it is a URL");
+        let (_, address) = url.rsplit_once('@').expect("it has a login");
+        format!("{scheme}://{}:{}@{address}", self.name, self.password)
+    }
+}
+
+/// The name of a URL's database.
+pub(super) fn name(url: &str) -> &str {
+    url.rsplit('/').next().expect("there is a last part")
+}
+
 pub(super) struct Databases {
+    /// For the administrator.
     pub(super) urls: [String; 2],
     both: [Database; 2],
 }
 
 impl Databases {
-    pub(super) async fn create(way: Way) -> anyhow::Result<Self> {
-        let (first_url, first) = Database::postgres().await?;
+    /// Returns them, and the login that owns them.
+    pub(super) async fn create(way: Way, server: &PostgresServer) -> anyhow::Result<(Self, Login)> {
+        let (first_url, mut first) = Database::postgres(server).await?;
+        first.session().send(TENANT).await?;
         let (second_url, second) =
-            if way == Way::MariaDb { Database::mysql().await? } else { Database::postgres().await? };
-        let pool = PgPool::connect(&first_url).await?;
+            if way == Way::MariaDb { Database::mysql().await? } else { Database::postgres(server).await? };
+        let mut databases = Self { urls: [first_url, second_url], both: [first, second] };
+        let login = databases.add_login("tenant").await?;
+        for (database, url) in databases.both.iter_mut().zip(&databases.urls) {
+            let (name, owner) = (name(url), &login.name);
+            let sql = match database {
+                Database::Postgres(_) => format!(
+                    "ALTER DATABASE {name} OWNER TO {owner}; SET LOCAL ROLE {owner}; {ITEMS}; {OF_POSTGRES}"
+                ),
+                Database::Mysql(_) => format!("{ITEMS}; {OF_MYSQL}"),
+            };
+            database.session().send(&sql).await?;
+        }
+        let pool = PgPool::connect(&login.url(&databases.urls[0])).await?;
         Lease::install(&pool).await?;
         pool.close().await;
-        Ok(Self { urls: [first_url, second_url], both: [first, second] })
+        Ok((databases, login))
+    }
+
+    /// Makes a login that is a member of this role at PostgreSQL.
+    pub(super) async fn add_login(&mut self, role: &str) -> anyhow::Result<Login> {
+        let login = Login::new();
+        let Login { name, password } = &login;
+        self.send_to_servers(
+            &format!("CREATE ROLE {name} LOGIN PASSWORD '{password}' IN ROLE {role}"),
+            &format!("CREATE USER {name} IDENTIFIED BY '{password}'; GRANT ALL ON *.* TO {name}"),
+        )
+        .await?;
+        Ok(login)
+    }
+
+    pub(super) async fn set_password(&mut self, Login { name, password }: &Login) -> anyhow::Result<()> {
+        self.send_to_servers(
+            &format!("ALTER ROLE {name} PASSWORD '{password}'"),
+            &format!("ALTER USER {name} IDENTIFIED BY '{password}'"),
+        )
+        .await
+    }
+
+    async fn send_to_servers(&mut self, postgres: &str, mysql: &str) -> anyhow::Result<()> {
+        let [first, second] = &mut self.both;
+        first.session().send(postgres).await?;
+        if matches!(second, Database::Mysql(_)) {
+            second.session().send(mysql).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes the types of three columns. The narrow ones round or refuse many values.
+    pub(super) async fn set_columns(&mut self, is_wide: bool) -> anyhow::Result<()> {
+        for database in &mut self.both {
+            let (alter, to, time) = match database {
+                Database::Postgres(_) => ("ALTER", "TYPE", "TIMESTAMP"),
+                Database::Mysql(_) => ("MODIFY", "", "DATETIME(6)"),
+            };
+            let [large, price, moment] =
+                if is_wide { ["BIGINT", "DECIMAL(40, 10)", time] } else { ["INT", "FLOAT4", "DATE"] };
+            let sql = format!(
+                "ALTER TABLE items {alter} large {to} {large}, {alter} price {to} {price}, {alter} moment {to} {moment}"
+            );
+            database.session().send(&sql).await?;
+        }
+        Ok(())
     }
 
     /// Waits until no branch is open or prepared, and returns the rows.
@@ -102,7 +199,7 @@ impl Databases {
             for sql in part.statements.iter().filter(|sql| sql.guard != Guard::Conflict) {
                 session.perform(sql).await?;
             }
-            ensure!(!part.lost_lease);
+            ensure!(!part.lost_lease && part.end != End::Forget);
             if part.end == End::Leave {
                 session.send("ROLLBACK TO SAVEPOINT part").await?;
             }
@@ -118,10 +215,9 @@ impl Databases {
 }
 
 impl Database {
-    async fn postgres() -> anyhow::Result<(String, Self)> {
-        let url = postgres::database(postgres::shared(), "way");
-        let mut database = Self::Postgres(PgConnection::connect(&url).await?);
-        database.session().send(&format!("{ITEMS}; {OF_POSTGRES}")).await?;
+    async fn postgres(server: &PostgresServer) -> anyhow::Result<(String, Self)> {
+        let url = postgres::database(server, "way");
+        let database = Self::Postgres(PgConnection::connect(&url).await?);
         Ok((url, database))
     }
 
@@ -129,7 +225,7 @@ impl Database {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("way_{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let mut database = Self::Mysql(MySqlConnection::connect(&MYSQL.url("")).await?);
-        database.session().send(&format!("CREATE DATABASE {name}; USE {name}; {ITEMS}; {OF_MYSQL}")).await?;
+        database.session().send(&format!("CREATE DATABASE {name}; USE {name}")).await?;
         Ok((MYSQL.url(&name), database))
     }
 
@@ -155,11 +251,18 @@ impl Database {
     async fn rows(&mut self) -> sqlx::Result<Vec<String>> {
         match self {
             Self::Postgres(connection) => {
-                let rows = sqlx::query_scalar("SELECT concat(id, ' ', amount) FROM public.items ORDER BY id");
+                let rows = sqlx::query_scalar(
+                    "SELECT concat_ws(' ', id, amount, 'large=' || large, 'price=' || price, 'moment=' || moment, \
+                     'ratio=' || ratio, 'note=' || note, 'data=' || data::text) FROM public.items ORDER BY id",
+                );
                 rows.fetch_all(connection).await
             }
             Self::Mysql(connection) => {
-                let rows = sqlx::query_scalar("SELECT concat(id, ' ', amount) FROM items ORDER BY id");
+                let rows = sqlx::query_scalar(
+                    "SELECT concat_ws(' ', id, amount, concat('large=', large), concat('price=', price), \
+                     concat('moment=', moment), concat('ratio=', ratio), concat('note=', note), \
+                     concat('data=', hex(data))) FROM items ORDER BY id",
+                );
                 rows.fetch_all(connection).await
             }
         }

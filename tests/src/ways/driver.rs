@@ -10,16 +10,17 @@ use pactum::resource::MysqlResource;
 use pactum::{Certainty, Context, Lease, Pactum, PostgresResource, Statement, TransactionError};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use sqlx::{AssertSqlSafe, MySqlPool, PgPool};
+use serde_json::json;
+use sqlx::{MySqlPool, PgPool};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::Way;
 use super::program::{Answer, End, Part, Program, Session};
+use super::value::Value;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Setup {
     pub(super) way: Way,
     /// The coordinator's URL, or the log's if it is embedded.
@@ -32,11 +33,32 @@ pub(super) enum Order {
     Run(Program),
     /// Drops the future of the running program, if there is one.
     Drop,
+    /// Gives the pools the URLs for their next connections.
+    Connect([String; 2]),
 }
 
 enum Database {
-    Postgres(PostgresResource),
-    Mysql(MysqlResource),
+    Postgres(PostgresResource, PgPool),
+    Mysql(MysqlResource, MySqlPool),
+}
+
+impl Database {
+    async fn add(pactum: &Pactum, name: &str, url: &str) -> anyhow::Result<Self> {
+        if url.starts_with("mysql:") {
+            let pool = MySqlPool::connect(url).await?;
+            return Ok(Self::Mysql(pactum.mysql(name, pool.clone()).await?, pool));
+        }
+        let pool = PgPool::connect(url).await?;
+        Ok(Self::Postgres(pactum.postgres(name, pool.clone()).await?, pool))
+    }
+
+    fn connect_to(&self, url: &str) -> sqlx::Result<()> {
+        match self {
+            Self::Postgres(_, pool) => pool.set_connect_options(url.parse()?),
+            Self::Mysql(_, pool) => pool.set_connect_options(url.parse()?),
+        }
+        Ok(())
+    }
 }
 
 struct Service {
@@ -68,7 +90,18 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
         let service = Box::pin(Service::start(serde_json::from_str(setup)?)).await?;
         println!("ready");
         while let Some(order) = orders.recv().await {
-            let Order::Run(program) = order else { continue };
+            let program = match order {
+                Order::Run(program) => program,
+                Order::Drop => continue,
+                Order::Connect(urls) => {
+                    service
+                        .databases
+                        .iter()
+                        .zip(urls)
+                        .try_for_each(|(database, url)| database.connect_to(&url))?;
+                    continue;
+                }
+            };
             let answer = tokio::select! {
                 answer = Box::pin(service.run(&program)) => answer,
                 _drop = orders.recv() => Answer::Unknown(String::from("its future was dropped")),
@@ -88,20 +121,20 @@ impl Service {
             Pactum::builder([&setup.coordinator]).discovery(false).connect().await?
         };
         let [first, second] = &setup.databases;
-        let pool = PgPool::connect(first).await?;
-        let lost_lease = lost_lease(&pool).await?;
-        let first = Database::Postgres(pactum.postgres("first", pool).await?);
-        let second = if setup.way == Way::MariaDb {
-            Database::Mysql(pactum.mysql("second", MySqlPool::connect(second).await?).await?)
-        } else {
-            Database::Postgres(pactum.postgres("second", PgPool::connect(second).await?).await?)
-        };
-        Ok(Self { setup, pactum, databases: [first, second], lost_lease })
+        let databases =
+            [Database::add(&pactum, "first", first).await?, Database::add(&pactum, "second", second).await?];
+        let Database::Postgres(_, pool) = &databases[0] else { bail!("the first must be PostgreSQL") };
+        let lost_lease = lost_lease(pool).await?;
+        Ok(Self { setup, pactum, databases, lost_lease })
     }
 
     async fn run(&self, program: &Program) -> Answer {
         if self.setup.way == Way::Http {
             return self.run_over_http(program).await;
+        }
+        if program.forgets() {
+            let run = self.run_without_closure(program).await;
+            return run.unwrap_or_else(|error| Answer::Unknown(error.to_string()));
         }
         let transaction = self.pactum.begin().timeout(program.timeout).run(async |tx| {
             for part in &program.parts {
@@ -118,17 +151,27 @@ impl Service {
         }
     }
 
+    async fn run_without_closure(&self, program: &Program) -> anyhow::Result<Answer> {
+        let tx = self.pactum.begin().timeout(program.timeout).await?;
+        for part in &program.parts {
+            self.work(tx.context(), part, part.end.without_closure()).await?;
+        }
+        let outcome = tx.commit().await?;
+        Ok(outcome.abort_reason().map_or(Answer::Committed, |reason| Answer::Failed(reason.to_string())))
+    }
+
     async fn work(&self, tx: &Context, part: &Part, end: End) -> anyhow::Result<()> {
         match &self.databases[part.database] {
-            Database::Postgres(database) if part.declared || self.setup.way == Way::AtCommit => {
+            Database::Postgres(database, _) if part.declared || self.setup.way == Way::AtCommit => {
                 let statements = part.statements.iter().map(|sql| {
-                    let statement = Statement::new(AssertSqlSafe(sql.text.clone()));
+                    let statement =
+                        sql.values.iter().fold(Statement::new(sql.numbered(|_| "")), Value::declare);
                     sql.rows.into_iter().fold(statement, Statement::rows)
                 });
                 let check = part.lost_lease.then(|| Statement::check(&self.lost_lease));
                 database.at_commit(tx, statements.chain(check).collect::<Vec<_>>()).await?;
             }
-            Database::Postgres(database) => {
+            Database::Postgres(database, _) => {
                 let mut branch = database.begin(tx).await?;
                 for sql in &part.statements {
                     Session::Postgres(&mut branch).perform(sql).await?;
@@ -139,18 +182,18 @@ impl Service {
                 }
                 match end {
                     End::Enlist => branch.enlist().await?,
-                    End::Drop => drop(branch),
+                    End::Drop | End::Forget => drop(branch),
                     End::Leave => branch.leave().await,
                 }
             }
-            Database::Mysql(database) => {
+            Database::Mysql(database, _) => {
                 let mut branch = database.begin(tx).await?;
                 for sql in &part.statements {
                     Session::Mysql(&mut branch).perform(sql).await?;
                 }
                 match end {
                     End::Enlist => branch.enlist().await?,
-                    End::Drop => drop(branch),
+                    End::Drop | End::Forget => drop(branch),
                     End::Leave => branch.leave().await,
                 }
             }
@@ -169,8 +212,7 @@ impl Service {
             (Vec::new(), program.fails.then(|| String::from("the program fails")));
         for part in &program.parts {
             let call = Context::parse(header).expect("it is a context");
-            let worked =
-                self.work(&call, part, if part.end == End::Drop { End::Enlist } else { part.end }).await;
+            let worked = self.work(&call, part, part.end.without_closure()).await;
             let branches = EnlistedHeader { branches: call.enlisted(), more: false, too_many: false };
             enlisted.extend(format_enlisted(&branches));
             if let Err(error) = worked {
@@ -195,7 +237,7 @@ impl Service {
         failure.map_or(Answer::Unknown(problem), Answer::Failed)
     }
 
-    async fn post(&self, call: &str, body: &Value) -> anyhow::Result<Value> {
+    async fn post(&self, call: &str, body: &serde_json::Value) -> anyhow::Result<serde_json::Value> {
         let (host, body) = (pactum_process::host_and_port(&self.setup.coordinator), body.to_string());
         let request = format!(
             "POST /v1/{call} HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nConnection: close\r\n\

@@ -6,6 +6,8 @@ use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 use sqlx::{AssertSqlSafe, MySqlConnection, PgConnection};
 
+use super::value::Value;
+
 /// So long that a test fails before it: whatever waits for this deadline counts as stuck.
 pub(super) const NO_DEADLINE: Duration = Duration::from_mins(10);
 
@@ -37,11 +39,15 @@ pub(super) enum End {
     /// Inside a closure. A way without one enlists.
     Drop,
     Leave,
+    /// It is not handed over, and the program has no closure that would do that.
+    Forget,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Sql {
+    /// With a `?` for each value.
     pub(super) text: String,
+    pub(super) values: Vec<Value>,
     /// It is an error if it changes another number of rows.
     pub(super) rows: Option<u64>,
     pub(super) guard: Guard,
@@ -58,6 +64,12 @@ pub(super) enum Guard {
     Savepoint,
     /// It changes nothing, and meets a conflict every second time. An error ends the program.
     Conflict,
+}
+
+impl End {
+    pub(super) fn without_closure(self) -> Self {
+        if self == Self::Drop { Self::Enlist } else { self }
+    }
 }
 
 impl Guard {
@@ -82,6 +94,10 @@ impl Program {
         self
     }
 
+    pub(super) fn forgets(&self) -> bool {
+        self.parts.iter().any(|part| part.end == End::Forget)
+    }
+
     pub(super) fn needs_second_run(&self) -> bool {
         self.parts.iter().flat_map(|part| &part.statements).any(|sql| sql.guard == Guard::Conflict)
     }
@@ -96,11 +112,22 @@ impl Part {
 
 impl Sql {
     pub(super) fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), rows: None, guard: Guard::None }
+        Self { text: text.into(), values: Vec::new(), rows: None, guard: Guard::None }
     }
 
     pub(super) fn insert(id: u64) -> Self {
         Self::new(format!("INSERT INTO items (id, amount) VALUES ({id}, 1)"))
+    }
+
+    pub(super) fn values(self, values: impl IntoIterator<Item = Value>) -> Self {
+        Self { values: values.into_iter().collect(), ..self }
+    }
+
+    /// The text with `$1`, `$2` and so on, each followed by what `after` returns.
+    pub(super) fn numbered(&self, after: fn(&Value) -> &'static str) -> AssertSqlSafe<String> {
+        AssertSqlSafe((1..).zip(&self.values).fold(self.text.clone(), |text, (number, value)| {
+            text.replacen('?', &format!("${number}{}", after(value)), 1)
+        }))
     }
 
     pub(super) fn rows(self, rows: u64) -> Self {
@@ -160,19 +187,38 @@ impl Session<'_> {
     pub(super) async fn perform(&mut self, sql: &Sql) -> anyhow::Result<()> {
         match sql.guard {
             Guard::None | Guard::Conflict => {
-                let rows = self.send(&sql.text).await?;
+                let rows = self.execute(sql).await?;
                 ensure!(sql.rows.is_none_or(|expected| expected == rows), "{rows} rows: {}", sql.text);
             }
-            Guard::Caught => drop(self.send(&sql.text).await),
+            Guard::Caught => drop(self.execute(sql).await),
             Guard::Savepoint => {
                 self.send("SAVEPOINT own").await?;
-                if self.send(&sql.text).await.is_err() {
+                if self.execute(sql).await.is_err() {
                     self.send("ROLLBACK TO SAVEPOINT own").await?;
                 }
                 self.send("RELEASE SAVEPOINT own").await?;
             }
         }
         Ok(())
+    }
+
+    async fn execute(&mut self, sql: &Sql) -> sqlx::Result<u64> {
+        let values = sql.values.iter();
+        Ok(match self {
+            _ if sql.values.is_empty() => self.send(&sql.text).await?,
+            Self::Postgres(connection) => {
+                let query = values.fold(
+                    sqlx::query::<sqlx::Postgres>(sql.numbered(Value::cast)),
+                    Value::bind::<sqlx::Postgres>,
+                );
+                query.execute(&mut **connection).await?.rows_affected()
+            }
+            Self::Mysql(connection) => {
+                let query =
+                    values.fold(sqlx::query(AssertSqlSafe(sql.text.clone())), Value::bind::<sqlx::MySql>);
+                query.execute(&mut **connection).await?.rows_affected()
+            }
+        })
     }
 
     /// Returns the number of changed rows.

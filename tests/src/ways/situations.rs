@@ -1,23 +1,34 @@
-//! What users have done. Each situation is written once, and runs on each way that can express it.
+//! What users have done or met. Each situation is written once, and runs on each way that can express it.
 
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, ensure};
+use pactum_postgres_server::PostgresServer;
 
 use super::Way;
+use super::events::Event;
 use super::program::{End, Flaw, Guard, Part, Program, Sql};
 use super::world::World;
+use crate::postgres;
 
-/// Programs that run one after the other, and whether each commits. Their rows must be those of local transactions.
 struct Situation {
     title: &'static str,
+    /// Programs that run one after the other, and whether each commits. Their rows must be those of local transactions.
     runs: Vec<(Program, bool)>,
+    event: Option<Event>,
     /// The way on which it cannot happen, and why.
     not_on: Option<(Way, &'static str)>,
 }
 
 fn all() -> Vec<Situation> {
-    let of = |title, runs: &[(Program, bool)]| Situation { title, runs: runs.to_vec(), not_on: None };
+    [of_programs(), of_sessions(), of_events()].into_iter().flatten().collect()
+}
+
+fn of(title: &'static str, runs: &[(Program, bool)]) -> Situation {
+    Situation { title, runs: runs.to_vec(), event: None, not_on: None }
+}
+
+fn of_programs() -> Vec<Situation> {
     let transfer = || Program::transfer(1);
     let double = || Sql::new("UPDATE items SET amount = amount * 2 WHERE id = 1").rows(1);
     let in_both = |program: Program, part: &dyn Fn(usize) -> Part| program.and(part(0)).and(part(1));
@@ -31,13 +42,21 @@ fn all() -> Vec<Situation> {
     let conflict = |id, database| {
         Program::transfer(id).and(Part::new(database, [Sql::new("SELECT conflict()").guard(Guard::Conflict)]))
     };
-    // The first database prepares, and the second refuses to.
-    let tenant = transfer()
-        .and(Part::new(0, [Sql::new("SELECT set_config('search_path', 'tenant', false)")]))
-        .and(Part::new(1, [Sql::new("INSERT INTO once VALUES (1), (1)")]));
-    let after_tenant = (2..14).map(|id| (Program::transfer(id), true));
+    let alone = |database, sql| Program::new([Part::new(database, [sql])]);
+    let reads = |database: usize| {
+        alone(1 - database, Sql::insert(1)).and(Part::new(database, [Sql::new("SELECT id FROM items")]))
+    };
+    let only_left = |database| Part { end: End::Leave, ..Part::new(database, [Sql::insert(2)]) };
+    let forgotten = |database| Part { end: End::Forget, ..Part::new(database, [Sql::insert(2)]) };
+    let not_handed_over = [0, 1].into_iter().flat_map(|database| {
+        let other = alone(1 - database, Sql::insert(1));
+        [other, transfer(), Program::new([])].map(|program| (program.and(forgotten(database)), false))
+    });
     vec![
         of("a transfer", &[(transfer(), true)]),
+        of("only one database is used", &[0, 1].map(|database| (alone(database, Sql::insert(1)), true))),
+        of("one database is only read", &[(reads(0), true), (reads(1), true)]),
+        of("work is begun and not handed over", &not_handed_over.collect::<Vec<_>>()),
         of("the program returns an error", &[(Flaw::Error.transfer(1), false)]),
         of("a statement changes no row", &[(Flaw::WrongCount.transfer(1), false)]),
         of("a deferred constraint fails", &[(Flaw::DeferredConstraint.transfer(1), false)]),
@@ -50,6 +69,10 @@ fn all() -> Vec<Situation> {
         of("a second `begin` changes a row of the first", &[(in_both(transfer(), &second(End::Drop)), true)]),
         of("the same after `enlist`", &[(in_both(enlisted, &second(End::Enlist)), true)]),
         of("more begins than the pool has connections", &[(many, true)]),
+        of(
+            "the only `begin` of a database is left",
+            &[(alone(0, Sql::insert(1)).and(only_left(1)), true), (Program::new([only_left(0)]), true)],
+        ),
         of("a second `begin` is left", &[(in_both(transfer(), &second(End::Leave)), true)]),
         of("the same after it failed, and a third follows", &[(in_both(left, &second(End::Drop)), true)]),
         of("`at_commit` changes a row of a `begin`", &[(transfer().and(declared()), true)]),
@@ -57,38 +80,92 @@ fn all() -> Vec<Situation> {
             "a conflict is wrapped by anyhow, and repeated",
             &[(conflict(1, 0), true), (conflict(2, 1), true)],
         ),
-        Situation {
-            title: "`search_path` is set in a branch that aborts",
-            runs: [(tenant, false)].into_iter().chain(after_tenant).collect(),
-            not_on: Some((Way::MariaDb, "it needs a deferred constraint, which MariaDB does not have")),
-        },
+    ]
+}
+
+fn of_sessions() -> Vec<Situation> {
+    let set = |id, name, is_local| {
+        let mut program = Program::transfer(id);
+        let set = Sql::new(format!("SELECT set_config('{name}', 'tenant', {is_local})"));
+        program.parts[0].statements.insert(0, set);
+        program
+    };
+    // The first database prepares, and the second refuses to.
+    let refused =
+        |program: Program| (program.and(Part::new(1, [Sql::new("INSERT INTO once VALUES (1), (1)")])), false);
+    // More than a pool has connections. The role `tenant` may not use `tries`.
+    let checked = |id| Program::transfer(id).and(Part::new(0, [Sql::new("SELECT last_value FROM tries")]));
+    let followed =
+        |first| [first].into_iter().chain((2..14).map(|id| (checked(id), true))).collect::<Vec<_>>();
+    let no_role = "an XA branch belongs to no role";
+    vec![
+        of("`search_path` is set in a branch that aborts", &followed(refused(set(1, "search_path", false))))
+            .not_on(Way::MariaDb, "it needs a deferred constraint, which MariaDB does not have"),
+        of("the same with `SET ROLE`", &followed(refused(set(1, "role", false))))
+            .not_on(Way::MariaDb, no_role),
+        of("work under `SET LOCAL ROLE`", &[refused(set(1, "role", true)), (set(1, "role", true), true)])
+            .not_on(Way::MariaDb, no_role),
+    ]
+}
+
+fn of_events() -> Vec<Situation> {
+    let of = |title, event| Situation { event: Some(event), ..of(title, &[]) };
+    let no_pooler = "poolers for MariaDB are not supported, and not detected";
+    let no_standby = "it needs a standby, and the tests start none of MariaDB";
+    vec![
+        of("columns get wider types between two runs", Event::WiderColumns),
+        of("the password changes", Event::NewPassword),
+        of("a branch is left to a process with another login", Event::NewLogin),
+        of("two databases have one name", Event::Twin),
+        of("a firewall drops idle connections", Event::Firewall),
+        of("a pooler in session mode", Event::SessionPooler).not_on(Way::MariaDb, no_pooler),
+        of("a pooler in transaction mode is refused", Event::TransactionPooler)
+            .not_on(Way::MariaDb, no_pooler),
+        of("PREPARE warns that the standby may lack it", Event::CancelledWait)
+            .not_on(Way::MariaDb, no_standby),
+        of("the address leads to a standby for a while", Event::Switchover).not_on(Way::MariaDb, no_standby),
     ]
 }
 
 impl Situation {
+    fn not_on(self, way: Way, why: &'static str) -> Self {
+        Self { not_on: Some((way, why)), ..self }
+    }
+
+    fn is_slow(&self) -> bool {
+        self.event.is_some_and(Event::is_slow)
+    }
+
     /// Why it does not apply to this way.
     fn excuse(&self, way: Way) -> Option<&'static str> {
         let own = self.not_on.filter(|(not_on, _)| *not_on == way).map(|(_, why)| why);
         own.or_else(|| self.runs.iter().find_map(|(program, _)| way.lacks(program)))
     }
 
-    async fn run(&self, world: &mut World) -> anyhow::Result<()> {
+    async fn run(&self, world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
         world.databases.send("DELETE FROM items WHERE id <> 0").await?;
         for (program, commits) in &self.runs {
             ensure!(world.compare(program).await? == *commits, "it should commit: {commits}");
+        }
+        if let Some(event) = self.event {
+            event.happen(world, server).await?;
         }
         Ok(())
     }
 }
 
-/// Runs all situations that apply to the way.
+/// Runs the situations that apply to the way. The slow ones run only at full scale.
 ///
 /// # Panics
 /// One ends otherwise than it should.
 pub async fn situations(way: Way) {
-    let mut world = World::start(way).await.expect("the way starts");
-    for situation in all().iter().filter(|situation| situation.excuse(way).is_none()) {
-        if let Err(error) = situation.run(&mut world).await.context(situation.title) {
+    let own = super::is_full_scale().then(|| postgres::own(&[]));
+    let server = own.as_ref().unwrap_or_else(|| postgres::shared());
+    let mut world = World::start_on(way, server).await.expect("the way starts");
+    let runs =
+        |situation: &&Situation| situation.excuse(way).is_none() && (own.is_some() || !situation.is_slow());
+    for situation in all().iter().filter(runs) {
+        if let Err(error) = situation.run(&mut world, server).await.context(situation.title) {
             world.fail(&error);
         }
         super::count("situations", 1);
@@ -102,7 +179,9 @@ pub fn table() -> String {
     let mut excuses = Vec::new();
     for situation in all() {
         let cells = Way::ALL.map(|way| {
-            let Some(excuse) = situation.excuse(way) else { return String::from("yes") };
+            let Some(excuse) = situation.excuse(way) else {
+                return String::from(if situation.is_slow() { "full" } else { "yes" });
+            };
             if !excuses.contains(&excuse) {
                 excuses.push(excuse);
             }
@@ -110,7 +189,7 @@ pub fn table() -> String {
         });
         writeln!(table, "| {} | {} |", situation.title, cells.join(" | ")).ok();
     }
-    table.push_str("\nA situation does not apply if:\n\n");
+    table.push_str("\n*full* runs only in `tests/full ways`. A situation does not run on a way if:\n\n");
     for (place, excuse) in excuses.iter().enumerate() {
         writeln!(table, "{}. {excuse}", place + 1).ok();
     }

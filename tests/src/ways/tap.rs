@@ -3,7 +3,8 @@
 //! A message is what one read returns. The numbers run through all relays of a tap. Messages that overlap in time may
 //! get their numbers in another order in the next run.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use pactum_process::{Relay, host_and_port};
@@ -17,6 +18,10 @@ const AWAY: Duration = Duration::from_secs(1);
 
 /// How long a connection is silent before it closes: longer than the transaction may take.
 pub(super) const SILENCE: Duration = Duration::from_secs(3);
+
+/// How long the coordinator is silent in an outage. Participants scan for prepared branches in that time, and do not give up
+/// their connections yet.
+pub(super) const OUTAGE: Duration = Duration::from_secs(7);
 
 /// How long to wait for the answer that is to be lost. Some messages have none.
 const ANSWER_WAIT: Duration = Duration::from_millis(500);
@@ -36,11 +41,14 @@ pub(super) enum Cut {
     Kill,
     /// The caller drops its future.
     Drop,
+    /// As `Away`, and the connections to the coordinator go silent. So what the sender says about its loss is lost too.
+    Outage,
 }
 
 impl Cut {
     pub(super) const OF_NETWORK: [Self; 4] = [Self::Lose, Self::LoseAnswer, Self::Away, Self::Silence];
-    pub(super) const ALL: [Self; 6] =
+    /// All but an outage.
+    pub(super) const QUICK: [Self; 6] =
         [Self::Lose, Self::LoseAnswer, Self::Away, Self::Silence, Self::Kill, Self::Drop];
 }
 
@@ -68,23 +76,56 @@ pub(super) struct Strike {
 pub(super) struct Tap {
     state: Arc<Mutex<State>>,
     strikes: mpsc::UnboundedSender<Strike>,
+    routes: Arc<Mutex<Vec<Weak<Route>>>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     seen: usize,
     plan: Vec<(usize, Cut)>,
+    /// The next message with this text is lost.
+    text: Option<&'static str>,
 }
 
 impl Tap {
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Strike>) {
         let (strikes, struck) = mpsc::unbounded_channel();
-        (Self { state: Arc::default(), strikes }, struck)
+        (Self { state: Arc::default(), strikes, routes: Arc::default() }, struck)
     }
 
     /// Numbers the messages from 0 again, and plans cuts. Returns how many were seen before.
     pub(super) fn plan(&self, plan: &[(usize, Cut)]) -> usize {
-        std::mem::replace(&mut *self.lock(), State { seen: 0, plan: plan.to_vec() }).seen
+        std::mem::replace(&mut *self.lock(), State { seen: 0, plan: plan.to_vec(), text: None }).seen
+    }
+
+    /// Plans to lose the next message that has this text, in any case.
+    pub(super) fn lose(&self, text: &'static str) {
+        self.lock().text = Some(text);
+    }
+
+    /// Closes the present connections.
+    pub(super) fn close(&self, link: Link) {
+        self.routes_of(link).for_each(|route| route.go_away(Duration::ZERO));
+    }
+
+    /// Lets nothing pass on the present connections any more. They close after this time.
+    pub(super) fn silence(&self, link: Link, time: Duration) {
+        self.routes_of(link).for_each(|route| route.silenced.send_modify(|silenced| *silenced = time));
+    }
+
+    /// Leads new connections to another loopback port, or to their own server again.
+    pub(super) fn divert(&self, link: Link, port: Option<u16>) {
+        self.routes_of(link).for_each(|route| route.diverted.send_modify(|diverted| *diverted = port));
+    }
+
+    /// How many connections were made.
+    pub(super) fn connections(&self, link: Link) -> usize {
+        self.routes_of(link).map(|route| route.connections.load(Ordering::Relaxed)).sum()
+    }
+
+    fn routes_of(&self, link: Link) -> impl Iterator<Item = Arc<Route>> {
+        let routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        routes.into_iter().filter_map(|route| route.upgrade()).filter(move |route| route.link == link)
     }
 
     /// Starts a relay to the server of this URL.
@@ -94,7 +135,11 @@ impl Tap {
             link,
             server: host_and_port(url).to_owned(),
             away_until: watch::Sender::new(Instant::now()),
+            silenced: watch::Sender::default(),
+            diverted: watch::Sender::default(),
+            connections: AtomicUsize::new(0),
         });
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&route));
         Relay::start(move |client| Arc::clone(&route).serve(client))
             .await
             .expect("a loopback port can be had")
@@ -105,7 +150,11 @@ impl Tap {
         let mut state = self.lock();
         let number = state.seen;
         state.seen += 1;
-        let (_, cut) = *state.plan.iter().find(|(at, _)| *at == number)?;
+        let has = |text: &mut &str| {
+            message.windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))
+        };
+        let planned = state.plan.iter().find(|(at, _)| *at == number).map(|(_, cut)| *cut);
+        let cut = planned.or_else(|| state.text.take_if(has).map(|_| Cut::Lose))?;
         let text = message.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { ' ' });
         let direction = if from_client { "to" } else { "from" };
         let about =
@@ -123,15 +172,24 @@ impl Tap {
 }
 
 /// What the connections of one relay share.
+#[derive(Debug)]
 struct Route {
     tap: Tap,
     link: Link,
     server: String,
     /// A change closes all connections.
     away_until: watch::Sender<Instant>,
+    /// A change silences all connections for this time.
+    silenced: watch::Sender<Duration>,
+    diverted: watch::Sender<Option<u16>>,
+    connections: AtomicUsize,
 }
 
 impl Route {
+    fn go_away(&self, time: Duration) {
+        self.away_until.send_replace(Instant::now() + time);
+    }
+
     async fn serve(self: Arc<Self>, client: TcpStream) {
         let mut away = self.away_until.subscribe();
         if *away.borrow_and_update() > Instant::now() {
@@ -144,12 +202,20 @@ impl Route {
     }
 
     async fn forward(&self, mut client: TcpStream) -> std::io::Result<()> {
-        let mut server = TcpStream::connect(&self.server).await?;
+        let mut silenced = self.silenced.subscribe();
+        let diverted = self.diverted.borrow().map(|port| format!("127.0.0.1:{port}"));
+        let mut server = TcpStream::connect(diverted.as_ref().unwrap_or(&self.server)).await?;
+        self.connections.fetch_add(1, Ordering::Relaxed);
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
         let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
         loop {
             let (from_client, length) = tokio::select! {
+                _ = silenced.changed() => {
+                    let time = *self.silenced.borrow();
+                    sleep(time).await;
+                    return Ok(());
+                }
                 length = client.read(&mut up) => (true, length?),
                 length = server.read(&mut down) => (false, length?),
             };
@@ -174,11 +240,14 @@ impl Route {
                 }
                 // The message is on its way, and arrives.
                 Cut::Kill | Cut::Drop => receiver.write_all(message).await?,
-                Cut::LoseAnswer | Cut::Away => {
+                Cut::LoseAnswer | Cut::Away | Cut::Outage => {
                     receiver.write_all(message).await?;
                     timeout(ANSWER_WAIT, receiver.read(&mut [0])).await.ok();
-                    if cut == Cut::Away {
-                        self.away_until.send_replace(Instant::now() + AWAY);
+                    if cut == Cut::Outage {
+                        self.tap.silence(Link::Coordinator, OUTAGE);
+                    }
+                    if cut != Cut::LoseAnswer {
+                        self.go_away(AWAY);
                     }
                     return Ok(());
                 }

@@ -4,14 +4,15 @@ use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use pactum_postgres_server::PostgresServer;
 use pactum_process::{Child, Relay};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Way;
-use super::databases::Databases;
+use super::databases::{Databases, Login, Rows};
 use super::driver::{Order, Setup};
 use super::program::{Answer, Program};
 use super::tap::{Cut, Link, Strike, Tap};
@@ -25,11 +26,13 @@ const AFTERMATH: Duration = Duration::from_millis(30);
 
 pub(super) struct World {
     setup: Setup,
+    /// What the driver gets at its next start.
+    pub(super) login: Login,
     driver: Child,
     driver_log: NamedTempFile,
     coordinator: Option<Role>,
     pub(super) databases: Databases,
-    tap: Tap,
+    pub(super) tap: Tap,
     strikes: mpsc::UnboundedReceiver<Strike>,
     _relays: Vec<Relay>,
     _log_servers: Option<LogServers>,
@@ -46,7 +49,12 @@ pub(super) struct Run {
 
 impl World {
     pub(super) async fn start(way: Way) -> anyhow::Result<Self> {
-        let databases = Databases::create(way).await?;
+        Self::start_on(way, postgres::shared()).await
+    }
+
+    /// The same with the databases on this server.
+    pub(super) async fn start_on(way: Way, server: &PostgresServer) -> anyhow::Result<Self> {
+        let (databases, login) = Databases::create(way, server).await?;
         let log_servers = (way == Way::Majority).then(LogServers::start);
         let log = match &log_servers {
             Some(servers) => servers.url(),
@@ -66,7 +74,7 @@ impl World {
         let log = relayed(Link::Log, &log).await;
         let coordinator =
             if way == Way::Embedded { None } else { Some(process::coordinator(&log, None).await) };
-        let [first, second] = &databases.urls;
+        let [first, second] = &databases.urls.each_ref().map(|url| login.url(url));
         let setup = Setup {
             way,
             coordinator: match &coordinator {
@@ -79,6 +87,7 @@ impl World {
         let driver = start_driver(&setup, &driver_log).await?;
         Ok(Self {
             setup,
+            login,
             driver,
             driver_log,
             coordinator,
@@ -119,7 +128,7 @@ impl World {
     ) -> anyhow::Result<()> {
         cuts.push(strike.about.clone());
         match strike.cut {
-            Cut::Lose | Cut::LoseAnswer | Cut::Away | Cut::Silence => {}
+            Cut::Lose | Cut::LoseAnswer | Cut::Away | Cut::Silence | Cut::Outage => {}
             Cut::Drop if answer.is_some() => {}
             Cut::Drop => {
                 self.driver.order(&Order::Drop)?;
@@ -139,7 +148,7 @@ impl World {
                 drop(strike);
                 let told = self.driver.report().await?;
                 answer.get_or_insert(told.unwrap_or_else(|| Answer::Unknown(String::from("it was killed"))));
-                self.driver = start_driver(&self.setup, &self.driver_log).await?;
+                self.driver = self.start_other(self.urls()).await?;
             }
         }
         Ok(())
@@ -160,6 +169,81 @@ impl World {
             "the answer is {answer:?}, with the rows {rows:?}; locally it commits: {commits}, with {expected:?}\n{program:?}"
         );
         Ok(commits)
+    }
+
+    /// Runs a transfer again until it commits. A failed one must have changed nothing.
+    pub(super) async fn until_committed(&mut self, id: u64) -> anyhow::Result<()> {
+        let (program, deadline) = (Program::transfer(id), Instant::now() + SOON);
+        let before = self.databases.settled().await?;
+        let expected = self.databases.locally(&program).await?.context("it cannot commit")?;
+        loop {
+            let answer = self.run(&program, &[]).await?.answer;
+            if answer == Answer::Committed {
+                return self.expect(&expected).await;
+            }
+            ensure!(matches!(answer, Answer::Failed(_)) && Instant::now() < deadline, "{answer:?}");
+            self.expect(&before).await?;
+        }
+    }
+
+    /// Starts a program, and holds its first message with this text. That is lost when the strike is dropped. Returns the
+    /// rows that its commit must give.
+    pub(super) async fn run_until(
+        &mut self,
+        program: &Program,
+        text: &'static str,
+    ) -> anyhow::Result<(Rows, Strike)> {
+        let expected = self.databases.locally(program).await?.context("it cannot commit")?;
+        self.tap.lose(text);
+        self.driver.order(&Order::Run(program.clone()))?;
+        let strike = timeout(SOON, self.strikes.recv()).await.ok().flatten();
+        Ok((expected, strike.with_context(|| format!("no message has {text}"))?))
+    }
+
+    /// The answer to that program.
+    pub(super) async fn answer(&mut self) -> anyhow::Result<Answer> {
+        timeout(SOON, self.driver.report()).await??.context("the driver has ended")
+    }
+
+    /// When no lock is left, the databases must have these rows.
+    pub(super) async fn expect(&mut self, expected: &Rows) -> anyhow::Result<()> {
+        let rows = self.databases.settled().await?;
+        ensure!(rows == *expected, "the rows are {rows:?}, and should be {expected:?}");
+        Ok(())
+    }
+
+    pub(super) fn way(&self) -> Way {
+        self.setup.way
+    }
+
+    /// Tells the running driver to make its next connections with this login.
+    pub(super) fn log_in(&mut self, login: Login) -> anyhow::Result<()> {
+        self.login = login;
+        Ok(self.driver.order(&Order::Connect(self.urls()))?)
+    }
+
+    pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
+        Ok(self.driver.kill().await?)
+    }
+
+    pub(super) async fn restart(&mut self) -> anyhow::Result<()> {
+        self.restart_with(self.urls()).await
+    }
+
+    /// The same with other URLs of the databases.
+    pub(super) async fn restart_with(&mut self, databases: [String; 2]) -> anyhow::Result<()> {
+        self.kill().await?;
+        self.driver = self.start_other(databases).await?;
+        Ok(())
+    }
+
+    /// Starts one more driver, with these databases under the same names.
+    pub(super) async fn start_other(&self, databases: [String; 2]) -> anyhow::Result<Child> {
+        start_driver(&Setup { databases, ..self.setup.clone() }, &self.driver_log).await
+    }
+
+    fn urls(&self) -> [String; 2] {
+        self.setup.databases.each_ref().map(|url| self.login.url(url))
     }
 
     /// Panics with the error, and the last lines that the driver has logged.
