@@ -1,4 +1,5 @@
-//! Cuts a transfer at each of its messages, and then at pairs of them.
+//! Cuts a transfer at each of its messages, and then at pairs of them. Numbers can miss a message, so a full run also aims
+//! at each command to a database.
 //!
 //! Afterwards the transfer is in both databases or in none, its answer is true, and no lock is left. One with a flaw is
 //! in none. A late message could still change that, so each verdict is checked again after every later transfer.
@@ -10,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Way;
 use super::program::{Answer, Flaw, NO_DEADLINE, Program};
-use super::tap::{Cut, OUTAGE, SILENCE};
+use super::tap::{Command, Cut, OUTAGE, SILENCE};
 use super::world::{Run, World};
 use crate::dice::Dice;
 use crate::wait::SOON;
@@ -59,11 +60,13 @@ impl Cutter {
     async fn all(&mut self) -> anyhow::Result<()> {
         let seed = std::env::var("PACTUM_SEED").map_or(Ok(0), |seed| seed.parse())?;
         let mut dice = Dice::new(seed).fork(self.way as u64);
-        let mut kinds = Vec::new();
+        let (mut kinds, mut commands) = (Vec::new(), Vec::new());
         for flaw in [None].into_iter().chain(Flaw::ALL.map(Some)) {
             if self.way.lacks(&transfer(flaw, 0)).is_none() {
                 self.warm_up().await?;
+                self.world.tap.take_commands();
                 kinds.push((flaw, self.run(flaw, &[], NO_DEADLINE).await?.messages));
+                commands.extend(self.world.tap.take_commands().into_iter().map(|command| (flaw, command)));
             }
         }
         let is_full = super::is_full_scale();
@@ -86,11 +89,29 @@ impl Cutter {
             cases.push(Case { flaw, plan: places.map(|at| (at, *dice.pick(&Cut::OF_NETWORK))).into() });
         }
         let words = std::env::var("PACTUM_CUTS").unwrap_or_default();
-        cases.retain(|case| words.split_whitespace().all(|word| format!("{case:?}").contains(word)));
+        let is_wanted = |about: &str| words.split_whitespace().all(|word| about.contains(word));
+        for (flaw, command) in commands.into_iter().filter(|_| is_full) {
+            for cut in Cut::OF_NETWORK.into_iter().chain([Cut::Outage]) {
+                let about = format!("{cut:?} aimed at {command:?} with the flaw {flaw:?}");
+                if is_wanted(&about) {
+                    self.aim(flaw, command.clone(), cut).await.context(about)?;
+                }
+            }
+        }
+        cases.retain(|case| is_wanted(&format!("{case:?}")));
         for case in cases {
             self.cut(&case).await.with_context(|| format!("{case:?}"))?;
         }
         self.warm_up().await
+    }
+
+    /// No cut is made if the command was one of a scan, and does not come again.
+    async fn aim(&mut self, flaw: Option<Flaw>, command: Command, cut: Cut) -> anyhow::Result<()> {
+        self.warm_up().await?;
+        self.world.tap.aim(Some((command, cut)));
+        let timeout = if cut == Cut::Outage { TIMEOUT_WITH_OUTAGE } else { TIMEOUT };
+        super::count("cuts", self.run(flaw, &[], timeout).await?.cuts.len());
+        Ok(())
     }
 
     async fn cut(&mut self, case: &Case) -> anyhow::Result<()> {

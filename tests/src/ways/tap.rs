@@ -1,8 +1,9 @@
 //! Relays that number the messages of a transaction, and cut at chosen numbers.
 //!
 //! A message is what one read returns. The numbers run through all relays of a tap. Messages that overlap in time may
-//! get their numbers in another order in the next run.
+//! get their numbers in another order in the next run. A cut that is aimed at a [`Command`] does not depend on that.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -61,6 +62,20 @@ pub(super) enum Link {
     Coordinator,
 }
 
+/// The first two keywords of a statement, and the place of its relay among those of the tap.
+pub(super) type Command = (usize, String);
+
+/// The commands in a message to a database. Its text follows a head of five bytes.
+fn commands(relay: usize, message: &[u8]) -> Vec<Command> {
+    let text = String::from_utf8_lossy(message.get(5..).unwrap_or_default());
+    let statements = text.split(';').filter_map(|statement| {
+        let mut words = statement.rsplit("*/").next()?.split_whitespace();
+        let keywords = [words.next()?, words.next()?];
+        keywords.concat().bytes().all(|byte| byte.is_ascii_uppercase()).then(|| (relay, keywords.join(" ")))
+    });
+    statements.collect()
+}
+
 /// A cut that happens now. The message waits until this is dropped.
 #[derive(Debug)]
 pub(super) struct Strike {
@@ -85,6 +100,9 @@ struct State {
     plan: Vec<(usize, Cut)>,
     /// The next message with this text is lost.
     text: Option<&'static str>,
+    /// The cut at the next message with this command.
+    aim: Option<(Command, Cut)>,
+    commands: BTreeSet<Command>,
 }
 
 impl Tap {
@@ -95,7 +113,19 @@ impl Tap {
 
     /// Numbers the messages from 0 again, and plans cuts. Returns how many were seen before.
     pub(super) fn plan(&self, plan: &[(usize, Cut)]) -> usize {
-        std::mem::replace(&mut *self.lock(), State { seen: 0, plan: plan.to_vec(), text: None }).seen
+        let mut state = self.lock();
+        state.plan = plan.to_vec();
+        std::mem::take(&mut state.seen)
+    }
+
+    /// Plans a cut at the next message with this command, or none.
+    pub(super) fn aim(&self, aim: Option<(Command, Cut)>) {
+        self.lock().aim = aim;
+    }
+
+    /// The commands that were seen since the last call.
+    pub(super) fn take_commands(&self) -> BTreeSet<Command> {
+        std::mem::take(&mut self.lock().commands)
     }
 
     /// Plans to lose the next message that has this text, in any case.
@@ -132,6 +162,7 @@ impl Tap {
     pub(super) async fn relay(&self, link: Link, url: &str) -> Relay {
         let route = Arc::new(Route {
             tap: self.clone(),
+            place: self.routes.lock().unwrap_or_else(PoisonError::into_inner).len(),
             link,
             server: host_and_port(url).to_owned(),
             away_until: watch::Sender::new(Instant::now()),
@@ -146,7 +177,9 @@ impl Tap {
     }
 
     /// Numbers a message. Returns the cut at it, and what to wait for.
-    fn see(&self, link: Link, from_client: bool, message: &[u8]) -> Option<(Cut, oneshot::Receiver<()>)> {
+    fn see(&self, route: &Route, from_client: bool, message: &[u8]) -> Option<(Cut, oneshot::Receiver<()>)> {
+        let link = route.link;
+        let commands = if link == Link::Database { commands(route.place, message) } else { Vec::new() };
         let mut state = self.lock();
         let number = state.seen;
         state.seen += 1;
@@ -154,7 +187,9 @@ impl Tap {
             message.windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))
         };
         let planned = state.plan.iter().find(|(at, _)| *at == number).map(|(_, cut)| *cut);
-        let cut = planned.or_else(|| state.text.take_if(has).map(|_| Cut::Lose))?;
+        let aimed = state.aim.take_if(|(command, _)| commands.contains(command)).map(|(_, cut)| cut);
+        state.commands.extend(commands);
+        let cut = planned.or(aimed).or_else(|| state.text.take_if(has).map(|_| Cut::Lose))?;
         let text = message.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { ' ' });
         let direction = if from_client { "to" } else { "from" };
         let about =
@@ -175,6 +210,7 @@ impl Tap {
 #[derive(Debug)]
 struct Route {
     tap: Tap,
+    place: usize,
     link: Link,
     server: String,
     /// A change closes all connections.
@@ -225,8 +261,7 @@ impl Route {
             let (message, receiver) =
                 if from_client { (&up[..length], &mut server) } else { (&down[..length], &mut client) };
             let is_numbered = from_client || self.link == Link::Coordinator;
-            let Some((cut, done)) =
-                is_numbered.then(|| self.tap.see(self.link, from_client, message)).flatten()
+            let Some((cut, done)) = is_numbered.then(|| self.tap.see(self, from_client, message)).flatten()
             else {
                 receiver.write_all(message).await?;
                 continue;

@@ -112,6 +112,7 @@ impl World {
                 () = sleep(if answer.is_some() { AFTERMATH } else { SOON }) => break,
             }
         }
+        self.tap.aim(None);
         let messages = self.tap.plan(&[]);
         while let Ok(strike) = self.strikes.try_recv() {
             self.carry_out(strike, &mut answer, &mut cuts).await?;
