@@ -60,9 +60,16 @@ pub(super) async fn statement(pool: &MySqlPool) -> Result<Statement, sqlx::Error
         statement.balances.push(row.try_get(0)?);
         statement.turns.push(row.try_get(1)?);
     }
-    // A prepared transaction belongs to no connection.
+    // A prepared transaction belongs to no connection. Nor do InnoDB's own, but these end by themselves.
     let locks = "select count(*) from information_schema.innodb_trx where trx_mysql_thread_id = 0";
-    statement.locks = sqlx::query_scalar(locks).fetch_one(&mut *transaction).await?;
+    for _ in 0..20 {
+        statement.locks = sqlx::query_scalar(locks).fetch_one(&mut *transaction).await?;
+        if statement.locks == 0 {
+            break;
+        }
+        // The server renews the list only if it was not read for 100 ms.
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
     let lines = sqlx::query("select `key`, account, turn, amount from ledger");
     for row in lines.fetch_all(&mut *transaction).await? {
         let leg = Leg { key: row.try_get(0)?, account: row.try_get(1)?, amount: row.try_get(3)? };
