@@ -110,7 +110,7 @@ fn of_sessions() -> Vec<Situation> {
 
 fn of_events() -> Vec<Situation> {
     let of = |title, event| Situation { event: Some(event), ..of(title, &[]) };
-    let no_pooler = "poolers for MariaDB are not supported, and not detected";
+    let no_pooler = "it needs a pooler, and the tests start none for MariaDB";
     let no_standby = "it needs a standby, and the tests start none of MariaDB";
     vec![
         of("columns get wider types between two runs", Event::WiderColumns),
