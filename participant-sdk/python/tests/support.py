@@ -78,6 +78,7 @@ class Process:
     def freeze(self) -> None:
         """Its connections stay open, and it answers no more."""
         self._child.send_signal(signal.SIGSTOP)
+        os.waitpid(self._child.pid, os.WUNTRACED)  # Its threads may go on for a moment after the signal.
 
     def __enter__(self) -> Process:
         return self
