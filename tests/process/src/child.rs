@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
@@ -93,12 +93,12 @@ impl Child {
         self.hear().await?.map(|line| serde_json::from_str(&line).map_err(no_report)).transpose()
     }
 
-    /// Sends a signal.
+    /// Sends a signal, as [`send`] does.
     ///
     /// # Errors
     /// The child has ended.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
-        kill_process(self.pid, signal).map_err(io::Error::from)
+        send(self.pid, signal)
     }
 
     /// Waits until the child has ended.
@@ -130,6 +130,20 @@ impl Child {
         process.start_kill()?;
         process.wait().await
     }
+}
+
+/// Sends a signal to a child of this process. After SIGSTOP it waits until the child has stopped, since its threads may go
+/// on for a moment.
+///
+/// # Errors
+/// The child has ended.
+pub fn send(child: Pid, signal: Signal) -> io::Result<()> {
+    kill_process(child, signal)?;
+    if signal == Signal::STOP {
+        let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(child), stopped))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ mod parent;
 mod port;
 mod relay;
 
-pub use child::Child;
+pub use child::{Child, send};
 pub use halt::{go_on, halt};
 pub use parent::{Parent, report};
 pub use port::{Port, free_address, free_port};

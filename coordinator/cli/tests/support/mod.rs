@@ -121,7 +121,7 @@ impl Drop for Coordinator {
 
 pub(crate) fn send(child: &Child, signal: rustix::process::Signal) {
     let pid = rustix::process::Pid::from_child(child);
-    rustix::process::kill_process(pid, signal).unwrap();
+    pactum_process::send(pid, signal).unwrap();
 }
 
 /// Waits until a process has ended.
