@@ -22,7 +22,7 @@ CREATE TABLE items (
 );
 INSERT INTO items (id, amount) VALUES (0, 0)";
 
-/// `conflict()` fails every second time. A sequence is not rolled back, and neither is a `MyISAM` table.
+/// `conflict()` fails every second time. A sequence is not rolled back, and neither is `AUTO_INCREMENT`.
 const OF_POSTGRES: &str = "\
 ALTER TABLE items ADD data bytea;
 CREATE TABLE once (id int UNIQUE DEFERRABLE INITIALLY DEFERRED);
@@ -35,10 +35,10 @@ END $$";
 
 const OF_MYSQL: &str = "\
 ALTER TABLE items ADD data BLOB, CONVERT TO CHARACTER SET utf8mb4;
-CREATE TABLE tries (number INT) ENGINE = MyISAM;
+CREATE TABLE tries (number INT AUTO_INCREMENT PRIMARY KEY);
 CREATE FUNCTION conflict() RETURNS INT DETERMINISTIC BEGIN
-    INSERT INTO tries VALUES (1);
-    IF (SELECT count(*) FROM tries) % 2 = 1 THEN SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1205; END IF; RETURN 0;
+    INSERT INTO tries VALUES (NULL);
+    IF LAST_INSERT_ID() % 2 = 1 THEN SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1205; END IF; RETURN 0;
 END";
 
 /// Tests that share a server race to make it.
