@@ -21,7 +21,7 @@ run() {
 # count COUNTER VALUE: reports a counter of this layer.
 count() { echo "${0##*/} $1 $2" | tee -a "${PACTUM_EVIDENCE:-/dev/null}"; }
 
-# tool NAME: installs cargo-NAME if it is missing. Optimising it would take longer than its work does.
+# tool NAME [VERSION]: installs cargo-NAME if it is missing. Optimising it would take longer than its work does.
 tool() {
     cargo "$1" --version >/dev/null 2>&1 || run cargo install --locked --debug \
         --config 'profile.dev.debug=false' --config 'profile.dev.package."*".opt-level=0' "cargo-$1${2:+@$2}"
