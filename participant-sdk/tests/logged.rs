@@ -1,9 +1,15 @@
 //! A log that tests can read.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use tracing::Dispatch;
+use tracing::subscriber::NoSubscriber;
 
 /// A subscriber for events up to this level, and a function that returns what it has written.
 pub(crate) fn log(level: tracing::Level) -> (impl tracing::Subscriber + Send + Sync, impl Fn() -> String) {
+    // With a single subscriber, an event that first occurs on another test's thread is switched off for all.
+    static SECOND: OnceLock<Dispatch> = OnceLock::new();
+    SECOND.get_or_init(|| Dispatch::new(NoSubscriber::new()));
     let written = Writer::default();
     let writer = written.clone();
     let log = tracing_subscriber::fmt().with_max_level(level).with_writer(move || writer.clone()).finish();

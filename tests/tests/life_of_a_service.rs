@@ -115,6 +115,8 @@ async fn a_shutdown_refuses_new_transactions_and_warns_of_nothing() {
     let said = tempfile::NamedTempFile::new().unwrap();
     let subscriber =
         tracing_subscriber::fmt().with_env_filter("pactum=info").with_writer(said.reopen().unwrap());
+    // With a single subscriber, an event that first occurs on another test's thread is switched off for all.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _listening = tracing::subscriber::set_default(subscriber.finish());
 
     let mut stopping = Box::pin(pactum.clone().shutdown());

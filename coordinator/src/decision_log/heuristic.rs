@@ -71,6 +71,8 @@ mod tests {
         let written = lines.clone();
         let subscriber =
             tracing_subscriber::fmt().with_ansi(false).with_writer(move || written.clone()).finish();
+        // With a single subscriber, an event that first occurs on another test's thread is switched off for all.
+        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
         tracing::subscriber::with_default(subscriber, || {
             HeuristicRecord { id, branch, outcome: HeuristicOutcome::Aborted }.report();
         });
