@@ -21,8 +21,8 @@ pub(super) fn check_fork(is_in_doubt: bool, live: i64) -> Result<(), DecisionLog
     let (found, remedy) = match (is_in_doubt, live) {
         (true, 0) => return Ok(()),
         (false, _) => (
-            "not known to be a copy".into(),
-            "check the address; if it is a copy, stop its coordinators and run `pactum log doubt` first",
+            "not known to be a copy, or forked already".into(),
+            "make sure that this is not the original; if it is a copy, stop its coordinators and run `pactum log doubt` first",
         ),
         (true, _) => (
             format!("in use by {live} coordinators"),

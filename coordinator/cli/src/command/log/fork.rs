@@ -33,8 +33,9 @@ impl Fork {
         };
         if output.for_people() {
             output.text(format_args!("the log {url} is now the cluster {cluster}; it was {before}"))?;
-            output
-                .hint("Next: pactum branch list --database URL --log URL, for each database that was copied");
+            output.hint(format_args!(
+                "Next, in each copied database: pactum branch list --database URL --cluster {before}"
+            ));
         } else {
             let (cluster, before) = (cluster.as_str(), before.as_str());
             output

@@ -186,7 +186,8 @@ impl StatusView {
             }
             0 => "nothing is in doubt".to_owned(),
             count => format!(
-                "{count} incarnations in doubt: compare what the participants committed. Next: \
+                "{count} incarnations in doubt. If this log is a copy for tests, run pactum log fork. Otherwise \
+                 compare what the participants committed. Next: \
                  pactum log release --incarnation ID --reason TEXT"
             ),
         }

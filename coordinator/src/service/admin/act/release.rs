@@ -63,7 +63,9 @@ pub(super) async fn propose(
     steps.push("their transactions without a record are aborted when a participant inquires".to_owned());
     let mut risk =
         "if the log has lost a commit that one database has carried out already, the other branches of that \
-                    transaction are rolled back. First compare what the participants have committed"
+                    transaction are rolled back. First compare what the participants have committed. If this log \
+                    is a copy and its original still runs, do not release: that rolls back the original's branches. \
+                    Run `pactum log fork` instead"
             .to_owned();
     if !surviving.is_empty() {
         risk += ". A commit that survives is carried out even if a database has rolled its branch back";

@@ -12,8 +12,8 @@ use crate::decision_log::{ServerState, waits_for_release};
 pub(super) const NOT_READY_NEXT: &str = "send new transactions to another coordinator, and check the log's server: disk, rights, read-only mode, standbys";
 pub(super) const SHEDS_NEXT: &str =
     "applications retry by themselves; if this lasts, add coordinators or check how fast the log writes";
-pub(super) const LOG_HISTORY_NEXT: &str =
-    "compare what the participants have committed; then `pactum quarantine release`";
+pub(super) const LOG_HISTORY_NEXT: &str = "if this log is a copy for tests, run `pactum log fork`; otherwise compare what the \
+     participants have committed; then `pactum quarantine release`";
 const LOG_SERVER_REFUSED_NEXT: &str = "correct its address. Of two copies, find out which is the original before you empty the other: docs/majority.md";
 const LOG_SERVER_AWAY_NEXT: &str =
     "start it; if its data is lost, give an empty database at the same address, and it joins by itself";
