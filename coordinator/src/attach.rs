@@ -19,7 +19,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::frames::Frame;
 use tonic::Streaming;
 
-use crate::access::{self, Caller};
+use crate::access::caller::{self, Caller};
 use crate::decision_log::DecisionLog;
 use crate::error::ServiceError;
 use crate::examine::Examiner;
@@ -97,7 +97,7 @@ impl SessionContext {
         };
         let error = tokio::select! {
             error = self.converse(&session, &mut inbound, rest, &mut standing, hearing) => error,
-            error = access::ended(session.caller.as_ref()) => Err(error),
+            error = caller::ended(session.caller.as_ref()) => Err(error),
         };
         match &error {
             Ok(()) => tracing::info!(instance = %session.instance, ?resources, "participant left"),

@@ -1,6 +1,6 @@
 //! Certificates in PEM files: how long each is valid, and what makes TLS peers refuse it.
 
-use pactum_console::identities::{Holder, name};
+use pactum_access::identities::{Holder, name};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, TrustAnchor};

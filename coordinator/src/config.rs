@@ -3,7 +3,6 @@
 //! The command collects the values (defaults, a file, the environment, flags). Unknown keys are refused. Durations are
 //! text such as `3s` or `7days`.
 
-mod log_url;
 mod ranges;
 mod settings;
 
@@ -20,10 +19,11 @@ use crate::decision_log::postgres::PostgresLogOptions;
 use crate::observe::Observer;
 use crate::trace::Tracer;
 
-pub use self::log_url::LogUrl;
 pub use self::ranges::allowed;
 pub use self::settings::{DEFAULT_ORIGIN, Setting};
-pub use pactum_console::saved_text::{line_at, read_text, to_text};
+pub use pactum_access::saved_text::{line_at, read_text, to_text};
+pub use pactum_log::ConfigError;
+pub use pactum_log::log_url::LogUrl;
 
 /// Begins a key that a running coordinator reports beside its settings, if a file has changed and cannot be used. The key
 /// ends with `identities` or `tls`, and its value is the cause.
@@ -289,39 +289,6 @@ pub struct Tls {
     /// Certificate authorities for client certificates. Default none. Without it, clients need no certificate.
     #[serde(default)]
     pub client_ca: Option<PathBuf>,
-}
-
-/// Settings that a coordinator cannot run with. Nothing happened.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    /// A value out of its range.
-    #[error("{key} is {found}: {remedy}")]
-    OutOfRange {
-        /// The setting.
-        key: &'static str,
-        /// Its value.
-        found: String,
-        /// What is needed.
-        remedy: &'static str,
-    },
-    /// An address that other machines can reach, without TLS.
-    #[error(
-        "{address} is not a loopback address and there is no certificate: set tls.certificate and tls.key, or unsafe_plaintext = true"
-    )]
-    Plaintext {
-        /// The address.
-        address: SocketAddr,
-    },
-    /// An admin address that other machines can reach, without TLS or without tokens.
-    #[error(
-        "{address} is not a loopback address, and operators there need {missing}: set it, or listen on loopback, or set unsafe_admin = true"
-    )]
-    AdminOpen {
-        /// The address.
-        address: SocketAddr,
-        /// The settings that are missing.
-        missing: &'static str,
-    },
 }
 
 impl Config {

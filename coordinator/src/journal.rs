@@ -19,6 +19,7 @@ use pactum_core::id::{Branch, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, DecisionRecord, Details, LookUpResult, ProposalResult};
 use tokio::sync::mpsc;
 
+use crate::decision_log::causes::chain;
 use crate::decision_log::finisher::Finisher;
 use crate::decision_log::writer::{self, LogWriter};
 use crate::decision_log::{DecisionLog, HeuristicRecord, Proposal, UndecidedRecord};
@@ -313,20 +314,4 @@ async fn keep_heuristics(log: Arc<dyn DecisionLog>, finisher: Finisher, mut wait
             finisher.finished(id);
         }
     }
-}
-
-/// An error with its sources, for a single log line.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        let cause = error.to_string();
-        // Some errors already end with their cause.
-        if !text.ends_with(&cause) {
-            text.push_str(": ");
-            text.push_str(&cause);
-        }
-        source = error.source();
-    }
-    text
 }

@@ -16,10 +16,17 @@
 //!
 //! This crate is a *shell*: it carries out the orders of `pactum_core::coordinator` and reports facts back to it. It
 //! makes no decisions about votes or outcomes itself.
+//!
+//! # Features
+//! All are on by default.
+//!
+//! * `console`: the web pages of the admin address. Without them it still serves gRPC, metrics and health.
+//! * `reflection`: gRPC reflection on both addresses, for tools such as grpcurl.
+//! * `sqlite`: a decision log in a file.
+//! * `contract`: the tests that every decision log must pass.
 
 pub mod certificate;
 pub mod config;
-pub mod decision_log;
 pub mod given_id;
 pub mod observe;
 pub mod trace;
@@ -33,6 +40,7 @@ mod journal;
 mod lifecycle;
 mod log_clock;
 mod metrics;
+mod open;
 mod outbox;
 mod recovery;
 mod registry;
@@ -52,8 +60,9 @@ pub use serve::bench;
 
 pub use config::Config;
 pub use connection::Listener;
-pub use pactum_console::{identities, operator};
-pub use serve::{
-    Coordinator, Listeners, OpenLogError, ServeError, open_log, open_log_for, open_log_with,
-    open_log_with_credentials, serve,
-};
+pub use open::{OpenLogError, open_log, open_log_for, open_log_with, open_log_with_credentials};
+pub use pactum_access::{identities, operator};
+pub use pactum_log as decision_log;
+#[cfg(feature = "contract")]
+pub use pactum_log::decision_log_contract;
+pub use serve::{Coordinator, Listeners, ServeError, serve};

@@ -22,7 +22,7 @@ mod histogram;
 mod history;
 mod reloads;
 mod resources;
-mod scrape;
+pub(crate) mod scrape;
 mod shards;
 mod waiting;
 
@@ -37,7 +37,6 @@ pub(crate) use health::{Recovery, not_ready};
 pub(crate) use history::History;
 pub(crate) use reloads::Reloads;
 pub(crate) use resources::{Call, ResourceMeter};
-pub(crate) use scrape::{Monitoring, routes};
 pub(crate) use shards::{Ended, Phase, ShardMeter};
 
 use crate::decision_log::writer::Meter;

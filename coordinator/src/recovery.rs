@@ -35,8 +35,9 @@ pub(crate) use forgetting::forget_for_ever;
 pub(crate) use takeover::Takeover;
 use watch::Watch;
 
+use crate::decision_log::causes::chain;
 use crate::decision_log::{DecisionLogError, LogView};
-use crate::journal::{Journal, chain};
+use crate::journal::Journal;
 use crate::lifecycle::{Lifecycle, Member};
 use crate::log_clock::LogClock;
 use crate::metrics::Metrics;

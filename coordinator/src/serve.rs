@@ -7,11 +7,11 @@
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_console::identities::Identities;
+use futures::future::BoxFuture;
+use pactum_access::identities::Identities;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout_at};
 use tonic::service::Routes;
@@ -22,18 +22,15 @@ mod parts;
 mod ports;
 mod tls;
 
-use crate::config::{Config, ConfigError, LogUrl};
+use crate::config::{Config, ConfigError};
 use crate::connection::{Listener, Socket};
+use crate::decision_log::DecisionLog;
+use crate::decision_log::causes::chain;
 use crate::decision_log::finisher::{Finisher, FinisherConfig};
-use crate::decision_log::majority::MajorityLog;
-use crate::decision_log::memory::MemoryLog;
-use crate::decision_log::postgres::{Credentials, PostgresLog, PostgresLogOptions};
-use crate::decision_log::sqlite::SqliteLog;
 use crate::decision_log::writer::{LogWriter, WriterConfig};
-use crate::decision_log::{Access, DecisionLog, DecisionLogError};
 use crate::error::ServiceError;
 use crate::examine::Examiner;
-use crate::journal::{Journal, chain};
+use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{History, Metrics, not_ready};
 use crate::recovery::{Keeper, Takeover, complete_for_ever, forget_for_ever};
@@ -64,100 +61,6 @@ impl Listeners {
             public: TcpListener::bind(config.listen).await?,
             admin: TcpListener::bind(config.admin_listen).await?,
         })
-    }
-}
-
-/// The log could not be opened by its URL. Nothing happened, or its schema was created.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenLogError {
-    /// The URL's scheme is not supported.
-    #[error("{url} is not the URL of a log: write postgres://…, sqlite:PATH or memory:")]
-    UnknownScheme {
-        /// A placeholder for the URL, which may hold a password and is not shown.
-        url: String,
-    },
-    /// The log could not be opened.
-    #[error(transparent)]
-    Log(#[from] DecisionLogError),
-}
-
-/// Opens a decision log: `postgres://…` (of several hosts, separated by commas, it uses the primary), `sqlite:PATH`, or
-/// `memory:` (lost when the process ends: for tests and benchmarks). Several `postgres://…` with blanks between them are
-/// one log on independent servers, of which a majority is enough. It creates or migrates the schema if the database
-/// role may.
-///
-/// # Errors
-/// The kind of log is unknown; or the log is unreachable, in use, of another version, or has settings under which an
-/// acknowledged commit could be lost.
-pub async fn open_log(url: &str) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
-    open_log_with(url, &Config::default()).await
-}
-
-/// As [`open_log`], with the settings of a coordinator: [`Config::log_standbys_min`] and
-/// [`Config::log_answer_limit`].
-///
-/// # Errors
-/// As [`open_log`].
-pub async fn open_log_with(url: &str, config: &Config) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
-    open_log_for(url, config, Access::Serve).await
-}
-
-/// As [`open_log_with`], for a given purpose. Programs that only read a log, or act on it as an operator, must not
-/// create a new one if the address is wrong.
-///
-/// # Errors
-/// As [`open_log`]; or there is no log at that address, and none may be created.
-pub async fn open_log_for(
-    url: &str,
-    config: &Config,
-    access: Access,
-) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
-    open(url, config, access, None).await
-}
-
-/// As [`open_log_with`], for a log in PostgreSQL whose user or password may change: `credentials` are asked before each
-/// new connection. Other kinds of log have none.
-///
-/// # Errors
-/// As [`open_log`].
-pub async fn open_log_with_credentials(
-    url: &str,
-    config: &Config,
-    credentials: Credentials,
-) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
-    open(url, config, Access::Serve, Some(credentials)).await
-}
-
-async fn open(
-    url: &str,
-    config: &Config,
-    access: Access,
-    credentials: Option<Credentials>,
-) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
-    let options = |url: &str| {
-        PostgresLogOptions::from_url(url).map(|options| {
-            let options = options
-                .with_answer_limit(config.log_answer_limit)
-                .with_standbys_min(config.log_standbys_min)
-                .with_access(access);
-            match credentials.clone() {
-                Some(credentials) => options.with_credentials(credentials),
-                None => options,
-            }
-        })
-    };
-    if let Some(servers) = LogUrl::new(url).servers() {
-        let servers = servers.iter().map(|server| options(server.reveal())).collect::<Result<_, _>>()?;
-        return Ok(Arc::new(MajorityLog::open(servers).await?));
-    }
-    match url.split_once(':') {
-        Some(("postgres" | "postgresql", _)) => Ok(Arc::new(PostgresLog::open(options(url)?).await?)),
-        Some(("sqlite", path)) => {
-            let path = path.strip_prefix("//").unwrap_or(path);
-            Ok(Arc::new(SqliteLog::open_for(Path::new(path), access).await?))
-        }
-        Some(("memory", _)) => Ok(Arc::new(MemoryLog::new())),
-        _ => Err(OpenLogError::UnknownScheme { url: LogUrl::new(url).to_string() }),
     }
 }
 
@@ -406,7 +309,8 @@ impl Coordinator {
         }
         if let Some(socket) = admin {
             let gate = ports::gate(&config, addresses.admin, identities.clone());
-            let others = crate::metrics::routes(parts.monitoring(failures.clone()), operators.clone());
+            let others =
+                crate::metrics::scrape::routes(parts.monitoring(failures.clone()), operators.clone());
             addresses.serve_operators(&server, socket, gate, operators, others)?;
         }
         let log = parts.journal.log.kind();
@@ -499,6 +403,16 @@ impl Coordinator {
     /// # Errors
     /// None at present. If stopping takes too long, it is cut short, and this is logged.
     pub async fn stop(self) -> Result<(), ServeError> {
+        self.stop_boxed().await;
+        Ok(())
+    }
+
+    /// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+    fn stop_boxed(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.stop_in_order())
+    }
+
+    async fn stop_in_order(self) {
         let begun = Instant::now();
         let hard = begun + self.config.stop_within;
         tracing::info!(open = self.parts.shards.open(), "draining");
@@ -534,7 +448,6 @@ impl Coordinator {
         self.parts.tasks.kill();
         self.parts.tasks.ended().await;
         tracing::info!("stopped");
-        Ok(())
     }
 
     /// Waits until all our own transactions have finished, up to the limit. Transactions that we recovered pass to

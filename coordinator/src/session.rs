@@ -9,7 +9,7 @@ use pactum_proto::features;
 use pactum_proto::v1::Feature;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::Caller;
+use crate::access::caller::Caller;
 use crate::error::ServiceError;
 use crate::metrics::{Metrics, Reject};
 use crate::outbox::{BATCH_MESSAGES_MAX, NotTaken, Outbox};

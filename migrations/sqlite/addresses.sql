@@ -1,3 +1,3 @@
--- The path at which the log was used. By it a copy of the file is noticed (decision_log/sqlite/moving.rs). This is no
+-- The path at which the log was used. By it a copy of the file is noticed (coordinator/log/src/sqlite/moving.rs). This is no
 -- numbered step, so that older coordinators can still start.
 CREATE TABLE IF NOT EXISTS addresses (address TEXT PRIMARY KEY) STRICT, WITHOUT ROWID;

@@ -204,7 +204,7 @@ impl Builder {
     }
 
     /// Connects to the coordinator in this process. New transactions belong to that one alone.
-    #[cfg(feature = "embedded")]
+    #[cfg(feature = "embedded-lean")]
     pub(crate) fn here(mut self, calls: Calls) -> Self {
         self.here = Some(calls);
         self

@@ -1,4 +1,4 @@
-//! A coordinator inside the service: no server to run, and no port. Needs the feature `embedded`.
+//! A coordinator inside the service: no server to run, and no port. Needs the feature `embedded` or `embedded-lean`.
 //!
 //! ```no_run
 //! use pactum::Pactum;
@@ -22,6 +22,10 @@
 //! # }
 //! ```
 //!
+//! # Features
+//! `embedded-lean` stores decisions in PostgreSQL. It builds faster, and also beside rusqlite. `embedded` adds the log in
+//! a SQLite file, the pages of the console, and gRPC reflection.
+//!
 //! # Several copies of a service
 //! Each copy has its own coordinator on the same log. If one dies, the others finish its transactions after the lease
 //! (3 s), and a restarted copy does so as well. A log in a SQLite file can be used by one process at a time.
@@ -41,6 +45,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pactum_coordinator::{Coordinator, OpenLogError, ServeError, open_log_with, open_log_with_credentials};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -126,6 +131,15 @@ impl Embedded {
     /// # Errors
     /// See [`EmbeddedError`]. Nothing is running.
     pub async fn start(self) -> Result<Pactum, EmbeddedError> {
+        self.start_boxed().await
+    }
+
+    /// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+    fn start_boxed(self) -> BoxFuture<'static, Result<Pactum, EmbeddedError>> {
+        Box::pin(self.start_and_connect())
+    }
+
+    async fn start_and_connect(self) -> Result<Pactum, EmbeddedError> {
         let Self { log, config, admin, tls, credentials } = self;
         let settings = Settings { log, config, admin, credentials: credentials.map(|given| given.0) };
         let coordinator = settings.start().await?;

@@ -107,7 +107,7 @@
 
 pub mod application;
 pub mod context;
-#[cfg(feature = "embedded")]
+#[cfg(feature = "embedded-lean")]
 pub mod embedded;
 pub mod error;
 mod members;

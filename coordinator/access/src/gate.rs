@@ -1,7 +1,7 @@
 //! Access control for the admin address: one layer in front of gRPC and pages. It adds an [`Operator`] to each request
 //! that it lets through. A call also gets its [`Admitted`], with which a stream must end.
 //!
-//! It checks in this order: the host name is ours ([`hosts`](super::hosts)); no page of another site sent the request;
+//! It checks in this order: the host name is ours (`hosts.rs`); no page of another site sent the request;
 //! who sent it (a token, a session opened with one, or a client certificate; without a file of identities, anyone who
 //! can reach a loopback address); whether the role allows the call ([`calls`](super::calls)). Liveness probes need no
 //! identity. Proxy headers about the caller are ignored.
@@ -10,14 +10,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 use pactum_proto::error::{self as public, ErrorCode};
 use tonic::Status;
+use tonic::service::Routes;
+use tower::ServiceExt as _;
 
 use super::calls::{self, Needed};
 use super::hosts::{self, Hosts};
@@ -74,14 +77,29 @@ pub struct Gate {
 
 /// The user of a page, with what pages need besides the [`Operator`].
 #[derive(Clone, Debug)]
-pub(super) struct Visitor {
-    pub(super) operator: Operator,
+pub struct Visitor {
+    /// The name and the role.
+    pub operator: Operator,
     /// The value that this user's forms must carry.
-    pub(super) seal: String,
+    pub seal: String,
     /// Whether the user logged in, and so can log out.
-    pub(super) session: bool,
+    pub session: bool,
     /// Who was recognised; `None` if nobody must be.
-    pub(super) admitted: Option<Admitted>,
+    pub admitted: Option<Admitted>,
+}
+
+impl Visitor {
+    /// A request to the service in the user's name.
+    pub fn ask<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        request.extensions_mut().insert(self.operator.clone());
+        request
+    }
+
+    /// Whether the user may act.
+    pub fn may_act(&self) -> bool {
+        self.operator.role == Role::Operator
+    }
 }
 
 impl Gate {
@@ -109,23 +127,39 @@ impl Gate {
         Self { holder, ..self }
     }
 
+    /// Everything that the admin address serves, behind this gate: gRPC `calls`, `others` such as metrics, and `pages`,
+    /// which gets all remaining requests that are no calls.
+    pub fn mount(self: Arc<Self>, calls: Routes, others: Router, pages: Router) -> Routes {
+        let rest = move |request: Request| async move {
+            if calls::is_call(request.uri().path()) {
+                return Ok(Status::unimplemented("this call does not exist here").into_http::<Body>());
+            }
+            pages.oneshot(request).await
+        };
+        let router = calls.into_axum_router().reset_fallback().merge(others).fallback(rest);
+        Routes::from(router.layer(from_fn_with_state(self, guard)))
+    }
+
     /// The address that a request came from.
-    pub(super) fn peer(&self, extensions: &http::Extensions) -> Option<SocketAddr> {
+    pub fn peer(&self, extensions: &http::Extensions) -> Option<SocketAddr> {
         (self.peer)(extensions)
     }
 
     /// Whether all acts are refused here.
-    pub(super) fn is_read_only(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         self.read_only
     }
 
     /// Whether users must log in.
-    pub(super) fn asks(&self) -> bool {
+    pub fn asks(&self) -> bool {
         self.identities.is_some()
     }
 
     /// Opens a session for a token. Returns the cookie to set.
-    pub(super) fn log_in(&self, peer: Option<IpAddr>, text: &str) -> Result<HeaderValue, LoginError> {
+    ///
+    /// # Errors
+    /// See [`LoginError`].
+    pub fn log_in(&self, peer: Option<IpAddr>, text: &str) -> Result<HeaderValue, LoginError> {
         let now = Instant::now();
         let peer = peer.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         if !self.failures.may_try(peer, now) {
@@ -143,7 +177,7 @@ impl Gate {
     }
 
     /// Ends the browser's session. Returns the cookie to set.
-    pub(super) fn log_out(&self, headers: &HeaderMap) -> HeaderValue {
+    pub fn log_out(&self, headers: &HeaderMap) -> HeaderValue {
         if let Some(session) = self.held(headers, "session") {
             self.sessions.close(&session);
         }
@@ -151,13 +185,13 @@ impl Gate {
     }
 
     /// Whether one of our pages sent this form from this browser.
-    pub(super) fn is_own_form(&self, headers: &HeaderMap, seal: &str) -> bool {
+    pub fn is_own_form(&self, headers: &HeaderMap, seal: &str) -> bool {
         let held = self.held(headers, "session").or_else(|| self.held(headers, "form"));
         held.is_some_and(|held| self.forms.is_sealed(&held, seal))
     }
 
     /// Whether the browser still has access. Its session may have ended meanwhile, or its identity changed.
-    pub(super) fn still_lets_in(&self, headers: &HeaderMap, visitor: &Visitor) -> bool {
+    pub fn still_lets_in(&self, headers: &HeaderMap, visitor: &Visitor) -> bool {
         visitor.admitted.as_ref().and_then(Admitted::lapsed).is_none()
             && (!visitor.session || self.session(headers).is_some())
     }
@@ -214,7 +248,7 @@ impl Gate {
     }
 
     /// Why the client certificate of a connection is not recognised; `None` if it is, or if there is none.
-    pub(super) fn refused_certificate(&self, extensions: &http::Extensions) -> Option<String> {
+    pub fn refused_certificate(&self, extensions: &http::Extensions) -> Option<String> {
         self.identities.as_ref()?.admit(None, Some(&(self.holder)(extensions)?)).err()
     }
 
@@ -292,7 +326,8 @@ impl Gate {
 
 /// Why a login failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LoginError {
+pub enum LoginError {
+    /// No identity with a role has this token.
     Unknown,
     /// Too many failures from that address. The token was not checked.
     TooOften,
@@ -330,7 +365,7 @@ fn is_open(path: &str) -> bool {
     path.starts_with("/health/") || path.starts_with("/assets/") || path == "/login"
 }
 
-pub(super) async fn guard(State(gate): State<Arc<Gate>>, request: Request, next: Next) -> Response {
+async fn guard(State(gate): State<Arc<Gate>>, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let authority = hosts::authority(&parts);
     let known_host = authority.as_ref().is_some_and(|authority| gate.hosts.is_ours(authority));
@@ -449,7 +484,8 @@ fn misdirected(host: &str) -> Response {
     response
 }
 
-pub(super) fn plain(status: StatusCode, text: impl Into<Body>) -> Response {
+/// An answer in plain text, with the security headers of a page.
+pub fn plain(status: StatusCode, text: impl Into<Body>) -> Response {
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
     let text = HeaderValue::from_static("text/plain; charset=utf-8");

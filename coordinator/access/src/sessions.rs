@@ -29,7 +29,7 @@ impl std::fmt::Debug for Secret {
 
 impl Secret {
     pub(super) fn draw() -> Self {
-        Self(hex(&rand::random::<[u8; 32]>()))
+        Self(hex::encode(rand::random::<[u8; 32]>()))
     }
 
     /// Reads a value that came from outside; `None` if its form is wrong.
@@ -45,13 +45,6 @@ impl Secret {
     fn key(&self) -> [u8; 32] {
         Sha256::digest(self.0.as_bytes()).into()
     }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    const DIGITS: [char; 16] =
-        ['0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f'];
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.map(|digit| DIGITS[usize::from(digit)]).collect()
 }
 
 /// Open sessions, by the hash of the cookie, so that a copy of our memory reveals no cookie.
@@ -102,17 +95,12 @@ impl Forms {
 
     /// The value for the forms of a browser.
     pub(super) fn seal(&self, held: &Secret) -> String {
-        hex(&self.mac(held).finalize().into_bytes())
+        hex::encode(self.mac(held).finalize().into_bytes())
     }
 
     /// Whether a form carries the right value for its browser. Compares in constant time.
     pub(super) fn is_sealed(&self, held: &Secret, seal: &str) -> bool {
-        let given: Option<Vec<u8>> = seal
-            .as_bytes()
-            .chunks(2)
-            .map(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok())
-            .collect();
-        given.is_some_and(|given| self.mac(held).verify_slice(&given).is_ok())
+        hex::decode(seal).is_ok_and(|given| self.mac(held).verify_slice(&given).is_ok())
     }
 
     fn mac(&self, held: &Secret) -> Hmac<Sha256> {

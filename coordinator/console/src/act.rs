@@ -1,10 +1,10 @@
 //! Acts in URLs and forms: writes and reads them.
 
+use pactum_access::link;
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act as Kind;
 use uuid::Uuid;
 
-use super::link;
 use super::text;
 
 /// The key-value pairs of a query or a form.

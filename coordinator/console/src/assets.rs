@@ -6,10 +6,8 @@ use std::sync::LazyLock;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
 use http::{StatusCode, header};
+use pactum_access::gate::plain;
 use sha2::{Digest as _, Sha256};
-
-use super::gate::plain;
-use super::sessions::hex;
 
 const STYLE: &str = include_str!("assets/console.css");
 const SCRIPT: &str = include_str!("assets/console.js");
@@ -21,7 +19,7 @@ pub(super) static VERSION: LazyLock<String> = LazyLock::new(|| {
     for text in [STYLE, SCRIPT, ICON] {
         digest.update(text);
     }
-    hex(&digest.finalize()[..6])
+    hex::encode(&digest.finalize()[..6])
 });
 
 pub(super) async fn serve(Path(name): Path<String>) -> Response {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use pactum_proto::v1;
 use serde_json::{Value, json};
 
-use super::sessions::hex;
 use super::text;
 
 /// One transaction, as in `pactum tx show -o json`.
@@ -120,8 +119,8 @@ pub(super) fn audit_entry(from: &v1::AuditEntry) -> Value {
         "after": from.after,
         "result": from.result,
         "incarnation": some(&text::id(&from.incarnation)),
-        "previous": hex(&from.previous),
-        "hash": hex(&from.hash),
+        "previous": hex::encode(&from.previous),
+        "hash": hex::encode(&from.hash),
     })
 }
 

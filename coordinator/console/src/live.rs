@@ -13,6 +13,8 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, http};
 use futures::stream;
 use http::{HeaderMap, StatusCode};
+use pactum_access::gate::{Visitor, plain};
+use pactum_access::link;
 use pactum_proto::error::ErrorFacts;
 use pactum_proto::v1;
 use prost::Message as _;
@@ -21,19 +23,14 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::gate::{Visitor, plain};
 use super::pages::transactions::ListQuery;
-use super::sessions::hex;
-use super::{Console, link};
+use crate::console::Console;
 
 /// Shortest time between two looks for one open page.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Pause after a look, as a multiple of its duration. So looking takes at most a tenth of the time.
 const REST: u32 = 9;
-
-/// Limit of streams, for all browsers together. Further pages show a link for reloading instead.
-pub(super) const STREAMS_MAX: usize = 64;
 
 /// Keeps proxies from closing a quiet stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -132,7 +129,7 @@ impl Digest {
     }
 
     fn name(self) -> String {
-        hex(&self.0.finalize()[..8])
+        hex::encode(&self.0.finalize()[..8])
     }
 }
 

@@ -1,9 +1,9 @@
 //! Turns messages into words and tones for the pages, without adding conclusions.
 
+use pactum_access::link::encode;
 use pactum_proto::v1;
 use pactum_proto::v1::{BranchOutcome, BranchPresence, BranchVerdict, TransactionState};
 
-use super::link::encode;
 use super::text;
 
 /// How urgent something is: a class of the style sheet.

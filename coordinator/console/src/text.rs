@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use super::sessions::hex;
-
 /// A duration with two units at most: `340 ms`, `4.2 s`, `6 m 12 s`, `3 h 5 m`, `2 d 4 h`.
 pub(super) fn duration(length: Duration) -> String {
     let seconds = length.as_secs();
@@ -56,7 +54,7 @@ pub(super) fn time_of_microseconds(microseconds: i64) -> String {
 
 /// An id of 16 bytes, in full.
 pub(super) fn id(bytes: &[u8]) -> String {
-    uuid::Uuid::from_slice(bytes).map_or_else(|_other| hex(bytes), |id| id.hyphenated().to_string())
+    uuid::Uuid::from_slice(bytes).map_or_else(|_other| hex::encode(bytes), |id| id.hyphenated().to_string())
 }
 
 /// The number of a branch within its transaction.

@@ -112,7 +112,7 @@ macro_rules! decision_log_contract {
         #[tokio::test]
         async fn $claim() {
             let fixture = ($make)().await;
-            $crate::decision_log::contract::$claim(fixture.log()).await;
+            $crate::contract::$claim(fixture.log()).await;
         }
     )*};
 }

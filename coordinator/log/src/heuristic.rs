@@ -16,7 +16,8 @@ pub struct HeuristicRecord {
 
 impl HeuristicRecord {
     /// Logs an ERROR: databases may differ, and Pactum cannot repair this.
-    pub(crate) fn report(&self) {
+    #[doc(hidden)]
+    pub fn report(&self) {
         let Self { id: TransactionId { gid, .. }, branch: Branch { id: branch, resource, .. }, outcome } =
             self;
         let outcome = match outcome {

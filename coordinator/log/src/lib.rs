@@ -1,8 +1,8 @@
 //! The decision log: the outcome of each global transaction is written here, once.
 //!
 //! [`DecisionLog`] says what is true after a crash before and after each call. It is implemented by [`postgres`],
-//! [`sqlite`] and [`memory`]; all pass the tests in [`contract`]. The [`writer`] groups commits. The [`finisher`]
-//! writes end records.
+//! `sqlite` and [`memory`]; all pass the tests in `contract`. The [`writer`] groups commits. The [`finisher`] writes
+//! end records. The modules `sqlite` and `contract` need the features of these names.
 //!
 //! What every implementation guarantees:
 //! * **Write once.** There is at most one record per gid, and it never changes (law 1).
@@ -40,7 +40,7 @@ use pactum_core::outcome::{DecisionRecord, Details, LookUpResult, ProposalResult
 ///
 /// To write another one, begin with the first group of methods and [`DecisionWriter`]: with them a coordinator commits.
 /// The second group finishes commits after a crash and keeps the log small. The others serve operators.
-/// The contract suite in `decision_log/contract` tests all of them.
+/// The contract suite in `contract` tests all of them.
 #[async_trait]
 pub trait DecisionLog: Debug + Send + Sync + 'static {
     // ---- Incarnations and decisions ----
@@ -547,24 +547,31 @@ const CLEARED_MAX: u32 = 1000;
 mod access;
 pub mod audit;
 mod batch;
+#[doc(hidden)]
+pub mod causes;
 mod codec;
 #[cfg(feature = "bench")]
 pub mod columns;
+mod config_error;
+#[cfg(any(test, feature = "contract"))]
 pub mod contract;
 mod copy;
 pub mod finisher;
 mod heuristic;
 mod listing;
+pub mod log_url;
 pub mod majority;
 pub mod memory;
 pub mod postgres;
 mod schema;
+#[cfg(feature = "sqlite")]
 pub mod sqlite;
 mod status;
 pub mod writer;
 
 pub use access::Access;
 pub use audit::{AuditDraft, AuditEntry, AuditHash, AuditKind, AuditPage};
+pub use config_error::ConfigError;
 pub use heuristic::HeuristicRecord;
 pub use listing::{ListPage, StoredHeuristic, StoredState, StoredTransaction};
 use listing::{PageFilter, page_filter, whole_gids};

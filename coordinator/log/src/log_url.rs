@@ -8,8 +8,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::ConfigError;
-use crate::decision_log::postgres::{PostgresLogOptions, parameters};
+use crate::config_error::ConfigError;
+use crate::postgres::{PostgresLogOptions, parameters};
 
 /// The URL of a decision log. `Display`, `Debug` and the serialised form leave out the password, and show nothing of an
 /// invalid address.

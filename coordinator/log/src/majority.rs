@@ -47,6 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::majority::{Reading, read};
 use pactum_core::outcome::{DecisionRecord, LookUpResult};
@@ -54,6 +55,7 @@ use pactum_core::outcome::{DecisionRecord, LookUpResult};
 pub use self::founding::servers_together;
 pub use self::growing::found;
 use self::healing::Healing;
+use self::merging::by_transaction;
 use self::owners::Owners;
 use self::server::{Servers, Told};
 use self::writer::MajorityWriter;
@@ -87,9 +89,16 @@ impl MajorityLog {
     /// # Errors
     /// Too few servers answer; or one of them belongs to another log, or is given twice.
     pub async fn open(servers: Vec<PostgresLogOptions>) -> Result<Self, DecisionLogError> {
-        let servers = Arc::new(Servers::new(servers)?);
-        let cluster = founding::open(&servers).await?;
-        Ok(Self { servers, owners: Owners::default(), healing: Healing::default(), cluster })
+        Self::open_boxed(servers).await
+    }
+
+    /// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+    fn open_boxed(servers: Vec<PostgresLogOptions>) -> BoxFuture<'static, Result<Self, DecisionLogError>> {
+        Box::pin(async move {
+            let servers = Arc::new(Servers::new(servers)?);
+            let cluster = founding::open(&servers).await?;
+            Ok(Self { servers, owners: Owners::default(), healing: Healing::default(), cluster })
+        })
     }
 
     /// What the servers hold of each transaction, one list of votes for each.
@@ -158,17 +167,6 @@ impl MajorityLog {
         }
         Ok(results)
     }
-}
-
-/// Turns the votes of each server into those about each transaction.
-fn by_transaction(count: usize, of_servers: impl IntoIterator<Item = Vec<Option<Vote>>>) -> Vec<Vec<Vote>> {
-    let mut votes = vec![Vec::new(); count];
-    for server in of_servers {
-        for (place, vote) in server.into_iter().enumerate().take(count) {
-            votes[place].extend(vote);
-        }
-    }
-    votes
 }
 
 #[async_trait]

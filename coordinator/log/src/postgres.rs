@@ -2,7 +2,7 @@
 //!
 //! * [`PostgresLog::open`] checks the server, and upgrades the schema if it may. [`DecisionLog::open_writer`] opens
 //!   writers; `writer.rs` has the statement that writes decisions.
-//! * Every new connection is checked (`session.rs`). An answer with a WARNING is not a success (`notices.rs`).
+//! * Every new connection is checked (`session.rs`). An answer with a WARNING is not a success (`answer.rs`).
 //! * A log that went back in time is noticed before it is used (`adoption.rs`, `ledger.rs`). `doubt.rs` lifts the
 //!   doubts that follow.
 //! * The log may move between several hosts (`hosts.rs`).
@@ -16,31 +16,31 @@
 
 mod address;
 mod adoption;
+mod answer;
 mod audit;
 mod control;
-pub(in crate::decision_log) mod copies;
+pub(crate) mod copies;
 mod credentials;
 mod doubt;
-pub(in crate::decision_log) mod healing;
+pub(crate) mod healing;
 mod heartbeat;
 mod heuristics;
 mod hosts;
 mod ledger;
 mod listing;
-pub(in crate::decision_log) mod member;
+pub(crate) mod member;
 mod migration;
 mod moving;
-mod notices;
 mod options;
 pub(crate) mod parameters;
 mod pooler;
 mod reading;
 mod rows;
-pub(in crate::decision_log) mod seat;
+pub(crate) mod seat;
 mod session;
 mod sql;
 mod undecided;
-pub(in crate::decision_log) mod votes;
+pub(crate) mod votes;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,12 +49,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::LookUpResult;
 use sqlx::postgres::PgConnectOptions;
 use uuid::Uuid;
 
 pub use self::address::{AddressError, connect_options};
+use self::answer::{SessionError, watch};
 use self::control::Control;
 pub use self::credentials::Credentials;
 use self::ledger::Ledger;
@@ -62,7 +64,7 @@ use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
 pub use self::options::PostgresLogOptions;
-use self::session::{Commits, Server, Session, SessionError};
+use self::session::{Commits, Server, Session};
 use self::writer::PostgresWriter;
 pub use super::schema::Migrated;
 use super::{
@@ -89,6 +91,15 @@ impl PostgresLog {
     /// No connection; settings under which an acknowledged commit could be lost ([`DecisionLogError::Refused`]); a
     /// schema that is missing, old or newer than this program ([`DecisionLogError::SchemaNotReady`]).
     pub async fn open(options: PostgresLogOptions) -> Result<Self, DecisionLogError> {
+        Self::open_boxed(options).await
+    }
+
+    /// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+    fn open_boxed(options: PostgresLogOptions) -> BoxFuture<'static, Result<Self, DecisionLogError>> {
+        Box::pin(Self::connect(options))
+    }
+
+    async fn connect(options: PostgresLogOptions) -> Result<Self, DecisionLogError> {
         let PostgresLogOptions { hosts, answer_limit, standbys_min, access, seat } = options;
         let is_member = seat.is_some();
         let [forced, lazy] = match access {
@@ -175,7 +186,7 @@ impl DecisionLog for PostgresLog {
                     session.begin_forced().await?;
                     let statement = sqlx::query(sql::START).bind(incarnation).bind(address);
                     let statement = statement.execute(&mut session.connection);
-                    session.notices.watch(session.limit, statement).await?;
+                    watch(session.limit, statement).await?;
                     session.execute("COMMIT").await?;
                     let incarnation = Incarnation::from_uuid(incarnation);
                     if !server.ledger.started(incarnation, era) {
@@ -200,7 +211,7 @@ impl DecisionLog for PostgresLog {
                     session.execute(sql::LOCK_INCARNATIONS).await?;
                     let statement = sqlx::query(sql::END).bind(*incarnation.as_uuid());
                     let statement = statement.execute(&mut session.connection);
-                    session.notices.watch(session.limit, statement).await?;
+                    watch(session.limit, statement).await?;
                     // If another process had ended it before, this makes sure that its write is durable.
                     session.barrier().await?;
                     session.execute("COMMIT").await?;
@@ -225,7 +236,7 @@ impl DecisionLog for PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, Uuid>(sql::UNRECOVERED);
                     let statement = statement.fetch_all(&mut session.connection);
-                    let found = session.notices.watch(session.limit, statement).await?;
+                    let found = watch(session.limit, statement).await?;
                     Ok(found.into_iter().map(Incarnation::from_uuid).collect())
                 })
             })
@@ -251,7 +262,7 @@ impl DecisionLog for PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query(sql::MARK_RECOVERED).bind(*incarnation.as_uuid());
                     let statement = statement.execute(&mut session.connection);
-                    session.notices.watch(session.limit, statement).await?;
+                    watch(session.limit, statement).await?;
                     undecided::delete_of_the_dead(session).await
                 })
             })
@@ -281,7 +292,7 @@ impl DecisionLog for PostgresLog {
                         .bind(owners)
                         .bind(uuids(&removed))
                         .execute(&mut session.connection);
-                    session.notices.watch(session.limit, statement).await?;
+                    watch(session.limit, statement).await?;
                     if is_forced {
                         session.barrier().await?;
                     }
@@ -323,15 +334,15 @@ impl DecisionLog for PostgresLog {
                     let statement =
                         sqlx::query_scalar::<_, bool>(sql::HAS_UNOWNED_COMMIT).bind(*to.as_uuid());
                     let statement = statement.fetch_one(&mut session.connection);
-                    let barred = session.notices.watch(session.limit, statement).await?;
+                    let barred = watch(session.limit, statement).await?;
                     session.begin_forced().await?;
                     session.execute("LOCK TABLE pactum.log_state IN EXCLUSIVE MODE").await?;
                     let statement = sqlx::query(sql::RAISE_FLOOR).bind(*to.as_uuid()).bind(barred);
                     let statement = statement.execute(&mut session.connection);
-                    session.notices.watch(session.limit, statement).await?;
+                    watch(session.limit, statement).await?;
                     let statement = sqlx::query_scalar::<_, Uuid>("SELECT floor FROM pactum.log_state");
                     let statement = statement.fetch_optional(&mut session.connection);
-                    let floor = session.notices.watch(session.limit, statement).await?;
+                    let floor = watch(session.limit, statement).await?;
                     // If another process had raised it before, this makes sure that its write is durable.
                     session.barrier().await?;
                     session.execute("COMMIT").await?;
@@ -348,7 +359,7 @@ impl DecisionLog for PostgresLog {
                     let statement =
                         sqlx::query_scalar::<_, i64>(sql::DELETE_BELOW_FLOOR).bind(i64::from(limit));
                     let statement = statement.fetch_one(&mut session.connection);
-                    let deleted = session.notices.watch(session.limit, statement).await?;
+                    let deleted = watch(session.limit, statement).await?;
                     undecided::delete_of_the_dead(session).await?;
                     Ok(deleted.unsigned_abs())
                 })
@@ -362,7 +373,7 @@ impl DecisionLog for PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, Uuid>(sql::NEWEST_OLDER_THAN);
                     let statement = statement.bind(age.as_secs_f64()).fetch_optional(&mut session.connection);
-                    let found = session.notices.watch(session.limit, statement).await?;
+                    let found = watch(session.limit, statement).await?;
                     Ok(found.map(Gid::from_uuid))
                 })
             })
@@ -430,7 +441,7 @@ impl DecisionLog for PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, Uuid>(sql::DOUBTED_OF).bind(asked);
                     let statement = statement.fetch_all(&mut session.connection);
-                    let found = session.notices.watch(session.limit, statement).await?;
+                    let found = watch(session.limit, statement).await?;
                     Ok(found.into_iter().map(Incarnation::from_uuid).collect())
                 })
             })

@@ -4,7 +4,7 @@
 //! and "newer than this program" apart from other errors.
 
 use sqlx::SqlSafeStr as _;
-use sqlx::migrate::{AppliedMigration, MigrateError, Migration, MigrationType, Migrator};
+use sqlx_core::migrate::{AppliedMigration, MigrateError, Migration, MigrationType, Migrator};
 
 use super::access::READABLE_FROM;
 use super::{Access, DecisionLogError};
@@ -12,6 +12,7 @@ use super::{Access, DecisionLogError};
 /// The table in which PostgreSQL keeps the applied migrations.
 pub(super) const POSTGRES_TABLE: &str = "pactum.migrations";
 /// The same for SQLite.
+#[cfg(feature = "sqlite")]
 pub(super) const SQLITE_TABLE: &str = "migrations";
 
 /// The result of a migration.
@@ -56,6 +57,7 @@ pub(super) fn postgres(is_member: bool) -> Migrator {
 }
 
 /// The migrations of the SQLite log.
+#[cfg(feature = "sqlite")]
 pub(super) fn sqlite() -> Migrator {
     let log = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/sqlite/0001_log.sql"));
     let doubt = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/sqlite/0002_doubt.sql"));

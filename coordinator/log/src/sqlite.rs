@@ -26,13 +26,14 @@ mod moving;
 mod rows;
 mod sql;
 mod undecided;
+mod values;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -42,8 +43,9 @@ use sqlx::Connection as _;
 use sqlx::sqlite::SqliteConnection;
 use uuid::Uuid;
 
-use self::file::{beside, connect, lock, run_migrations};
+use self::file::{connect, lock, run_migrations};
 use self::rows::get;
+use self::values::{database, gids_text, json, millis, now};
 use self::writer::SqliteWriter;
 pub use super::schema::Migrated;
 use super::{
@@ -80,13 +82,20 @@ struct Inner {
 /// # Errors
 /// As [`SqliteLog::open`].
 pub async fn migrate(path: &Path) -> Result<Migrated, DecisionLogError> {
-    let _lock = lock(path)?;
-    let mut connection = connect(path).await?;
-    let migrated = run_migrations(&mut connection).await?;
-    // Already applied steps do not prove that the disk accepts writes or that the tables still exist.
-    writer::try_write(&mut connection).await?;
-    connection.close().await.map_err(database)?;
-    Ok(migrated)
+    migrate_boxed(path).await
+}
+
+/// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+fn migrate_boxed(path: &Path) -> BoxFuture<'_, Result<Migrated, DecisionLogError>> {
+    Box::pin(async move {
+        let _lock = lock(path)?;
+        let mut connection = connect(path).await?;
+        let migrated = run_migrations(&mut connection).await?;
+        // Already applied steps do not prove that the disk accepts writes or that the tables still exist.
+        writer::try_write(&mut connection).await?;
+        connection.close().await.map_err(database)?;
+        Ok(migrated)
+    })
 }
 
 impl SqliteLog {
@@ -105,41 +114,44 @@ impl SqliteLog {
     /// # Errors
     /// As [`open`](Self::open); or there is no log, and `access` does not allow making one.
     pub async fn open_for(path: &Path, access: Access) -> Result<Self, DecisionLogError> {
-        if access != Access::Serve {
-            file::check_existing(path, access).await?;
-        }
-        let lock = lock(path)?;
-        let mut connection = connect(path).await?;
-        let unrecorded = if access == Access::Read {
-            generation::went_back(&mut connection, path)
-                .await?
-                .or(moving::moved(&mut connection, path).await?)
-        } else {
-            run_migrations(&mut connection).await?;
-            generation::advance(&mut connection, path).await?;
-            moving::arrive(&mut connection, path).await?;
-            None
-        };
-        let cluster: String = sqlx::query_scalar("SELECT cluster FROM log_state")
-            .fetch_one(&mut connection)
-            .await
-            .map_err(database)?;
-        let cluster = Cluster::new(&cluster)
-            .map_err(|error| DecisionLogError::SchemaNotReady { problem: error.to_string() })?;
-        let inner = Inner {
-            path: path.to_owned(),
-            connection: tokio::sync::Mutex::new(Some(connection)),
-            beats: Mutex::default(),
-            own: Mutex::default(),
-            generation_advanced: Mutex::new(Instant::now()),
-            _lock: lock,
-        };
-        Ok(Self { cluster, inner: Arc::new(inner), unrecorded })
+        Self::open_boxed(path, access).await
     }
-}
 
-fn database(error: sqlx::Error) -> DecisionLogError {
-    DecisionLogError::Database(Box::new(error))
+    /// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+    fn open_boxed(path: &Path, access: Access) -> BoxFuture<'_, Result<Self, DecisionLogError>> {
+        Box::pin(async move {
+            if access != Access::Serve {
+                file::check_existing(path, access).await?;
+            }
+            let lock = lock(path)?;
+            let mut connection = connect(path).await?;
+            let unrecorded = if access == Access::Read {
+                generation::went_back(&mut connection, path)
+                    .await?
+                    .or(moving::moved(&mut connection, path).await?)
+            } else {
+                run_migrations(&mut connection).await?;
+                generation::advance(&mut connection, path).await?;
+                moving::arrive(&mut connection, path).await?;
+                None
+            };
+            let cluster: String = sqlx::query_scalar("SELECT cluster FROM log_state")
+                .fetch_one(&mut connection)
+                .await
+                .map_err(database)?;
+            let cluster = Cluster::new(&cluster)
+                .map_err(|error| DecisionLogError::SchemaNotReady { problem: error.to_string() })?;
+            let inner = Inner {
+                path: path.to_owned(),
+                connection: tokio::sync::Mutex::new(Some(connection)),
+                beats: Mutex::default(),
+                own: Mutex::default(),
+                generation_advanced: Mutex::new(Instant::now()),
+                _lock: lock,
+            };
+            Ok(Self { cluster, inner: Arc::new(inner), unrecorded })
+        })
+    }
 }
 
 impl Inner {
@@ -180,25 +192,6 @@ impl Inner {
         sqlx::query(sql::BARRIER).execute(&mut connection).await.map_err(database)?;
         Ok(connection)
     }
-}
-
-/// The time in milliseconds since 1970, for people and retention.
-fn now() -> i64 {
-    millis(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
-}
-
-fn millis(length: Duration) -> i64 {
-    i64::try_from(length.as_millis()).unwrap_or(i64::MAX)
-}
-
-/// Gids as a JSON array, for `json_each`.
-fn gids_text<'a>(gids: impl IntoIterator<Item = &'a Gid>) -> String {
-    let texts: Vec<String> = gids.into_iter().map(Gid::to_string).collect();
-    json(&texts)
-}
-
-fn json(value: &impl serde::Serialize) -> String {
-    serde_json::to_string(value).expect("strings and numbers always have a JSON form")
 }
 
 #[async_trait]

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use pactum_console::identities::Identities;
+use pactum_access::identities::Identities;
 
 /// The state of these files.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use pactum_proto::v1;
 use super::exposition::Page;
 use super::histogram::to_float;
 use super::resources::RESOURCES_MAX;
-use crate::service::admin::LABELS;
+use crate::service::admin::waiting::judge::LABELS;
 
 fn seconds(length: Option<prost_types::Duration>) -> f64 {
     length.and_then(|length| Duration::try_from(length).ok()).unwrap_or_default().as_secs_f64()

@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use uuid::Uuid;
 
 use super::Membership;
-use crate::journal::chain;
+use crate::decision_log::causes::chain;
 use crate::service::admin::Admin;
 
 /// Does this while we have an incarnation.

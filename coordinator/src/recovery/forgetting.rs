@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::decision_log::causes::chain;
 use crate::decision_log::{DecisionLog, DecisionLogError, HeuristicRecord};
-use crate::journal::chain;
 use crate::metrics::Metrics;
 
 /// The most rows that one statement deletes. More would hold locks and keep the log's disk busy for longer.

@@ -8,7 +8,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::Membership;
 use super::scan::Scan;
-use crate::journal::{Journal, chain};
+use crate::decision_log::causes::chain;
+use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::observe::Observer;

@@ -1,14 +1,14 @@
 //! The two ports. Defaults of tonic that a hostile peer could exploit are replaced.
 //!
 //! The public port speaks gRPC, and JSON for the calls of applications (`service/http.rs`). The admin port also has the
-//! pages of the [console](pactum_console), which also controls access to it.
+//! pages of the console, and is behind the gate of [`pactum_access`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::middleware::from_fn_with_state;
-use pactum_console::identities::Identities;
-use pactum_console::{Access, Console, Gate};
+use pactum_access::gate::{Access, Gate};
+use pactum_access::identities::Identities;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::admin_service_server::AdminServiceServer;
@@ -117,11 +117,15 @@ impl Ports {
         admin: Admin,
         others: axum::Router,
     ) -> Result<(), ServeError> {
+        #[cfg(feature = "console")]
         let pages = Arc::new(admin.clone());
         let operators = AdminServiceServer::new(admin).max_decoding_message_size(UNARY_BYTES_MAX);
         let routes = Routes::new(operators).add_service(server.health.clone());
-        let console = Console::new(pages, gate, self.let_go.clone());
-        let routes = console.mount(with_reflection(routes)?, others);
+        let routes = with_reflection(routes)?;
+        #[cfg(feature = "console")]
+        let routes = pactum_console::Console::new(pages, gate, self.let_go.clone()).mount(routes, others);
+        #[cfg(not(feature = "console"))]
+        let routes = Arc::new(gate).mount(routes, others, no_pages());
         let hardened = hardened(server.config).add_routes(routes);
         let connections = server.connections(socket);
         self.open("the admin port", server.fatal, connections, hardened);
@@ -204,7 +208,22 @@ fn hardened(config: &Config) -> Builder {
         .accept_http1(true)
 }
 
+/// What browsers get instead of the console.
+#[cfg(not(feature = "console"))]
+fn no_pages() -> axum::Router {
+    const WHY: &str = "There are no pages here, because this program was built without the console, which is in the \
+                       feature `embedded` of pactum and `console` of pactum-coordinator.\n";
+    axum::Router::new().fallback(async || pactum_access::gate::plain(http::StatusCode::NOT_FOUND, WHY))
+}
+
+#[cfg(not(feature = "reflection"))]
+#[expect(clippy::unnecessary_wraps, reason = "it can fail with the feature")]
+fn with_reflection(routes: Routes) -> Result<Routes, ServeError> {
+    Ok(routes)
+}
+
 /// Adds reflection, in the current version and in the older one that some tools need.
+#[cfg(feature = "reflection")]
 fn with_reflection(routes: Routes) -> Result<Routes, ServeError> {
     let builder = || {
         tonic_reflection::server::Builder::configure()

@@ -12,7 +12,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use pactum_console::saved_text::Stamp;
+use pactum_access::saved_text::Stamp;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor};
 use rustls::server::WebPkiClientVerifier;
@@ -24,7 +24,7 @@ use super::ServeError;
 use crate::certificate::{self, Certificate, Purpose};
 use crate::config::{Config, Tls, to_text};
 use crate::connection::{Connection, Connections};
-use crate::journal::chain;
+use crate::decision_log::causes::chain;
 use crate::metrics::Metrics;
 use crate::seldom::Seldom;
 use crate::service::http::Authorities;

@@ -13,7 +13,7 @@ mod info;
 mod log_status;
 mod participants;
 mod show;
-mod waiting;
+pub(crate) mod waiting;
 mod watch;
 mod why;
 
@@ -37,7 +37,7 @@ use crate::shard::Shards;
 use crate::tasks::Tasks;
 pub(crate) use act::Trail;
 use find::Listing;
-pub(crate) use waiting::{LABELS, Latest};
+pub(crate) use waiting::Latest;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Admin {

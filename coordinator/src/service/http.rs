@@ -36,7 +36,7 @@ use self::answers::{Refusal, name, outcome};
 use self::owners::Heard;
 pub(crate) use self::owners::{Authorities, Owners};
 use self::requests::{Abort, Ask, Begin, Commit, Draw, Submit, details, enlisted_in, read};
-use crate::access::Caller;
+use crate::access::caller::Caller;
 use crate::given_id::GivenId;
 
 /// Limit of a request's body. The payloads of a transaction have at most 256 KiB, and JSON may double that.

@@ -6,7 +6,7 @@ use pactum_proto::frames::Frame;
 use pactum_proto::frames::participants_service_server::ParticipantsService;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::access::Caller;
+use crate::access::caller::Caller;
 use crate::attach::SessionContext;
 use crate::connection::peer;
 use crate::outbox::{Outbox, OutboxLimits};

@@ -14,7 +14,7 @@ use tonic::{Status, Streaming};
 
 use super::in_flight::{InFlight, Size};
 use super::transactions::Transactions;
-use crate::access::{self, Caller};
+use crate::access::caller::{self, Caller};
 use crate::error::ServiceError;
 use crate::lifecycle::Standing;
 use crate::outbox::{Outbox, OutboxLimits};
@@ -57,7 +57,7 @@ impl Pipeline {
         // A pipeline also ends while it waits for room, or for its last answers.
         let error = tokio::select! {
             biased;
-            denied = access::ended(self.caller.as_ref()) => Some(denied),
+            denied = caller::ended(self.caller.as_ref()) => Some(denied),
             result = self.converse(inbound) => result.err(),
         };
         self.outbox.close(error);

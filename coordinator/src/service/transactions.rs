@@ -14,7 +14,7 @@ use pactum_proto::v1;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::pipeline::PipelineContext;
-use crate::access::Caller;
+use crate::access::caller::Caller;
 use crate::error::ServiceError;
 use crate::lifecycle::Lifecycle;
 use crate::shard::Shards;

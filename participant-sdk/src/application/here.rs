@@ -36,7 +36,7 @@ type Call =
 impl Calls {
     /// Makes calls by `call`, which gets the same requests as a server.
     #[cfg_attr(
-        not(feature = "embedded"),
+        not(feature = "embedded-lean"),
         expect(dead_code, reason = "no coordinator can run in this process")
     )]
     pub(crate) fn new<C, F>(call: C) -> Self

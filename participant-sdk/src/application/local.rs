@@ -169,7 +169,7 @@ impl Pactum {
     }
 
     /// Keeps the coordinator of this process. `stop` is polled at the [shutdown](Self::shutdown).
-    #[cfg(feature = "embedded")]
+    #[cfg(feature = "embedded-lean")]
     pub(crate) fn keep(&self, stop: BoxFuture<'static, ()>) {
         self.shared.local().coordinator = Some(stop);
     }

@@ -5,9 +5,9 @@
 
 #![no_main]
 
-// The codec is private to the coordinator, so its file is compiled in here.
+// The codec is private to the log, so its file is compiled in here.
 #[allow(dead_code, reason = "only decisions are fuzzed")]
-#[path = "../../../coordinator/src/decision_log/codec.rs"]
+#[path = "../../../coordinator/log/src/codec.rs"]
 mod codec;
 
 use codec::DecisionColumns;

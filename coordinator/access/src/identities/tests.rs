@@ -1,4 +1,3 @@
-use std::fmt::Write as _;
 use std::io::Write as _;
 
 use super::*;
@@ -8,10 +7,7 @@ const OTHER: &str = "another-token-of-enough-characters-to-be-taken";
 const SPIFFE: &str = "spiffe://example.org/shop";
 
 fn hash(text: &str) -> String {
-    Sha256::digest(text.as_bytes()).iter().fold(String::new(), |mut all, byte| {
-        write!(all, "{byte:02x}").unwrap();
-        all
-    })
+    hex::encode(Sha256::digest(text.as_bytes()))
 }
 
 /// An operator's token, as the released command wrote it.

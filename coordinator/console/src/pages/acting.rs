@@ -8,14 +8,14 @@ use axum::Extension;
 use axum::extract::{Form, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderMap, StatusCode};
+use pactum_access::gate::Visitor;
 use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
 use tonic::Status;
 
-use super::{Frame, Problem, as_http, refused, render};
-use crate::Console;
+use super::frame::{Frame, Problem, as_http, refused, render};
 use crate::act::{self, Pairs, value};
-use crate::gate::Visitor;
+use crate::console::Console;
 use crate::show::{self, Word};
 
 /// Limit of a reason, as in the service.

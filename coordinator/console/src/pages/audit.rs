@@ -7,17 +7,18 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::header;
+use pactum_access::gate::Visitor;
+use pactum_access::identities::Admitted;
+use pactum_access::link;
 use pactum_proto::audit::{self, AuditEntry};
 use pactum_proto::v1;
 use serde::Deserialize;
 use tonic::Status;
 
-use super::{Frame, failed, render};
-use crate::gate::Visitor;
-use crate::identities::Admitted;
+use super::frame::{Frame, failed, render};
+use crate::console::Console;
 use crate::live::Live;
-use crate::sessions::hex;
-use crate::{Console, json, link, text};
+use crate::{json, text};
 
 /// Entries on a page.
 const PAGE: u32 = 50;
@@ -111,7 +112,7 @@ impl Entry {
             before: from.before,
             after: from.after,
             result: from.result,
-            hash: hex(&from.hash),
+            hash: hex::encode(&from.hash),
         }
     }
 }

@@ -4,12 +4,13 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
+use pactum_access::gate::Visitor;
 use pactum_proto::v1;
 
-use super::{Frame, Problem, render};
-use crate::gate::Visitor;
+use super::frame::{Frame, Problem, render};
+use crate::console::Console;
 use crate::show::{self, LogServer};
-use crate::{Console, text};
+use crate::text;
 
 #[derive(Template)]
 #[template(path = "configuration.html")]

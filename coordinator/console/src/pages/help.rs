@@ -5,11 +5,11 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
+use pactum_access::gate::Visitor;
 use pactum_proto::error::ErrorCode;
 
-use super::{Frame, refused, render};
-use crate::Console;
-use crate::gate::Visitor;
+use super::frame::{Frame, refused, render};
+use crate::console::Console;
 
 #[derive(Template)]
 #[template(path = "help.html")]

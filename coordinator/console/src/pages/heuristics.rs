@@ -4,14 +4,16 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use pactum_access::gate::Visitor;
+use pactum_access::link;
 use pactum_proto::v1;
 use serde::Deserialize;
 
-use super::{Frame, failed, render};
-use crate::gate::Visitor;
+use super::frame::{Frame, failed, render};
+use crate::console::Console;
 use crate::live::Live;
 use crate::show::{self, Word};
-use crate::{Console, link, text};
+use crate::text;
 
 const PAGE: u32 = 50;
 

@@ -7,12 +7,12 @@ use axum::extract::{Form, Query, Request, State};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use axum::{Extension, RequestExt as _};
 use http::{HeaderMap, StatusCode, header};
+use pactum_access::gate::{LoginError, Visitor, plain};
+use pactum_access::link::own_path;
 use serde::Deserialize;
 
-use super::{Frame, render};
-use crate::Console;
-use crate::gate::{LoginError, Visitor, plain};
-use crate::link::own_path;
+use super::frame::{Frame, render};
+use crate::console::Console;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

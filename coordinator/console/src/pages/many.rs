@@ -5,14 +5,15 @@ use axum::Extension;
 use axum::extract::{Form, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderMap, StatusCode};
+use pactum_access::gate::Visitor;
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act as Kind;
 
 use super::acting::{REASON_BYTES_MAX, do_it, make_plan};
-use super::{Frame, Problem, refused, render};
+use super::frame::{Frame, Problem, refused, render};
 use crate::act::{Pairs, value};
-use crate::gate::Visitor;
-use crate::{Console, text};
+use crate::console::Console;
+use crate::text;
 
 /// Limit of transactions in one form. Planning each one asks all its participants.
 const MANY_MAX: usize = 50;

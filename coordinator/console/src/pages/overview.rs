@@ -4,14 +4,15 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
+use pactum_access::gate::Visitor;
 use pactum_proto::v1;
 
-use super::{Frame, Problem, render};
+use super::frame::{Frame, Problem, render};
 use crate::charts::Chart;
-use crate::gate::Visitor;
+use crate::console::Console;
 use crate::live::Live;
 use crate::show::{self, Waits};
-use crate::{Console, charts, text};
+use crate::{charts, text};
 
 /// How many waiting items are shown here. Other pages list the rest.
 const SHOWN: usize = 12;

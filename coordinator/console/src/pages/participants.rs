@@ -4,12 +4,14 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
+use pactum_access::gate::Visitor;
+use pactum_access::link;
 use pactum_proto::v1;
 
-use super::{Frame, failed, render};
-use crate::gate::Visitor;
+use super::frame::{Frame, failed, render};
+use crate::console::Console;
 use crate::live::Live;
-use crate::{Console, link, text};
+use crate::text;
 
 #[derive(Template)]
 #[template(path = "participants.html")]

@@ -4,12 +4,12 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use pactum_access::gate::Visitor;
 use pactum_proto::v1;
 use serde::Deserialize;
 
-use super::{Frame, failed, render};
-use crate::Console;
-use crate::gate::Visitor;
+use super::frame::{Frame, failed, render};
+use crate::console::Console;
 use crate::show::{self, Stuck};
 
 #[derive(Debug, Default, Deserialize)]

@@ -5,17 +5,18 @@ use axum::Extension;
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header;
+use pactum_access::gate::Visitor;
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act as Kind;
 use serde::Deserialize;
 
 use super::acting::make_plan;
-use super::{Frame, failed, render};
-use crate::gate::Visitor;
+use super::frame::{Frame, failed, render};
+use crate::console::Console;
 use crate::live::Live;
 use crate::show::{self, Branch, There, Word};
 use crate::timeline::{self, Timeline};
-use crate::{Console, json, text};
+use crate::{json, text};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -302,5 +303,5 @@ pub(super) async fn raw(
 
 /// An id as the Rust SDK prints it has a slash: the owner, then the gid.
 pub(super) async fn with_owner(Path((owner, gid)): Path<(String, String)>) -> Redirect {
-    Redirect::to(&format!("/transactions/{}", crate::link::encode(&format!("{owner}/{gid}"))))
+    Redirect::to(&format!("/transactions/{}", pactum_access::link::encode(&format!("{owner}/{gid}"))))
 }

@@ -7,15 +7,17 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use pactum_access::gate::Visitor;
+use pactum_access::link;
 use pactum_proto::v1;
 use pactum_proto::v1::TransactionState;
 use serde::Deserialize;
 
-use super::{Frame, Problem, failed, refused, render};
-use crate::gate::Visitor;
+use super::frame::{Frame, Problem, failed, refused, render};
+use crate::console::Console;
 use crate::live::Live;
 use crate::show::{self, Row};
-use crate::{Console, link, text};
+use crate::text;
 
 /// Transactions on a page.
 const PAGE: u32 = 50;

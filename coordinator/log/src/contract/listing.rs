@@ -7,7 +7,7 @@ use pactum_core::outcome::{DecidedBranch, Details, HeuristicOutcome, LookUpResul
 use pactum_core::vote::Evidence;
 
 use super::{Log, abort, branch, commit, finish_through, gid, started, write_one};
-use crate::decision_log::{
+use crate::{
     FinishUpdate, HeuristicRecord, ListPage, Proposal, StoredState, StoredTransaction, UndecidedRecord,
 };
 

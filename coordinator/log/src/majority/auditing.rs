@@ -11,9 +11,9 @@ use std::sync::Arc;
 use super::founding::at;
 use super::merging;
 use super::server::{Servers, Told, answers};
-use crate::decision_log::audit::{UNENDED_MAX, storable};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::{AuditDraft, AuditEntry, AuditPage, DecisionLog as _, DecisionLogError};
+use crate::audit::{UNENDED_MAX, storable};
+use crate::postgres::PostgresLog;
+use crate::{AuditDraft, AuditEntry, AuditPage, DecisionLog as _, DecisionLogError};
 
 /// Entries of the servers that answer, by their numbers.
 pub(super) async fn page(
@@ -95,7 +95,7 @@ pub(super) async fn append(servers: &Servers, draft: &AuditDraft) -> Result<Audi
         async move { log.keep_audit(vec![copy]).await }
     };
     // Whatever the cause is, the entry may be read later.
-    let unknown = |error: DecisionLogError| DecisionLogError::Database(crate::journal::chain(&error).into());
+    let unknown = |error: DecisionLogError| DecisionLogError::Database(crate::causes::chain(&error).into());
     servers.ask_patiently(keep).await.map_err(unknown)?;
     Ok(entry)
 }

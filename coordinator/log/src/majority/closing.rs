@@ -15,13 +15,13 @@ use pactum_core::majority::{Answer, Choice, Reading, choose, read, together};
 use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::by_transaction;
 use super::copying::PAGE;
+use super::merging::by_transaction;
 use super::server::{Server, Servers, Told};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::postgres::healing::includes;
-use crate::decision_log::postgres::votes::{Asked, Chosen, Vote, Votes};
-use crate::decision_log::{DecisionLogError, Proposal};
+use crate::postgres::PostgresLog;
+use crate::postgres::healing::includes;
+use crate::postgres::votes::{Asked, Chosen, Vote, Votes};
+use crate::{DecisionLogError, Proposal};
 
 /// How often a higher ballot is tried. More is left to the caller, who asks again.
 const ROUNDS: u32 = 6;

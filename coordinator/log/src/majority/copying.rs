@@ -7,14 +7,15 @@ use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::majority;
 use pactum_core::outcome::Decision;
 
+use super::closing;
 use super::finishing::remove_stragglers;
+use super::merging::by_transaction;
 use super::server::Servers;
-use super::{by_transaction, closing};
-use crate::decision_log::DecisionLogError;
-use crate::decision_log::codec::{self, DecisionColumns};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::postgres::healing::StoredCommit;
-use crate::decision_log::postgres::votes::{Asked, Vote};
+use crate::DecisionLogError;
+use crate::codec::{self, DecisionColumns};
+use crate::postgres::PostgresLog;
+use crate::postgres::healing::StoredCommit;
+use crate::postgres::votes::{Asked, Vote};
 
 /// So many commits are copied at once.
 pub(super) const PAGE: u32 = 1000;

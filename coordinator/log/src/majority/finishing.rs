@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 
 use super::server::{Server, Servers};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::{DecisionLog as _, DecisionLogError, FinishUpdate};
+use crate::postgres::PostgresLog;
+use crate::{DecisionLog as _, DecisionLogError, FinishUpdate};
 
 /// The most transactions that are remembered for one server. Beyond that it gets no further marks of these incarnations:
 /// after a crash, all of their commits are then driven again, which is harmless.

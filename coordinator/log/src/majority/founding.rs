@@ -9,16 +9,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Incarnation};
 use pactum_proto::audit::CHAIN_STEP;
 use tokio::time::Instant;
 
 use super::merging;
 use super::server::{Connected, Servers};
-use crate::decision_log::postgres::member::{Membership, REPLACED};
-use crate::decision_log::postgres::seat::{Seat, not_admitted_by_a_reader, of_another_log, refused};
-use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions};
-use crate::decision_log::{Access, AuditPage, DecisionLog as _, DecisionLogError, IncarnationView};
+use crate::postgres::member::{Membership, REPLACED};
+use crate::postgres::seat::{Seat, not_admitted_by_a_reader, of_another_log, refused};
+use crate::postgres::{PostgresLog, PostgresLogOptions};
+use crate::{Access, AuditPage, DecisionLog as _, DecisionLogError, IncarnationView};
 
 /// How long a heartbeat must stand still before its coordinator counts as stopped. The same as the default lease.
 const STILL: Duration = Duration::from_secs(3);
@@ -183,23 +184,32 @@ pub(super) fn belongs(
 /// # Errors
 /// A database is given twice, also under another address or as a copy.
 pub async fn servers_together(servers: Vec<PostgresLogOptions>) -> Result<Vec<String>, DecisionLogError> {
-    let seats = Seat::for_each(&servers);
-    let each = seats.iter().zip(&servers).map(|(seat, options)| async move {
-        match PostgresLog::open(options.clone().with_access(Access::Read).for_member(seat)).await {
-            Err(error) if seat.is_refused() => Err(error),
-            Ok(_) | Err(_) => Ok(()),
-        }
-    });
-    futures::future::try_join_all(each).await?;
-    let together = seats.iter().zip(&servers).filter(|(seat, _)| seat.shares_its_server());
-    Ok(together.map(|(_, options)| options.to_string()).collect())
+    servers_together_boxed(servers).await
+}
+
+/// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+fn servers_together_boxed(
+    servers: Vec<PostgresLogOptions>,
+) -> BoxFuture<'static, Result<Vec<String>, DecisionLogError>> {
+    Box::pin(async move {
+        let seats = Seat::for_each(&servers);
+        let each = seats.iter().zip(&servers).map(|(seat, options)| async move {
+            match PostgresLog::open(options.clone().with_access(Access::Read).for_member(seat)).await {
+                Err(error) if seat.is_refused() => Err(error),
+                Ok(_) | Err(_) => Ok(()),
+            }
+        });
+        futures::future::try_join_all(each).await?;
+        let together = seats.iter().zip(&servers).filter(|(seat, _)| seat.shares_its_server());
+        Ok(together.map(|(_, options)| options.to_string()).collect())
+    })
 }
 
 /// Names the server in one of its errors.
 pub(super) fn at(server: &str, error: DecisionLogError) -> DecisionLogError {
     match error {
         DecisionLogError::Database(cause) => {
-            DecisionLogError::Database(format!("{server}: {}", crate::journal::chain(&*cause)).into())
+            DecisionLogError::Database(format!("{server}: {}", crate::causes::chain(&*cause)).into())
         }
         DecisionLogError::Refused { setting, found, remedy } => {
             DecisionLogError::Refused { setting, found: format!("{found} ({server})"), remedy }

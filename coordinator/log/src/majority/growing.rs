@@ -10,15 +10,16 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Incarnation};
 use pactum_proto::audit::CHAIN_STEP;
 
 use super::founding::{self, at};
 use super::server::Servers;
 use super::{MajorityLog, healing};
-use crate::decision_log::postgres::seat::{Seat, given_twice, not_admitted_by_a_reader};
-use crate::decision_log::postgres::{Inspected, PostgresLog, PostgresLogOptions, inspect, make_member};
-use crate::decision_log::{Access, DecisionLog as _, DecisionLogError};
+use crate::postgres::seat::{Seat, given_twice, not_admitted_by_a_reader};
+use crate::postgres::{Inspected, PostgresLog, PostgresLogOptions, inspect, make_member};
+use crate::{Access, DecisionLog as _, DecisionLogError};
 
 /// How long a coordinator must be silent to count as stopped. Longer than the usual lease.
 const SILENT: Duration = Duration::from_secs(4);
@@ -28,6 +29,15 @@ const SILENT: Duration = Duration::from_secs(4);
 /// # Errors
 /// A coordinator is running on it, one of the others is not empty, or a server does not answer.
 pub async fn found(servers: Vec<PostgresLogOptions>) -> Result<Cluster, DecisionLogError> {
+    found_boxed(servers).await
+}
+
+/// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+fn found_boxed(servers: Vec<PostgresLogOptions>) -> BoxFuture<'static, Result<Cluster, DecisionLogError>> {
+    Box::pin(copy_and_admit(servers))
+}
+
+async fn copy_and_admit(servers: Vec<PostgresLogOptions>) -> Result<Cluster, DecisionLogError> {
     // Checks their number.
     Servers::new(servers.clone())?;
     let is_member = inspect_all(&servers).await?;

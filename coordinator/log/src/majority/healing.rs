@@ -25,10 +25,10 @@ use tokio::time::Instant;
 
 use super::server::Servers;
 use super::{auditing, closing, copying, heuristics, recovering, surviving};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::postgres::copies::Releases;
-use crate::decision_log::postgres::healing::{History, Known, includes};
-use crate::decision_log::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
+use crate::postgres::PostgresLog;
+use crate::postgres::copies::Releases;
+use crate::postgres::healing::{History, Known, includes};
+use crate::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
 
 /// How often the servers are compared while one of them lacks a vote. It takes longer after each failure.
 const SOON: Duration = Duration::from_secs(2);
@@ -90,7 +90,7 @@ impl Healing {
         tokio::spawn(async move {
             let (problem, failures) = match compare(&servers, heals).await {
                 Ok(()) => (String::new(), 0),
-                Err(error) => (crate::journal::chain(&error), last.failures + 1),
+                Err(error) => (crate::causes::chain(&error), last.failures + 1),
             };
             if !problem.is_empty() && problem != last.problem {
                 tracing::warn!(problem, "a server of the log did not get its votes yet");

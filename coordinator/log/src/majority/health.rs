@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
-use crate::decision_log::ServerState;
-use crate::decision_log::postgres::member::OUTDATED;
+use crate::ServerState;
+use crate::postgres::member::OUTDATED;
 
 /// The error of a question that was not asked, because an earlier one had just failed.
 pub(super) const AGAIN: &str = "the server did not answer a moment ago";

@@ -17,8 +17,8 @@ use pactum_core::outcome::HeuristicOutcome;
 
 use super::copying::PAGE;
 use super::server::{Servers, Told, answers};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::{DecisionLog as _, DecisionLogError, HeuristicRecord, StoredHeuristic, whole_gids};
+use crate::postgres::PostgresLog;
+use crate::{DecisionLog as _, DecisionLogError, HeuristicRecord, StoredHeuristic, whole_gids};
 
 /// An outcome that counts.
 struct Kept {

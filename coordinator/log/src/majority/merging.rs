@@ -7,11 +7,26 @@ use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_core::majority::majority;
 
 use super::server::{Servers, Told};
-use crate::decision_log::status::EVENTS_MAX;
-use crate::decision_log::{IncarnationStatus, IncarnationView, LogStatus, LogView};
+use crate::postgres::votes::Vote;
+use crate::status::EVENTS_MAX;
+use crate::{IncarnationStatus, IncarnationView, LogStatus, LogView};
 
 /// The incarnations that a server considers live.
 pub(super) type Live = BTreeSet<Incarnation>;
+
+/// Turns the votes of each server into those about each transaction.
+pub(super) fn by_transaction(
+    count: usize,
+    of_servers: impl IntoIterator<Item = Vec<Option<Vote>>>,
+) -> Vec<Vec<Vote>> {
+    let mut votes = vec![Vec::new(); count];
+    for server in of_servers {
+        for (place, vote) in server.into_iter().enumerate().take(count) {
+            votes[place].extend(vote);
+        }
+    }
+    votes
+}
 
 /// What each server considers live, with its place.
 pub(super) fn live(told: &[Told<LogView>]) -> Vec<(usize, Live)> {

@@ -11,10 +11,8 @@ use pactum_core::outcome::{Decision, LookUpResult};
 
 use super::server::{Servers, answers};
 use super::{MajorityLog, heuristics, surviving};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::{
-    DecisionLog, DecisionLogError, ListPage, LogProbe, StoredState, StoredTransaction,
-};
+use crate::postgres::PostgresLog;
+use crate::{DecisionLog, DecisionLogError, ListPage, LogProbe, StoredState, StoredTransaction};
 
 /// Merges pages that are sorted by gid, newest first. A transaction counts if one server has it and another one is away, or
 /// if so many have it that the others are no majority, or if it is `surviving`. Returns the transactions, and where the

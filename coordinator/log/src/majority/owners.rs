@@ -14,9 +14,9 @@ use uuid::Uuid;
 use super::founding;
 use super::merging::Live;
 use super::server::{Server, Servers};
-use crate::decision_log::DecisionLogError;
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::postgres::member::was_refused;
+use crate::DecisionLogError;
+use crate::postgres::PostgresLog;
+use crate::postgres::member::was_refused;
 
 /// After this time a start cannot arrive any more: the server's own limits have ended the statement.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(15);

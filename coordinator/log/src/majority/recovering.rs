@@ -13,10 +13,10 @@ use pactum_core::outcome::Decision;
 use super::copying::PAGE;
 use super::server::{Server, Servers, Told};
 use super::{closing, finishing, merging};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::postgres::member::Left;
-use crate::decision_log::postgres::votes::Asked;
-use crate::decision_log::{DecisionLog as _, DecisionLogError, FinishUpdate, NumberedCommit, Proposal};
+use crate::postgres::PostgresLog;
+use crate::postgres::member::Left;
+use crate::postgres::votes::Asked;
+use crate::{DecisionLog as _, DecisionLogError, FinishUpdate, NumberedCommit, Proposal};
 
 /// The incarnations that so many servers name that the others are no majority.
 pub(super) async fn incarnations(servers: &Servers) -> Result<Vec<Incarnation>, DecisionLogError> {

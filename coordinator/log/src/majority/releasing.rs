@@ -16,14 +16,15 @@ use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::Decision;
 
 use super::copying::{self, Page, votes};
+use super::merging::by_transaction;
 use super::server::Servers;
-use super::{by_transaction, finishing, founding, healing, heuristics, merging, recovering, surviving};
-use crate::decision_log::codec::{self, DecisionColumns};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::postgres::healing::{History, StoredCommit};
-use crate::decision_log::postgres::seat::refused;
-use crate::decision_log::postgres::votes::Asked;
-use crate::decision_log::{DecisionLog as _, DecisionLogError, Release};
+use super::{finishing, founding, healing, heuristics, merging, recovering, surviving};
+use crate::codec::{self, DecisionColumns};
+use crate::postgres::PostgresLog;
+use crate::postgres::healing::{History, StoredCommit};
+use crate::postgres::seat::refused;
+use crate::postgres::votes::Asked;
+use crate::{DecisionLog as _, DecisionLogError, Release};
 
 /// As long as a majority votes on an incarnation, it is not released: a server that has lost votes could contradict the
 /// others.
@@ -120,7 +121,7 @@ async fn histories(servers: &Servers) -> Result<Vec<History>, DecisionLogError> 
         histories.push(server.ask(read).await.map_err(|error| {
             DecisionLogError::Refused {
                 setting: "a server of the log",
-                found: format!("missing, {server} ({})", crate::journal::chain(&error)),
+                found: format!("missing, {server} ({})", crate::causes::chain(&error)),
                 remedy: "a release needs every server, since one may hold the only copy of a commit; start it, or give an \
                          empty database if its data is lost",
             }

@@ -20,10 +20,10 @@ use super::finishing::Backlog;
 use super::founding;
 use super::health::{AGAIN, Health};
 use super::merging::Live;
-use crate::decision_log::postgres::member::{Membership, NO_SCHEMA, REPLACED};
-use crate::decision_log::postgres::seat::{self, Seat};
-use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions};
-use crate::decision_log::{Access, DecisionLogError, ServerState};
+use crate::postgres::member::{Membership, NO_SCHEMA, REPLACED};
+use crate::postgres::seat::{self, Seat};
+use crate::postgres::{PostgresLog, PostgresLogOptions};
+use crate::{Access, DecisionLogError, ServerState};
 
 /// How soon a server that could not be reached is tried again.
 const RETRY: Duration = Duration::from_millis(500);
@@ -435,7 +435,7 @@ impl Server {
             log.bind();
             Ok::<_, DecisionLogError>(())
         };
-        let problem = admit.await.err().map(|error| crate::journal::chain(&error));
+        let problem = admit.await.err().map(|error| crate::causes::chain(&error));
         let before = std::mem::replace(&mut *self.not_admitted(), problem.clone());
         match problem {
             None => tracing::warn!(
@@ -515,7 +515,7 @@ impl Server {
     pub(super) fn why(&self, error: &DecisionLogError) -> String {
         match error {
             // "The log did not answer" is said of the whole log, and its cause tells more.
-            DecisionLogError::Database(cause) => crate::journal::chain(&**cause),
+            DecisionLogError::Database(cause) => crate::causes::chain(&**cause),
             DecisionLogError::Refused { .. } if self.seat.is_refused() => {
                 format!("{}{error}", ServerState::REFUSED)
             }

@@ -10,14 +10,13 @@ use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::majority::{Answer, Choice, Reading, choose, majority, read};
 use pactum_core::outcome::Decision;
 
+use super::merging::by_transaction;
 use super::server::{Servers, Told};
-use super::{by_transaction, closing, merging};
-use crate::decision_log::postgres::PostgresLog;
-use crate::decision_log::postgres::healing::History;
-use crate::decision_log::postgres::votes::{Asked, Vote, Votes};
-use crate::decision_log::{
-    DecisionLog as _, DecisionLogError, Proposal, StoredState, StoredTransaction, UndecidedRecord,
-};
+use super::{closing, merging};
+use crate::postgres::PostgresLog;
+use crate::postgres::healing::History;
+use crate::postgres::votes::{Asked, Vote, Votes};
+use crate::{DecisionLog as _, DecisionLogError, Proposal, StoredState, StoredTransaction, UndecidedRecord};
 
 /// The incarnations on which no majority votes.
 pub(super) async fn doubted_of(

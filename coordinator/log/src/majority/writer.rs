@@ -22,11 +22,11 @@ use tokio::sync::{mpsc, watch};
 use super::closing;
 use super::health::Lane;
 use super::server::{Server, Servers};
-use crate::decision_log::codec::DecisionColumns;
-use crate::decision_log::postgres::member::is_full;
-use crate::decision_log::postgres::votes::{Inserted, Vote};
-use crate::decision_log::writer::lane::{IDLE_CHECK, RECONNECT};
-use crate::decision_log::{DecisionLogError, DecisionWriter, Proposal, WriterProblem, batch};
+use crate::codec::DecisionColumns;
+use crate::postgres::member::is_full;
+use crate::postgres::votes::{Inserted, Vote};
+use crate::writer::lane::{IDLE_CHECK, RECONNECT};
+use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem, batch};
 
 /// How many batches wait for one server.
 const BATCHES_MAX: usize = 4;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use crate::decision_log::DecisionLogError;
+use crate::DecisionLogError;
 
 /// The faults that a test can inject.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use pactum_core::id::{BranchId, Gid};
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 
 use super::State;
-use crate::decision_log::audit::{UNENDED_MAX, now_microseconds};
-use crate::decision_log::{
+use crate::audit::{UNENDED_MAX, now_microseconds};
+use crate::{
     AuditDraft, AuditEntry, AuditKind, AuditPage, CLEARED_MAX, HeuristicRecord, StoredHeuristic, whole_gids,
 };
 

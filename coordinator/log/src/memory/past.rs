@@ -1,6 +1,6 @@
 //! A log in memory that loses its newest records, and the doubts that follow.
 //!
-//! The rules are those of the other logs (`decision_log.rs`): if the end of an incarnation is still recorded, none of
+//! The rules are those of the other logs (`lib.rs`): if the end of an incarnation is still recorded, none of
 //! its records was lost.
 
 use std::collections::BTreeSet;
@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use pactum_core::id::{Cluster, Gid, Incarnation};
 
 use super::{MemoryLog, Run, State};
-use crate::decision_log::status::EVENTS_MAX;
-use crate::decision_log::{IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release};
+use crate::status::EVENTS_MAX;
+use crate::{IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release};
 
 /// What a log knows about lost records.
 #[derive(Debug, Default)]

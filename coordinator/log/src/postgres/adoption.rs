@@ -22,12 +22,13 @@
 
 use sqlx::Row as _;
 
+use super::answer::{SessionError, watch};
 use super::ledger::{Era, Ledger, Observation, Verdict};
 use super::moving::{self, Place};
 use super::rows::{self, get};
-use super::session::{Session, SessionError};
+use super::session::Session;
 use super::sql;
-use crate::decision_log::{DecisionLogError, LogEventKind, ServerIdentity};
+use crate::{DecisionLogError, LogEventKind, ServerIdentity};
 
 /// How often the identity is checked. After each check but the last the log may be adopted, by this or another process.
 const LOOKS_MAX: usize = 4;
@@ -72,13 +73,13 @@ impl Session {
     /// The server's identity. Works without the log's schema.
     pub(super) async fn server(&mut self) -> Result<ServerIdentity, DecisionLogError> {
         let statement = sqlx::query(sql::SERVER).fetch_one(&mut self.connection);
-        let row = self.notices.watch(self.limit, statement).await?;
+        let row = watch(self.limit, statement).await?;
         identity(get(&row, "system")?, get(&row, "timeline")?)
     }
 
     async fn observe(&mut self) -> Result<Observation, DecisionLogError> {
         let statement = sqlx::query(sql::OBSERVE).bind(&self.mark).fetch_optional(&mut self.connection);
-        let row = self.notices.watch(self.limit, statement).await?.ok_or_else(rows::no_state)?;
+        let row = watch(self.limit, statement).await?.ok_or_else(rows::no_state)?;
         if !get::<bool>(&row, "own_session")? {
             return Err(SessionError::Replaced.into());
         }
@@ -110,7 +111,7 @@ impl Session {
             Verdict::Introduce => {
                 let statement = sqlx::query(sql::INTRODUCE).bind(system).bind(timeline).bind(&seen.objects);
                 let statement = statement.execute(&mut self.connection);
-                self.notices.watch(self.limit, statement).await?;
+                watch(self.limit, statement).await?;
             }
             Verdict::WentBack { why, switches } => {
                 let doubted = self.doubt(Some(&seen), switches, &why).await?;
@@ -143,10 +144,10 @@ impl Session {
             .bind(switches_min.cast_signed())
             .bind(seen.map(|seen| seen.objects.as_str()))
             .execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?;
+        watch(self.limit, statement).await?;
         let statement = if self.is_member { sql::DOUBT_EVERYONE } else { sql::DOUBT };
         let statement = sqlx::query(statement).execute(&mut self.connection);
-        let doubted = self.notices.watch(self.limit, statement).await?.rows_affected();
+        let doubted = watch(self.limit, statement).await?.rows_affected();
         let told = format!("{why}; {doubted} incarnations had not ended");
         self.note(LogEventKind::Doubted, None, &told).await?;
         Ok(doubted)

@@ -5,7 +5,7 @@
 //! key and the table's trigger protect the chain. Neither the log's state nor an incarnation is locked, so the audit
 //! and batches of decisions never wait for each other.
 //!
-//! One of several servers also has copies of the entries of the others (`decision_log/majority/auditing.rs`).
+//! One of several servers also has copies of the entries of the others (`majority/auditing.rs`).
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,11 @@ use pactum_core::id::Incarnation;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
+use super::answer::watch;
 use super::rows::get;
 use super::session::Session;
-use crate::decision_log::audit::{AuditColumns, UNENDED_MAX};
-use crate::decision_log::{AuditDraft, AuditEntry, AuditHash, AuditPage, DecisionLogError};
+use crate::audit::{AuditColumns, UNENDED_MAX};
+use crate::{AuditDraft, AuditEntry, AuditHash, AuditPage, DecisionLogError};
 
 /// Waits for other writers. The lock's number is the table's object id, so that nothing else in this database uses it
 /// by chance.
@@ -130,7 +131,7 @@ FROM (SELECT number, hash FROM pactum.audit UNION SELECT number, hash FROM pactu
 const OF_PART: &str = select!(with_copies, "WHERE a.number >= $1 AND a.number < $1 + $2 ORDER BY a.number");
 
 impl Session {
-    /// Adds an entry; see [`DecisionLog::append_audit`](crate::decision_log::DecisionLog::append_audit).
+    /// Adds an entry; see [`DecisionLog::append_audit`](crate::DecisionLog::append_audit).
     pub(super) async fn append_audit(&mut self, draft: AuditDraft) -> Result<AuditEntry, DecisionLogError> {
         let (last, now) = self.lock_audit().await?;
         let entry = AuditEntry::after(last, now, draft);
@@ -159,12 +160,12 @@ impl Session {
         self.begin_forced().await?;
         self.execute(LOCK).await?;
         let statement = sqlx::query(LAST).fetch_one(&mut self.connection);
-        let row = self.notices.watch(self.limit, statement).await?;
+        let row = watch(self.limit, statement).await?;
         let last = match get::<Option<i64>>(&row, "number")? {
             Some(number) => Some((number.unsigned_abs(), hash_of(get(&row, "hash")?)?)),
             None if self.is_member => {
                 let statement = sqlx::query_scalar::<_, i64>(FROM).fetch_one(&mut self.connection);
-                let from = self.notices.watch(self.limit, statement).await?;
+                let from = watch(self.limit, statement).await?;
                 Some((from.unsigned_abs(), AuditHash::default()))
             }
             None => None,
@@ -192,7 +193,7 @@ impl Session {
             .bind(&entry.previous.0[..])
             .bind(&entry.hash.0[..])
             .execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?;
+        watch(self.limit, statement).await?;
         Ok(())
     }
 
@@ -204,7 +205,7 @@ impl Session {
         let mut has_copies = self.is_member;
         if self.is_member && self.reads_only {
             let statement = sqlx::query_scalar(HAS_COPIES).fetch_one(&mut self.connection);
-            has_copies = self.notices.watch(self.limit, statement).await?;
+            has_copies = watch(self.limit, statement).await?;
         }
         Ok(if has_copies { with_copies } else { own })
     }
@@ -213,12 +214,12 @@ impl Session {
     pub(super) async fn audit_digests(&mut self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
         let statement =
             sqlx::query_as::<_, (i64, Vec<u8>)>(DIGESTS).bind(PART).fetch_all(&mut self.connection);
-        Ok(self.notices.watch(self.limit, statement).await?.into_iter().collect())
+        Ok(watch(self.limit, statement).await?.into_iter().collect())
     }
 
     pub(super) async fn audit_part(&mut self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
         let statement = sqlx::query(OF_PART).bind(part * PART).bind(PART).fetch_all(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?.iter().map(entry).collect()
+        watch(self.limit, statement).await?.iter().map(entry).collect()
     }
 
     /// Reads a page of the audit.
@@ -235,14 +236,14 @@ impl Session {
         let number = i64::try_from(number).unwrap_or(i64::MAX);
         let sql = self.over_all(sql).await?;
         let statement = sqlx::query(sql).bind(number).bind(i64::from(limit)).fetch_all(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?.iter().map(entry).collect()
+        watch(self.limit, statement).await?.iter().map(entry).collect()
     }
 
     /// Which of these beginnings have an end here.
     pub(super) async fn ended_audits(&mut self, numbers: Vec<u64>) -> Result<Vec<u64>, DecisionLogError> {
         let numbers: Vec<i64> = numbers.into_iter().map(u64::cast_signed).collect();
         let statement = sqlx::query_scalar::<_, i64>(ENDED).bind(numbers).fetch_all(&mut self.connection);
-        let ended = self.notices.watch(self.limit, statement).await?;
+        let ended = watch(self.limit, statement).await?;
         Ok(ended.into_iter().map(i64::unsigned_abs).collect())
     }
 
@@ -250,7 +251,7 @@ impl Session {
     pub(super) async fn unended_audits(&mut self) -> Result<Vec<AuditEntry>, DecisionLogError> {
         let sql = self.over_all(UNENDED).await?;
         let statement = sqlx::query(sql).bind(i64::from(UNENDED_MAX)).fetch_all(&mut self.connection);
-        let found = self.notices.watch(self.limit, statement).await?;
+        let found = watch(self.limit, statement).await?;
         if !found.is_empty() {
             self.make_known_durable().await?;
         }

@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 use sqlx::Connection as _;
 use tokio::sync::Semaphore;
 
-use super::session::{Commits, Server, Session, SessionError};
-use crate::decision_log::DecisionLogError;
+use super::answer::SessionError;
+use super::session::{Commits, Server, Session};
+use crate::DecisionLogError;
 
 /// The most connections of one kind. Heartbeats, look-ups and end records are short, so this only limits the load on a
 /// slow server.

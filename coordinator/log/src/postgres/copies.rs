@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::PostgresLog;
-use crate::decision_log::{AuditEntry, DecisionLogError, StoredHeuristic};
+use super::answer::watch;
+use crate::{AuditEntry, DecisionLogError, StoredHeuristic};
 
 const RELEASES: &str = "\
 SELECT incarnation, detail, who, (extract(epoch FROM at) * 1000000)::int8 FROM pactum.events WHERE kind = 'released'
@@ -19,75 +20,52 @@ VALUES ('released', $1, $2, $3, timestamptz 'epoch' + $4::int8 * interval '1 mic
 
 /// The releases on a server. The key is the incarnation and the reason, the value who did it and when. Each server notes
 /// its own time.
-pub(in crate::decision_log) type Releases = BTreeMap<(Option<Uuid>, String), (String, i64)>;
+pub(crate) type Releases = BTreeMap<(Option<Uuid>, String), (String, i64)>;
 
 impl PostgresLog {
     /// Which of these beginnings have an end here.
-    pub(in crate::decision_log) async fn ended_audits(
-        &self,
-        numbers: Vec<u64>,
-    ) -> Result<Vec<u64>, DecisionLogError> {
+    pub(crate) async fn ended_audits(&self, numbers: Vec<u64>) -> Result<Vec<u64>, DecisionLogError> {
         self.listings.run(move |session| Box::pin(session.ended_audits(numbers))).await
     }
 
     /// A digest of each part of the audit, by the part's number.
-    pub(in crate::decision_log) async fn audit_digests(
-        &self,
-    ) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
+    pub(crate) async fn audit_digests(&self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
         self.listings.run(|session| Box::pin(session.audit_digests())).await
     }
 
-    pub(in crate::decision_log) async fn audit_part(
-        &self,
-        part: i64,
-    ) -> Result<Vec<AuditEntry>, DecisionLogError> {
+    pub(crate) async fn audit_part(&self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
         self.listings.run(move |session| Box::pin(session.audit_part(part))).await
     }
 
     /// The entries are sorted by their numbers.
-    pub(in crate::decision_log) async fn keep_audit(
-        &self,
-        entries: Vec<AuditEntry>,
-    ) -> Result<(), DecisionLogError> {
+    pub(crate) async fn keep_audit(&self, entries: Vec<AuditEntry>) -> Result<(), DecisionLogError> {
         self.forced.run(move |session| Box::pin(async move { session.keep_audit(&entries).await })).await
     }
 
-    pub(in crate::decision_log) async fn keep_heuristics(
-        &self,
-        stored: Vec<StoredHeuristic>,
-    ) -> Result<(), DecisionLogError> {
+    pub(crate) async fn keep_heuristics(&self, stored: Vec<StoredHeuristic>) -> Result<(), DecisionLogError> {
         self.forced.run(move |session| Box::pin(async move { session.keep_heuristics(&stored).await })).await
     }
 
-    pub(in crate::decision_log) async fn releases(&self) -> Result<Releases, DecisionLogError> {
+    pub(crate) async fn releases(&self) -> Result<Releases, DecisionLogError> {
         self.listings
             .run(|session| {
                 Box::pin(async move {
                     let statement = sqlx::query_as::<_, (Option<Uuid>, String, String, i64)>(RELEASES);
-                    let found = session
-                        .notices
-                        .watch(session.limit, statement.fetch_all(&mut session.connection))
-                        .await?;
+                    let found = watch(session.limit, statement.fetch_all(&mut session.connection)).await?;
                     Ok(found.into_iter().map(|(of, reason, who, at)| ((of, reason), (who, at))).collect())
                 })
             })
             .await
     }
 
-    pub(in crate::decision_log) async fn keep_releases(
-        &self,
-        releases: Releases,
-    ) -> Result<(), DecisionLogError> {
+    pub(crate) async fn keep_releases(&self, releases: Releases) -> Result<(), DecisionLogError> {
         self.forced
             .run(move |session| {
                 Box::pin(async move {
                     session.begin_forced().await?;
                     for ((of, reason), (who, at)) in releases {
                         let statement = sqlx::query(KEEP_RELEASE).bind(of).bind(reason).bind(who).bind(at);
-                        session
-                            .notices
-                            .watch(session.limit, statement.execute(&mut session.connection))
-                            .await?;
+                        watch(session.limit, statement.execute(&mut session.connection)).await?;
                     }
                     Ok(session.execute("COMMIT").await?)
                 })

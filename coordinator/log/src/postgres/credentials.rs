@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use sqlx::postgres::PgConnectOptions;
 
 use super::hosts::{options_of_each, place};
-use crate::config::LogUrl;
-use crate::decision_log::DecisionLogError;
+use crate::DecisionLogError;
+use crate::log_url::LogUrl;
 
 /// The longest wait for credentials. After it the attempt to connect fails.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ impl Credentials {
     /// same database. If it fails or takes more than 5 s, this attempt to connect fails, and the error is logged.
     ///
     /// ```
-    /// # use pactum_coordinator::decision_log::postgres::Credentials;
+    /// # use pactum_log::postgres::Credentials;
     /// # async fn password_from_vault() -> std::io::Result<String> { Ok(String::new()) }
     /// let credentials = Credentials::new(|options| async move { Ok(options.password(&password_from_vault().await?)) });
     /// ```
@@ -72,7 +72,7 @@ impl Credentials {
         let problem = match tokio::time::timeout(LIMIT, (self.0)(options)).await {
             // See `connect_options`.
             Ok(Ok(options)) => return Ok(options.extra_float_digits(None)),
-            Ok(Err(error)) => crate::journal::chain(&*error),
+            Ok(Err(error)) => crate::causes::chain(&*error),
             Err(_elapsed) => format!("they did not come within {LIMIT:?}"),
         };
         Err(DecisionLogError::Database(format!("the log's credentials are not available: {problem}").into()))

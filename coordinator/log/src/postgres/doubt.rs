@@ -7,12 +7,13 @@ use std::time::{Duration, Instant, SystemTime};
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use uuid::Uuid;
 
+use super::answer::{SessionError, watch};
 use super::ledger::Ledger;
 use super::rows::{self, get};
-use super::session::{Session, SessionError};
+use super::session::Session;
 use super::{sql, uuids};
-use crate::decision_log::status::EVENTS_MAX;
-use crate::decision_log::{
+use crate::status::EVENTS_MAX;
+use crate::{
     DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,
     codec, standbys_required,
 };
@@ -33,7 +34,7 @@ impl Session {
             .bind(incarnation.map(|incarnation| *incarnation.as_uuid()))
             .bind(detail.replace('\0', ""))
             .execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await.map(drop)
+        watch(self.limit, statement).await.map(drop)
     }
 
     /// Lifts the doubt of one of this process's incarnations, if the log still has everything that was acknowledged to
@@ -49,7 +50,7 @@ impl Session {
         let Some(witnesses) = ledger.witnesses(incarnation, era) else { return Ok(()) };
         let statement = sqlx::query_scalar::<_, Uuid>(sql::MISSING).bind(uuids(&witnesses));
         let statement = statement.fetch_all(&mut self.connection);
-        let missing = self.notices.watch(self.limit, statement).await?;
+        let missing = watch(self.limit, statement).await?;
         if !missing.is_empty() {
             let named: Vec<String> =
                 missing.iter().take(NAMED_MAX).map(|gid| Gid::from_uuid(*gid).to_string()).collect();
@@ -70,7 +71,7 @@ impl Session {
         self.begin_forced().await?;
         self.execute(sql::LOCK_INCARNATIONS).await?;
         let statement = sqlx::query(sql::VOUCH).bind(*incarnation.as_uuid()).execute(&mut self.connection);
-        let vouched = self.notices.watch(self.limit, statement).await?.rows_affected();
+        let vouched = watch(self.limit, statement).await?.rows_affected();
         if vouched > 0 {
             let count = witnesses.len();
             let detail = format!("all {count} witnesses of acknowledged decisions are in the log");
@@ -86,7 +87,7 @@ impl Session {
         Ok(())
     }
 
-    /// See [`DecisionLog::release`](crate::decision_log::DecisionLog::release).
+    /// See [`DecisionLog::release`](crate::DecisionLog::release).
     pub(super) async fn release(&mut self, which: Release, reason: &str) -> Result<u64, DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_HISTORY).await?;
@@ -100,14 +101,14 @@ impl Session {
             }
         };
         let statement = statement.execute(&mut self.connection);
-        let released = self.notices.watch(self.limit, statement).await?.rows_affected();
+        let released = watch(self.limit, statement).await?.rows_affected();
         self.note(LogEventKind::Released, of, reason).await?;
         self.execute("COMMIT").await?;
         tracing::warn!(released, reason, "an operator lifted doubts");
         Ok(released)
     }
 
-    /// See [`DecisionLog::doubt_all`](crate::decision_log::DecisionLog::doubt_all).
+    /// See [`DecisionLog::doubt_all`](crate::DecisionLog::doubt_all).
     pub(super) async fn doubt_all(&mut self, ledger: &Ledger, reason: &str) -> Result<(), DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_HISTORY).await?;
@@ -118,7 +119,7 @@ impl Session {
         Ok(())
     }
 
-    /// See [`DecisionLog::hear_committed`](crate::decision_log::DecisionLog::hear_committed).
+    /// See [`DecisionLog::hear_committed`](crate::DecisionLog::hear_committed).
     pub(super) async fn hear_committed(
         &mut self,
         ledger: &Ledger,
@@ -137,7 +138,7 @@ impl Session {
             let statement = sqlx::query_scalar::<_, bool>(sql::IS_IN_DOUBT);
             let statement =
                 statement.bind(owners.into_iter().collect::<Vec<_>>()).fetch_one(&mut self.connection);
-            if !self.notices.watch(self.limit, statement).await? {
+            if !watch(self.limit, statement).await? {
                 let count = missed.len();
                 let why = format!("{by} knows of {count} committed transactions that are missing in the log");
                 self.doubt(None, 0, &why).await?;
@@ -145,7 +146,7 @@ impl Session {
             for (id, is_aborted) in &missed {
                 let statement = sqlx::query(sql::DOUBT_OWNER).bind(*id.incarnation.as_uuid());
                 let statement = statement.execute(&mut self.connection);
-                self.notices.watch(self.limit, statement).await?;
+                watch(self.limit, statement).await?;
                 let gid = id.gid;
                 let detail = if *is_aborted {
                     tracing::error!(
@@ -182,7 +183,7 @@ impl Session {
         let owners: Vec<Uuid> = told.iter().map(|id| *id.incarnation.as_uuid()).collect();
         let statement = sqlx::query_as::<_, (Uuid, Uuid, bool)>(sql::MISSED);
         let statement = statement.bind(uuids(told.iter().map(|id| &id.gid))).bind(owners);
-        let missed = self.notices.watch(self.limit, statement.fetch_all(&mut self.connection)).await?;
+        let missed = watch(self.limit, statement.fetch_all(&mut self.connection)).await?;
         Ok(missed.into_iter().map(|(gid, owner, stands)| (codec::id_of(owner, gid), stands)).collect())
     }
 
@@ -195,7 +196,7 @@ impl Session {
         let write = Some(begun.elapsed());
         let (before, asked) = (SystemTime::now(), Instant::now());
         let statement = sqlx::query(sql::CLOCK).fetch_one(&mut self.connection);
-        let row = self.notices.watch(self.limit, statement).await?;
+        let row = watch(self.limit, statement).await?;
         let here = before + asked.elapsed() / 2;
         let here = here.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros();
         let there: i64 = get(&row, "micros")?;
@@ -205,7 +206,7 @@ impl Session {
 
     pub(super) async fn status(&mut self, cluster: Cluster) -> Result<LogStatus, DecisionLogError> {
         let statement = sqlx::query(sql::STATUS).fetch_all(&mut self.connection);
-        let found = self.notices.watch(self.limit, statement).await?;
+        let found = watch(self.limit, statement).await?;
         let first = found.first().ok_or_else(rows::no_state)?;
         let mut status = LogStatus {
             kind: "postgres",
@@ -231,7 +232,7 @@ impl Session {
             });
         }
         let statement = sqlx::query(sql::EVENTS).bind(i64::from(EVENTS_MAX)).fetch_all(&mut self.connection);
-        for row in &self.notices.watch(self.limit, statement).await? {
+        for row in &watch(self.limit, statement).await? {
             status.events.push(LogEvent {
                 at: at(get(row, "micros")?),
                 kind: codec::read_event_kind(&get::<String>(row, "kind")?)?,

@@ -1,5 +1,5 @@
 //! The statements by which a server that is one of several gets its vote on a coordinator of the past
-//! (`decision_log/majority/healing.rs`).
+//! (`majority/healing.rs`).
 //!
 //! Each names the server that it is meant for. Another one may have taken its place since, or it may have lost something.
 
@@ -9,11 +9,12 @@ use pactum_core::id::{Gid, Incarnation};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
+use super::answer::{SessionError, watch};
 use super::rows::{self, get};
-use super::session::{Session, SessionError};
+use super::session::Session;
 use super::{PostgresLog, uuids};
-use crate::decision_log::codec::DecisionColumns;
-use crate::decision_log::{DecisionLogError, LogEventKind};
+use crate::codec::DecisionColumns;
+use crate::{DecisionLogError, LogEventKind};
 
 /// Who a server is, by the row `s` of `log_state`. It is another one after it went back in time, or was replaced. A log
 /// that is only read may not have the column `token` yet.
@@ -109,47 +110,47 @@ ON CONFLICT (gid) DO NOTHING";
 const STRAGGLERS_OF: &str = "SELECT gid FROM pactum.stragglers WHERE incarnation = $1";
 
 /// Whether a server that votes with these also votes with `other`. An empty list means any.
-pub(in crate::decision_log) fn includes(voters: &[String], other: &String) -> bool {
+pub(crate) fn includes(voters: &[String], other: &String) -> bool {
     voters.is_empty() || voters.contains(other)
 }
 
 /// What one server knows of a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
-pub(in crate::decision_log) struct Known {
-    pub(in crate::decision_log) live: bool,
-    pub(in crate::decision_log) recovered: bool,
-    pub(in crate::decision_log) votes: bool,
+pub(crate) struct Known {
+    pub(crate) live: bool,
+    pub(crate) recovered: bool,
+    pub(crate) votes: bool,
     /// Whether its own version binds votes.
-    pub(in crate::decision_log) knows_voters: bool,
+    pub(crate) knows_voters: bool,
     /// The servers that it votes with; empty if with any.
-    pub(in crate::decision_log) voters: Vec<String>,
+    pub(crate) voters: Vec<String>,
 }
 
 /// What one server knows of all coordinators.
 #[derive(Clone, Debug)]
-pub(in crate::decision_log) struct History {
-    pub(in crate::decision_log) identity: String,
-    pub(in crate::decision_log) floor: Gid,
-    pub(in crate::decision_log) coordinators: BTreeMap<Incarnation, Known>,
+pub(crate) struct History {
+    pub(crate) identity: String,
+    pub(crate) floor: Gid,
+    pub(crate) coordinators: BTreeMap<Incarnation, Known>,
 }
 
 /// A commit as a server has it. A release copies aborts in the same form.
 #[derive(Clone, Debug)]
-pub(in crate::decision_log) struct StoredCommit {
-    pub(in crate::decision_log) gid: Gid,
-    pub(in crate::decision_log) ballot: i64,
-    pub(in crate::decision_log) columns: DecisionColumns,
-    pub(in crate::decision_log) decided_micros: i64,
+pub(crate) struct StoredCommit {
+    pub(crate) gid: Gid,
+    pub(crate) ballot: i64,
+    pub(crate) columns: DecisionColumns,
+    pub(crate) decided_micros: i64,
     /// Whether it is listed as unfinished.
-    pub(in crate::decision_log) is_straggler: bool,
+    pub(crate) is_straggler: bool,
     /// Whether its coordinator had finished it, or listed it.
-    pub(in crate::decision_log) is_marked: bool,
+    pub(crate) is_marked: bool,
 }
 
 impl StoredCommit {
     /// Whether it is the same vote.
-    pub(in crate::decision_log) fn equals(&self, other: &Self) -> bool {
+    pub(crate) fn equals(&self, other: &Self) -> bool {
         (self.gid, self.ballot, &self.columns) == (other.gid, other.ballot, &other.columns)
     }
 
@@ -166,12 +167,12 @@ impl StoredCommit {
 }
 
 impl PostgresLog {
-    pub(in crate::decision_log) async fn history(&self) -> Result<History, DecisionLogError> {
+    pub(crate) async fn history(&self) -> Result<History, DecisionLogError> {
         self.forced.run(move |session| Box::pin(session.history())).await
     }
 
     /// Ends coordinators here that others have ended and recovered.
-    pub(in crate::decision_log) async fn end_all(
+    pub(crate) async fn end_all(
         &self,
         server: String,
         which: Vec<Incarnation>,
@@ -186,7 +187,7 @@ impl PostgresLog {
 
     /// Binds this server's vote to all servers of the log. Returns whether it has one on each coordinator, and knows the
     /// others that vote.
-    pub(in crate::decision_log) async fn bind_votes(
+    pub(crate) async fn bind_votes(
         &self,
         server: String,
         which: Vec<Incarnation>,
@@ -203,7 +204,7 @@ impl PostgresLog {
     }
 
     /// From now on this server votes on these coordinators.
-    pub(in crate::decision_log) async fn vote_again(
+    pub(crate) async fn vote_again(
         &self,
         server: String,
         which: Vec<Incarnation>,
@@ -218,7 +219,7 @@ impl PostgresLog {
     }
 
     /// Binds this server's vote on a coordinator in doubt to all servers of the log, whatever it was bound to before.
-    pub(in crate::decision_log) async fn bind_anew(
+    pub(crate) async fn bind_anew(
         &self,
         server: String,
         which: Incarnation,
@@ -233,7 +234,7 @@ impl PostgresLog {
     }
 
     /// As [`vote_again`](Self::vote_again), because an operator says so.
-    pub(in crate::decision_log) async fn release_vote(
+    pub(crate) async fn release_vote(
         &self,
         server: String,
         which: Incarnation,
@@ -250,7 +251,7 @@ impl PostgresLog {
     }
 
     /// The next commits of a coordinator, finished or not.
-    pub(in crate::decision_log) async fn commits_of(
+    pub(crate) async fn commits_of(
         &self,
         incarnation: Incarnation,
         after: i64,
@@ -262,7 +263,7 @@ impl PostgresLog {
                     let statement =
                         sqlx::query(COMMITS).bind(*incarnation.as_uuid()).bind(after).bind(i64::from(limit));
                     let statement = statement.fetch_all(&mut session.connection);
-                    let found = session.notices.watch(session.limit, statement).await?;
+                    let found = watch(session.limit, statement).await?;
                     found.iter().map(StoredCommit::read).collect()
                 })
             })
@@ -270,7 +271,7 @@ impl PostgresLog {
     }
 
     /// The aborts of these coordinators in the next part of the log, and the end of that part unless it is the last.
-    pub(in crate::decision_log) async fn aborts_of(
+    pub(crate) async fn aborts_of(
         &self,
         which: Vec<Incarnation>,
         after: Gid,
@@ -280,14 +281,14 @@ impl PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, Uuid>(PART_END).bind(*after.as_uuid());
                     let statement = statement.fetch_optional(&mut session.connection);
-                    let end = session.notices.watch(session.limit, statement).await?;
+                    let end = watch(session.limit, statement).await?;
                     let statement = sqlx::query(ABORTS)
                         .bind(incarnations(&which))
                         .bind(*after.as_uuid())
                         .bind(end.unwrap_or(Uuid::max()))
                         .fetch_all(&mut session.connection);
                     let mut aborts: BTreeMap<Incarnation, Vec<StoredCommit>> = BTreeMap::new();
-                    for row in &session.notices.watch(session.limit, statement).await? {
+                    for row in &watch(session.limit, statement).await? {
                         let owner = Incarnation::from_uuid(get(row, "incarnation")?);
                         aborts.entry(owner).or_default().push(StoredCommit::read(row)?);
                     }
@@ -298,7 +299,7 @@ impl PostgresLog {
     }
 
     /// Stores records unless a higher ballot is here, and lists some of them as stragglers.
-    pub(in crate::decision_log) async fn copy_commits(
+    pub(crate) async fn copy_commits(
         &self,
         server: String,
         incarnation: Incarnation,
@@ -329,7 +330,7 @@ impl PostgresLog {
     }
 
     /// The unfinished commits of a coordinator that was recovered.
-    pub(in crate::decision_log) async fn stragglers_left(
+    pub(crate) async fn stragglers_left(
         &self,
         incarnation: Incarnation,
     ) -> Result<BTreeSet<Gid>, DecisionLogError> {
@@ -338,7 +339,7 @@ impl PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, Uuid>(STRAGGLERS_OF).bind(*incarnation.as_uuid());
                     let statement = statement.fetch_all(&mut session.connection);
-                    let found = session.notices.watch(session.limit, statement).await?;
+                    let found = watch(session.limit, statement).await?;
                     Ok(found.into_iter().map(Gid::from_uuid).collect())
                 })
             })
@@ -376,7 +377,7 @@ impl PostgresLog {
 impl Session {
     async fn history(&mut self) -> Result<History, DecisionLogError> {
         let statement = sqlx::query(HISTORY).fetch_all(&mut self.connection);
-        let found = self.notices.watch(self.limit, statement).await?;
+        let found = watch(self.limit, statement).await?;
         let first = found.first().ok_or_else(rows::no_state)?;
         let mut history = History {
             identity: get(first, "identity")?,
@@ -403,7 +404,7 @@ impl Session {
         statement: sqlx::query::Query<'_, sqlx::Postgres, sqlx::postgres::PgArguments>,
     ) -> Result<u64, DecisionLogError> {
         let statement = statement.execute(&mut self.connection);
-        Ok(self.notices.watch(self.limit, statement).await?.rows_affected())
+        Ok(watch(self.limit, statement).await?.rows_affected())
     }
 }
 

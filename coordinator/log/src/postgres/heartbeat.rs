@@ -8,10 +8,11 @@ use pactum_core::id::{Gid, Incarnation};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
+use super::answer::{SessionError, watch};
 use super::rows::get;
-use super::session::{Server, Session, SessionError};
+use super::session::{Server, Session};
 use super::{doubt, rows, sql};
-use crate::decision_log::{DecisionLogError, IncarnationView, LogView};
+use crate::{DecisionLogError, IncarnationView, LogView};
 
 /// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat).
 pub(super) async fn beat(
@@ -81,7 +82,7 @@ async fn read_beat(session: &mut Session, incarnation: Incarnation) -> Result<Ve
     let sql = if session.reads_only { sql::VIEW } else { sql::HEARTBEAT };
     let statement = sqlx::query(sql).bind(*incarnation.as_uuid()).bind(&session.mark);
     let statement = statement.fetch_all(&mut session.connection);
-    let found = session.notices.watch(session.limit, statement).await?;
+    let found = watch(session.limit, statement).await?;
     if !get::<bool>(found.first().ok_or_else(rows::no_state)?, "own_session")? {
         return Err(SessionError::Replaced.into());
     }

@@ -8,12 +8,11 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use uuid::Uuid;
 
+use super::answer::watch;
 use super::rows::{self, get};
 use super::session::Session;
 use super::{sql, uuids};
-use crate::decision_log::{
-    CLEARED_MAX, DecisionLogError, HeuristicRecord, StoredHeuristic, codec, whole_gids,
-};
+use crate::{CLEARED_MAX, DecisionLogError, HeuristicRecord, StoredHeuristic, codec, whole_gids};
 
 impl Session {
     /// Stores outcomes. Each branch may occur only once.
@@ -23,7 +22,7 @@ impl Session {
     ) -> Result<(), DecisionLogError> {
         self.begin_forced().await?;
         let statement = with_records(sql::RECORD_HEURISTICS, records).execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?;
+        watch(self.limit, statement).await?;
         Ok(self.execute("COMMIT").await?)
     }
 
@@ -39,7 +38,7 @@ impl Session {
         self.begin_forced().await?;
         let statement =
             with_records(sql::KEEP_HEURISTICS, &records).bind(seconds).execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?;
+        watch(self.limit, statement).await?;
         Ok(self.execute("COMMIT").await?)
     }
 
@@ -49,7 +48,7 @@ impl Session {
         gids: Vec<Uuid>,
     ) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
         let statement = sqlx::query(sql::HEURISTICS_OF).bind(gids).fetch_all(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?.iter().map(rows::heuristic).collect()
+        watch(self.limit, statement).await?.iter().map(rows::heuristic).collect()
     }
 
     /// One page of all outcomes.
@@ -62,7 +61,7 @@ impl Session {
             .bind(before.map(|gid| *gid.as_uuid()))
             .bind(i64::from(limit) + 1)
             .fetch_all(&mut self.connection);
-        let found = self.notices.watch(self.limit, statement).await?;
+        let found = watch(self.limit, statement).await?;
         Ok(whole_gids(found.iter().map(stored).collect::<Result<_, _>>()?, limit))
     }
 
@@ -71,7 +70,7 @@ impl Session {
         self.begin_forced().await?;
         let statement =
             sqlx::query(sql::FORGET_HEURISTICS).bind(*gid.as_uuid()).execute(&mut self.connection);
-        let forgotten = self.notices.watch(self.limit, statement).await?.rows_affected();
+        let forgotten = watch(self.limit, statement).await?.rows_affected();
         if forgotten == 0 {
             self.barrier().await?;
         }
@@ -87,7 +86,7 @@ impl Session {
         let statement = sqlx::query(sql::CLEAR_AGREEING_HEURISTICS)
             .bind(i64::from(CLEARED_MAX))
             .fetch_all(&mut self.connection);
-        let cleared = self.notices.watch(self.limit, statement).await?;
+        let cleared = watch(self.limit, statement).await?;
         self.execute("COMMIT").await?;
         cleared.iter().map(rows::heuristic).collect()
     }

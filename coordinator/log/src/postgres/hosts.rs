@@ -16,7 +16,7 @@ use sqlx::postgres::PgConnectOptions;
 use super::address::connect_options;
 use super::credentials::Credentials;
 use super::parameters;
-use crate::decision_log::DecisionLogError;
+use crate::DecisionLogError;
 
 /// The head start of each host before the next one is tried. Longer than a connection usually takes, and too short to
 /// be noticed.

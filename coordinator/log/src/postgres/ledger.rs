@@ -26,13 +26,13 @@ use pactum_core::id::{Gid, Incarnation};
 
 use super::moving::Place;
 use super::seat::Seat;
-use crate::decision_log::{DecisionLogError, ServerIdentity};
+use crate::{DecisionLogError, ServerIdentity};
 
 /// How many replaced servers are remembered, to refuse them if they come back.
 const LEFT_MAX: usize = 64;
 
 /// The setting that is named if another server answers than the one that is bound.
-pub(in crate::decision_log) const REPLACED: &str = "one of the log's servers";
+pub(crate) const REPLACED: &str = "one of the log's servers";
 
 /// A part of a log's history; see the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,9 +10,10 @@
 
 use sqlx::postgres::PgRow;
 
+use super::answer::watch;
 use super::session::Session;
 use super::{rows, uuids};
-use crate::decision_log::{DecisionLogError, ListPage, PageFilter, StoredTransaction, page_filter};
+use crate::{DecisionLogError, ListPage, PageFilter, StoredTransaction, page_filter};
 
 /// `$1` only gids below this one, `$4` only this gid. Written as ranges, since an OR would prevent the use of the key.
 macro_rules! range {
@@ -184,7 +185,7 @@ async fn fetch(
         .bind(i64::try_from(limit).unwrap_or(i64::MAX))
         .bind(filter.exact)
         .fetch_all(&mut session.connection);
-    session.notices.watch(session.limit, statement).await?.iter().map(read).collect()
+    watch(session.limit, statement).await?.iter().map(read).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A server that is one of several: what the log needs of each (`decision_log/majority.rs`).
+//! A server that is one of several: what the log needs of each (`majority.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,24 +6,25 @@ use std::sync::Arc;
 use futures::TryStreamExt as _;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 
+pub(crate) use super::answer::{NO_SCHEMA, OUTDATED};
+use super::answer::{SessionError, watch};
 use super::ledger::Era;
-pub(in crate::decision_log) use super::ledger::REPLACED;
+pub(crate) use super::ledger::REPLACED;
 use super::rows::{self, get};
-use super::session::{Commits, SessionError};
-pub(in crate::decision_log) use super::session::{NO_SCHEMA, OUTDATED};
+use super::session::Commits;
 use super::votes::{Asked, Chosen, Votes};
 use super::writer::PostgresWriter;
 use super::{PostgresLog, sql, uuids};
-use crate::decision_log::{DecisionLog, DecisionLogError, NumberedCommit};
+use crate::{DecisionLog, DecisionLogError, NumberedCommit};
 
 /// Whether a write certainly had no effect, because the server has no room or no right for it. Any other error, such as that
 /// of a connection which the server has closed, may have come after the commit.
-pub(in crate::decision_log) fn was_refused(error: &DecisionLogError) -> bool {
+pub(crate) fn was_refused(error: &DecisionLogError) -> bool {
     is_full(error) || has_code(error, "25006")
 }
 
 /// Whether a write failed for lack of disk space.
-pub(in crate::decision_log) fn is_full(error: &DecisionLogError) -> bool {
+pub(crate) fn is_full(error: &DecisionLogError) -> bool {
     has_code(error, "53100")
 }
 
@@ -35,12 +36,12 @@ fn has_code(error: &DecisionLogError, code: &str) -> bool {
 
 /// Who a server belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::decision_log) struct Membership {
-    pub(in crate::decision_log) cluster: Cluster,
+pub(crate) struct Membership {
+    pub(crate) cluster: Cluster,
     /// How many servers the log has. `None` if this one was not admitted yet.
-    pub(in crate::decision_log) servers: Option<usize>,
+    pub(crate) servers: Option<usize>,
     /// Whether a coordinator was ever started on it. The end of one may arrive without its start.
-    pub(in crate::decision_log) is_used: bool,
+    pub(crate) is_used: bool,
 }
 
 const MEMBERSHIP: &str = "\
@@ -72,23 +73,22 @@ const STRAGGLERS: &str = "SELECT gid FROM pactum.stragglers WHERE gid = ANY ($1)
 
 /// What a server has of an incarnation's unfinished commits.
 #[derive(Debug)]
-pub(in crate::decision_log) struct Left {
-    pub(in crate::decision_log) commits: Vec<NumberedCommit>,
+pub(crate) struct Left {
+    pub(crate) commits: Vec<NumberedCommit>,
     /// Those of them that are listed as stragglers, and not only above the finish mark.
-    pub(in crate::decision_log) stragglers: BTreeSet<Gid>,
+    pub(crate) stragglers: BTreeSet<Gid>,
     /// Whether the incarnation has ended here, so that no commit follows.
-    pub(in crate::decision_log) ended: bool,
-    pub(in crate::decision_log) votes: bool,
+    pub(crate) ended: bool,
+    pub(crate) votes: bool,
 }
 
 impl PostgresLog {
-    pub(in crate::decision_log) async fn membership(&self) -> Result<Membership, DecisionLogError> {
+    pub(crate) async fn membership(&self) -> Result<Membership, DecisionLogError> {
         self.forced
             .run(|session| {
                 Box::pin(async move {
                     let statement = sqlx::query(MEMBERSHIP).fetch_optional(&mut session.connection);
-                    let row =
-                        session.notices.watch(session.limit, statement).await?.ok_or_else(rows::no_state)?;
+                    let row = watch(session.limit, statement).await?.ok_or_else(rows::no_state)?;
                     Ok(Membership {
                         cluster: Cluster::new(&get::<String>(&row, "cluster")?).map_err(|error| {
                             DecisionLogError::SchemaNotReady { problem: error.to_string() }
@@ -102,7 +102,7 @@ impl PostgresLog {
     }
 
     /// Makes this server one of a log's, unless it is that already. Durable on return.
-    pub(in crate::decision_log) async fn admit(
+    pub(crate) async fn admit(
         &self,
         cluster: &Cluster,
         servers: usize,
@@ -122,7 +122,7 @@ impl PostgresLog {
                         .bind(audit_from.cast_signed())
                         .bind(is_old);
                     let statement = statement.execute(&mut session.connection);
-                    session.notices.watch(session.limit, statement).await?;
+                    watch(session.limit, statement).await?;
                     session.execute("COMMIT").await?;
                     session.identify(&ledger.ledger).await?;
                     Ok(())
@@ -133,7 +133,7 @@ impl PostgresLog {
 
     /// Starts this incarnation, which must not have been sent to this server before. Returns `false` if the server was not
     /// admitted yet. Then nothing was done, and it may be sent again.
-    pub(in crate::decision_log) async fn start(
+    pub(crate) async fn start(
         &self,
         incarnation: Incarnation,
         address: &str,
@@ -148,7 +148,7 @@ impl PostgresLog {
                     let statement = sqlx::query_scalar::<_, bool>(START);
                     let statement = statement.bind(*incarnation.as_uuid()).bind(address);
                     let statement = statement.fetch_one(&mut session.connection);
-                    let is_member = session.notices.watch(session.limit, statement).await?;
+                    let is_member = watch(session.limit, statement).await?;
                     session.execute("COMMIT").await?;
                     if is_member && !server.ledger.started(incarnation, era) {
                         return Err(SessionError::Outdated.into());
@@ -159,40 +159,31 @@ impl PostgresLog {
             .await
     }
 
-    pub(in crate::decision_log) async fn end_for_ever(
-        &self,
-        incarnation: Incarnation,
-    ) -> Result<(), DecisionLogError> {
+    pub(crate) async fn end_for_ever(&self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
         self.forced.run(move |session| Box::pin(session.end_for_ever(incarnation))).await
     }
 
-    pub(in crate::decision_log) async fn votes(&self, asked: Vec<Asked>) -> Result<Votes, DecisionLogError> {
+    pub(crate) async fn votes(&self, asked: Vec<Asked>) -> Result<Votes, DecisionLogError> {
         self.forced.run(move |session| Box::pin(async move { session.votes(&asked).await })).await
     }
 
-    pub(in crate::decision_log) async fn promise(
-        &self,
-        asked: Vec<(TransactionId, u64)>,
-    ) -> Result<Votes, DecisionLogError> {
+    pub(crate) async fn promise(&self, asked: Vec<(TransactionId, u64)>) -> Result<Votes, DecisionLogError> {
         self.forced.run(move |session| Box::pin(async move { session.promise(&asked).await })).await
     }
 
-    pub(in crate::decision_log) async fn accept(
-        &self,
-        records: Vec<Chosen>,
-    ) -> Result<Votes, DecisionLogError> {
+    pub(crate) async fn accept(&self, records: Vec<Chosen>) -> Result<Votes, DecisionLogError> {
         self.forced.run(move |session| Box::pin(async move { session.accept(&records).await })).await
     }
 
     /// Whether an unfinished commit keeps the floor from being raised to `to`.
-    pub(in crate::decision_log) async fn bars_floor(&self, to: Gid) -> Result<bool, DecisionLogError> {
+    pub(crate) async fn bars_floor(&self, to: Gid) -> Result<bool, DecisionLogError> {
         self.forced
             .run(move |session| {
                 Box::pin(async move {
                     for sql in [sql::HAS_UNOWNED_COMMIT, sql::HAS_UNFINISHED_COMMIT] {
                         let statement = sqlx::query_scalar::<_, bool>(sql).bind(*to.as_uuid());
                         let statement = statement.fetch_one(&mut session.connection);
-                        if session.notices.watch(session.limit, statement).await? {
+                        if watch(session.limit, statement).await? {
                             return Ok(true);
                         }
                     }
@@ -203,7 +194,7 @@ impl PostgresLog {
     }
 
     /// Replaces everything here by a copy of another server's log, in one transaction. The audit and the events are left out.
-    pub(in crate::decision_log) async fn copy_from(&self, other: &Self) -> Result<(), DecisionLogError> {
+    pub(crate) async fn copy_from(&self, other: &Self) -> Result<(), DecisionLogError> {
         let mut from = other.server.session(Commits::Forced).await?.connection;
         let mut to = self.server.session(Commits::Forced).await?.connection;
         let copying = async {
@@ -239,7 +230,7 @@ impl PostgresLog {
     }
 
     /// Unfinished commits of an ended incarnation, as [`DecisionLog::unfinished_commits`] returns them.
-    pub(in crate::decision_log) async fn left_by(
+    pub(crate) async fn left_by(
         &self,
         incarnation: Incarnation,
         after: Option<u64>,
@@ -252,7 +243,7 @@ impl PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query_as::<_, (bool, bool)>(STANDING).bind(*incarnation.as_uuid());
                     let statement = statement.fetch_optional(&mut session.connection);
-                    let standing = session.notices.watch(session.limit, statement).await?;
+                    let standing = watch(session.limit, statement).await?;
                     Ok(standing.unwrap_or_default())
                 })
             })
@@ -270,7 +261,7 @@ impl PostgresLog {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, uuid::Uuid>(STRAGGLERS).bind(uuids(&gids));
                     let statement = statement.fetch_all(&mut session.connection);
-                    let found = session.notices.watch(session.limit, statement).await?;
+                    let found = watch(session.limit, statement).await?;
                     Ok(found.into_iter().map(Gid::from_uuid).collect())
                 })
             })
@@ -278,19 +269,19 @@ impl PostgresLog {
     }
 
     /// Opens a connection that inserts commits.
-    pub(in crate::decision_log) async fn open_voter(&self) -> Result<PostgresWriter, DecisionLogError> {
+    pub(crate) async fn open_voter(&self) -> Result<PostgresWriter, DecisionLogError> {
         PostgresWriter::open(Arc::clone(&self.server)).await
     }
 
     /// Creates the schema again after the server was replaced by an empty one. What this process knows of the old one
     /// is kept, so that it is refused if it comes back.
-    pub(in crate::decision_log) async fn prepare_again(&self) -> Result<(), DecisionLogError> {
+    pub(crate) async fn prepare_again(&self) -> Result<(), DecisionLogError> {
         self.server.ledger.bind(None);
         self.server.prepare().await
     }
 
     /// From now on refuses another server at the same address.
-    pub(in crate::decision_log) fn bind(&self) {
+    pub(crate) fn bind(&self) {
         self.server.ledger.bind(self.server.ledger.position().map(|(era, _)| era.server.system));
     }
 }
@@ -303,7 +294,7 @@ impl super::session::Server {
             Ok((session, options))
         };
         let (mut session, options) = self.hosts.first(connect).await?;
-        super::migration::prepare(&mut session, options, crate::decision_log::Access::Serve, true).await?;
+        super::migration::prepare(&mut session, options, crate::Access::Serve, true).await?;
         session.is_member = true;
         session.identify(&self.ledger).await?;
         Ok(())

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use sqlx::error::DatabaseError;
-use sqlx::migrate::{Migrate as _, MigrateError};
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{ConnectOptions as _, Connection as _};
+use sqlx_core::migrate::{Migrate as _, MigrateError};
 
-use super::session::{Commits, Session, SessionError};
+use super::answer::{SessionError, watch};
+use super::session::{Commits, Session};
 use super::{PostgresLogOptions, moving, pooler, seat, sql};
-use crate::decision_log::schema::{self, Migrated};
-use crate::decision_log::{Access, DecisionLogError};
+use crate::schema::{self, Migrated};
+use crate::{Access, DecisionLogError};
 
 /// Shorter than the time after which a decision that waits for a lock counts as unknown.
 const LOCK_LIMIT: &str = "SET lock_timeout = '1s'";
@@ -35,16 +37,19 @@ pub async fn migrate_as_member(url: &str) -> Result<Migrated, DecisionLogError> 
     migrate_as(url, true).await
 }
 
-async fn migrate_as(url: &str, is_member: bool) -> Result<Migrated, DecisionLogError> {
-    let (mut session, options) = checked_session(&PostgresLogOptions::from_url(url)?).await?;
-    if is_member {
-        let applied = applied(&mut session.connection).await.map_err(not_ready_if_denied)?;
-        refuse_a_log_of_one_server(&mut session, &applied).await?;
-    }
-    let migrated = run_migrations(options, is_member).await?;
-    // Applied steps do not prove that the tables still exist.
-    session.try_write().await?;
-    Ok(migrated)
+/// Not `async`, so that the future is compiled here and not in each crate that awaits it.
+fn migrate_as(url: &str, is_member: bool) -> BoxFuture<'_, Result<Migrated, DecisionLogError>> {
+    Box::pin(async move {
+        let (mut session, options) = checked_session(&PostgresLogOptions::from_url(url)?).await?;
+        if is_member {
+            let applied = applied(&mut session.connection).await.map_err(not_ready_if_denied)?;
+            refuse_a_log_of_one_server(&mut session, &applied).await?;
+        }
+        let migrated = run_migrations(options, is_member).await?;
+        // Applied steps do not prove that the tables still exist.
+        session.try_write().await?;
+        Ok(migrated)
+    })
 }
 
 /// Checks the schema. Creates or upgrades it on that server, if `access` and this role allow it.
@@ -81,27 +86,23 @@ pub(super) async fn prepare(
 
 /// What is at an address, which need not be a log.
 #[derive(Debug)]
-pub(in crate::decision_log) struct Inspected {
+pub(crate) struct Inspected {
     /// Whether it is one of several servers.
-    pub(in crate::decision_log) is_member: bool,
+    pub(crate) is_member: bool,
     /// Equal for two addresses if they lead to one database.
-    pub(in crate::decision_log) database: String,
+    pub(crate) database: String,
 }
 
 /// Connects and checks the server's settings. Changes nothing.
-pub(in crate::decision_log) async fn inspect(
-    options: &PostgresLogOptions,
-) -> Result<Inspected, DecisionLogError> {
+pub(crate) async fn inspect(options: &PostgresLogOptions) -> Result<Inspected, DecisionLogError> {
     let (mut session, _) = checked_session(options).await?;
     let is_member = schema::is_member(&applied(&mut session.connection).await.map_err(not_ready_if_denied)?);
     let statement = sqlx::query_scalar(sql::DATABASE).fetch_one(&mut session.connection);
-    Ok(Inspected { is_member, database: session.notices.watch(session.limit, statement).await? })
+    Ok(Inspected { is_member, database: watch(session.limit, statement).await? })
 }
 
 /// Makes a used log one of several servers, so that no coordinator can use it alone any more.
-pub(in crate::decision_log) async fn make_member(
-    options: &PostgresLogOptions,
-) -> Result<(), DecisionLogError> {
+pub(crate) async fn make_member(options: &PostgresLogOptions) -> Result<(), DecisionLogError> {
     let (_, options) = checked_session(options).await?;
     run_migrations(options, true).await.map(drop)
 }
@@ -122,7 +123,7 @@ async fn checked_session(
 /// A log that was used on one server has decisions that the other servers do not know. `pactum log found` copies them.
 async fn refuse_a_log_of_one_server(
     session: &mut Session,
-    applied: &[sqlx::migrate::AppliedMigration],
+    applied: &[sqlx_core::migrate::AppliedMigration],
 ) -> Result<(), DecisionLogError> {
     if applied.is_empty() || schema::is_member(applied) {
         return Ok(());
@@ -144,7 +145,9 @@ pub(super) fn log_of_its_own() -> DecisionLogError {
 }
 
 /// The applied steps; none if the table of migrations does not exist.
-async fn applied(connection: &mut PgConnection) -> Result<Vec<sqlx::migrate::AppliedMigration>, sqlx::Error> {
+async fn applied(
+    connection: &mut PgConnection,
+) -> Result<Vec<sqlx_core::migrate::AppliedMigration>, sqlx::Error> {
     let sql = "SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n \
                ON n.oid = c.relnamespace WHERE n.nspname = 'pactum' AND c.relname = 'migrations')";
     if !sqlx::query_scalar::<_, bool>(sql).fetch_one(&mut *connection).await? {
@@ -154,7 +157,7 @@ async fn applied(connection: &mut PgConnection) -> Result<Vec<sqlx::migrate::App
         sqlx::query_as("SELECT version, checksum FROM pactum.migrations ORDER BY version")
             .fetch_all(connection)
             .await?;
-    let step = |(version, checksum): (i64, Vec<u8>)| sqlx::migrate::AppliedMigration {
+    let step = |(version, checksum): (i64, Vec<u8>)| sqlx_core::migrate::AppliedMigration {
         version,
         checksum: checksum.into(),
     };

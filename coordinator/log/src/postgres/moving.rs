@@ -1,4 +1,4 @@
-//! Notices a copy of the server's files at another address, and forks it (`decision_log/copy.rs`).
+//! Notices a copy of the server's files at another address, and forks it (`copy.rs`).
 //!
 //! The log lists the addresses at which it was used. While its server runs, any number may be added. A copy always begins
 //! with a new start of the server. If the first connection after a start comes by an unknown address, the log has moved.
@@ -6,10 +6,11 @@
 use pactum_core::id::Cluster;
 use sqlx::PgConnection;
 
+use super::answer::{SessionError, watch};
 use super::rows::get;
-use super::session::{Session, SessionError};
+use super::session::Session;
 use super::sql;
-use crate::decision_log::{DecisionLogError, LogEventKind, copy};
+use crate::{DecisionLogError, LogEventKind, copy};
 
 const TABLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/addresses.sql"));
 
@@ -67,7 +68,7 @@ impl Session {
     /// Needs the table.
     pub(super) async fn place(&mut self) -> Result<Place, DecisionLogError> {
         let statement = sqlx::query(COMPARE).bind(&self.address).fetch_one(&mut self.connection);
-        let row = self.notices.watch(self.limit, statement).await?;
+        let row = watch(self.limit, statement).await?;
         Ok(match get::<Option<String>>(&row, "moved_from")? {
             Some(known) => Place::Moved(copy::moved(&known, &self.address)),
             None if get(&row, "is_listed")? => Place::Listed,
@@ -78,18 +79,18 @@ impl Session {
     /// Adds this connection's address. A log that takes no writes can still be read.
     pub(super) async fn list_address(&mut self) -> Result<(), SessionError> {
         let statement = sqlx::query(LIST).bind(&self.address).execute(&mut self.connection);
-        match self.notices.watch(self.limit, statement).await {
+        match watch(self.limit, statement).await {
             Err(error) if !error.refuses_writes() => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
     }
 
-    /// See [`DecisionLog::fork`](crate::decision_log::DecisionLog::fork).
+    /// See [`DecisionLog::fork`](crate::DecisionLog::fork).
     pub(super) async fn fork(&mut self, from: &Cluster, reason: &str) -> Result<Cluster, DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_HISTORY).await?;
         let statement = sqlx::query_as(FORKABLE).fetch_one(&mut self.connection);
-        let (is_in_doubt, live) = self.notices.watch(self.limit, statement).await?;
+        let (is_in_doubt, live) = watch(self.limit, statement).await?;
         if let Err(refused) = copy::check_fork(is_in_doubt, live) {
             self.execute("ROLLBACK").await?;
             return Err(refused);
@@ -97,7 +98,7 @@ impl Session {
         let cluster = copy::new_cluster();
         self.execute(LEAVE_TO_THE_ORIGINAL).await?;
         let statement = sqlx::query(RENAME).bind(cluster.as_str()).execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?;
+        watch(self.limit, statement).await?;
         self.note(LogEventKind::Released, None, &copy::forked(from, &cluster, reason)).await?;
         self.execute("COMMIT").await?;
         Ok(cluster)

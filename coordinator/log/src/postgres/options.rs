@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::credentials::Credentials;
 use super::hosts::Hosts;
 use super::seat::Seat;
-use crate::decision_log::{Access, DecisionLogError};
+use crate::{Access, DecisionLogError};
 
 /// How to reach a log, and how long to wait for it.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct PostgresLogOptions {
     pub(super) hosts: Hosts,
     pub(super) answer_limit: Duration,
     pub(super) standbys_min: u32,
-    pub(in crate::decision_log) access: Access,
+    pub(crate) access: Access,
     /// Set if this is one of several servers of a log.
     pub(super) seat: Option<Arc<Seat>>,
 }
@@ -62,7 +62,7 @@ impl PostgresLogOptions {
 
     /// For one of several servers of a log.
     #[must_use]
-    pub(in crate::decision_log) fn for_member(self, seat: &Arc<Seat>) -> Self {
+    pub(crate) fn for_member(self, seat: &Arc<Seat>) -> Self {
         Self { seat: Some(Arc::clone(seat)), ..self }
     }
 

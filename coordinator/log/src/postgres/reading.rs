@@ -7,10 +7,11 @@ use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{DecisionRecord, LookUpResult};
 use uuid::Uuid;
 
+use super::answer::watch;
 use super::rows::{self, get};
 use super::session::{Server, Session};
 use super::{sql, uuids};
-use crate::decision_log::{DecisionLogError, NumberedCommit, codec};
+use crate::{DecisionLogError, NumberedCommit, codec};
 
 /// `UNFINISHED_NEAR` reads at most this many pages of commits to fill one page of unfinished ones. If it finds none,
 /// `UNFINISHED_FAR` reads all listed ones. A higher number reads more finished commits in vain.
@@ -23,7 +24,7 @@ pub(super) async fn look_up(
     asked: Vec<Gid>,
 ) -> Result<Vec<LookUpResult>, DecisionLogError> {
     let statement = sqlx::query(sql::LOOK_UP).bind(uuids(&asked)).fetch_all(&mut session.connection);
-    let found = session.notices.watch(session.limit, statement).await?;
+    let found = watch(session.limit, statement).await?;
     let floor = Gid::from_uuid(get(found.first().ok_or_else(rows::no_state)?, "floor")?);
     let mut records: BTreeMap<Gid, Option<DecisionRecord>> = BTreeMap::new();
     for row in &found {
@@ -64,14 +65,14 @@ pub(super) async fn unfinished(
         .bind(limit)
         .bind(limit.saturating_mul(NEAR_PAGES))
         .fetch_all(&mut session.connection);
-    let mut found = session.notices.watch(session.limit, statement).await?;
+    let mut found = watch(session.limit, statement).await?;
     if found.is_empty() {
         let statement = sqlx::query(sql::UNFINISHED_FAR)
             .bind(*incarnation.as_uuid())
             .bind(after)
             .bind(limit)
             .fetch_all(&mut session.connection);
-        found = session.notices.watch(session.limit, statement).await?;
+        found = watch(session.limit, statement).await?;
     }
     let commits = found.iter().map(rows::commit).collect::<Result<Vec<_>, _>>()?;
     if !commits.is_empty() {

@@ -8,9 +8,9 @@ use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::session::SessionError;
-use crate::decision_log::codec::{self, DecisionColumns};
-use crate::decision_log::{
+use super::answer::SessionError;
+use crate::codec::{self, DecisionColumns};
+use crate::{
     DecisionLogError, HeuristicRecord, NumberedCommit, StoredState, StoredTransaction, UndecidedRecord,
 };
 

@@ -16,10 +16,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use pactum_core::id::Cluster;
 use pactum_proto::audit::CHAIN_STEP;
 
+use super::answer::watch;
 use super::rows::{self, get};
 use super::session::Session;
 use super::{PostgresLogOptions, migration, sql};
-use crate::decision_log::DecisionLogError;
+use crate::DecisionLogError;
 
 /// The most chains of audit entries. So their numbers stay below 2^53, and JSON can hold them.
 const CHAINS: u64 = 9000;
@@ -39,7 +40,7 @@ struct Seats {
 
 /// One of the addresses of a log.
 #[derive(Debug)]
-pub(in crate::decision_log) struct Seat {
+pub(crate) struct Seat {
     all: Arc<Seats>,
     place: usize,
     is_refused: AtomicBool,
@@ -47,7 +48,7 @@ pub(in crate::decision_log) struct Seat {
 
 impl Seat {
     /// One for each of these servers.
-    pub(in crate::decision_log) fn for_each(servers: &[PostgresLogOptions]) -> Vec<Arc<Self>> {
+    pub(crate) fn for_each(servers: &[PostgresLogOptions]) -> Vec<Arc<Self>> {
         let addresses = servers.iter().map(ToString::to_string).collect();
         let all = Arc::new(Seats {
             addresses,
@@ -62,35 +63,35 @@ impl Seat {
     }
 
     /// How many servers the log has.
-    pub(in crate::decision_log) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.all.addresses.len()
     }
 
     /// The name of the log, once enough servers were found. It is the same for all seats.
-    pub(in crate::decision_log) fn cluster(&self) -> &OnceLock<Cluster> {
+    pub(crate) fn cluster(&self) -> &OnceLock<Cluster> {
         &self.all.cluster
     }
 
     /// Whether the latest connection has reached a wrong database. Older ones are then not used either.
-    pub(in crate::decision_log) fn is_refused(&self) -> bool {
+    pub(crate) fn is_refused(&self) -> bool {
         self.is_refused.load(Ordering::Relaxed)
     }
 
     /// Remembers that the chain with this number of the audit is taken.
-    pub(in crate::decision_log) fn saw_audit(&self, number: u64) {
+    pub(crate) fn saw_audit(&self, number: u64) {
         self.all.last_chain.fetch_max(number / CHAIN_STEP, Ordering::Relaxed);
     }
 
     /// The number before the first entry of a new chain. It is above the others while there is room, so that new entries
     /// are listed as the newest. The gap is random, since another process may admit another server at the same time.
-    pub(in crate::decision_log) fn new_audit(&self) -> u64 {
+    pub(crate) fn new_audit(&self) -> u64 {
         let gap = rand::random_range(10..60);
         let chain = self.all.last_chain.fetch_add(gap, Ordering::Relaxed) + gap;
         CHAIN_STEP * if chain < CHAINS { chain } else { rand::random_range(10..CHAINS) }
     }
 
     /// Whether another address leads to another database of the same running server.
-    pub(in crate::decision_log) fn shares_its_server(&self) -> bool {
+    pub(crate) fn shares_its_server(&self) -> bool {
         let instances = self.all.instances.lock().unwrap_or_else(PoisonError::into_inner);
         let own = instances.get(&self.place);
         instances.iter().any(|(place, instance)| *place != self.place && Some(instance) == own)
@@ -99,7 +100,7 @@ impl Seat {
     /// Checks the database that a connection has reached.
     pub(super) async fn check(&self, session: &mut Session) -> Result<(), DecisionLogError> {
         let statement = sqlx::query(sql::OCCUPANT).fetch_optional(&mut session.connection);
-        let row = session.notices.watch(session.limit, statement).await?.ok_or_else(rows::no_state)?;
+        let row = watch(session.limit, statement).await?.ok_or_else(rows::no_state)?;
         let (cluster, is_taken): (String, bool) = (get(&row, "cluster")?, get(&row, "is_taken")?);
         let checked = match self.cluster().get() {
             _ if !get::<bool>(&row, "is_member")? => Err(migration::log_of_its_own()),
@@ -138,24 +139,24 @@ pub(super) fn empty() -> DecisionLogError {
 }
 
 /// The error of a command that finds a new server, and only reads.
-pub(in crate::decision_log) fn not_admitted_by_a_reader() -> DecisionLogError {
+pub(crate) fn not_admitted_by_a_reader() -> DecisionLogError {
     DecisionLogError::SchemaNotReady { problem: NOT_ADMITTED.into() }
 }
 
 /// Whether it is one of these two errors.
-pub(in crate::decision_log) fn is_empty(error: &DecisionLogError) -> bool {
+pub(crate) fn is_empty(error: &DecisionLogError) -> bool {
     matches!(error, DecisionLogError::SchemaNotReady { problem } if [EMPTY, NOT_ADMITTED].contains(&problem.as_str()))
 }
 
-pub(in crate::decision_log) fn given_twice(this: &str, other: &str) -> DecisionLogError {
+pub(crate) fn given_twice(this: &str, other: &str) -> DecisionLogError {
     let found = format!("given twice: {this} and {other} are one database, or either is a copy of the other");
     DecisionLogError::Refused { setting: "a server of the log", found, remedy: "give independent servers" }
 }
 
-pub(in crate::decision_log) fn of_another_log(found: &str, ours: &Cluster) -> DecisionLogError {
+pub(crate) fn of_another_log(found: &str, ours: &Cluster) -> DecisionLogError {
     refused(format!("one of the log {found}, and the others are of {ours}"), "give the servers of one log")
 }
 
-pub(in crate::decision_log) fn refused(found: String, remedy: &'static str) -> DecisionLogError {
+pub(crate) fn refused(found: String, remedy: &'static str) -> DecisionLogError {
     DecisionLogError::Refused { setting: "the log's servers", found, remedy }
 }

@@ -14,15 +14,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use pactum_guards::notices;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Row as _};
-use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 
+use super::answer::{SessionError, watch};
 use super::hosts::Hosts;
 use super::ledger::{Era, Ledger};
-use super::notices::Notices;
 use super::{pooler, sql};
-use crate::decision_log::{DecisionLogError, standbys_required};
+use crate::{DecisionLogError, standbys_required};
 
 /// The oldest supported server. 14 is the first with `idle_session_timeout`, and was the oldest maintained version when
 /// this was written.
@@ -33,86 +33,6 @@ const CONNECT_LIMIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(3)
 
 /// The setting that is named when a standby is refused.
 pub(super) const STANDBY: &str = "pg_is_in_recovery";
-
-/// The setting that is named if the log's tables are missing.
-pub(in crate::decision_log) const NO_SCHEMA: &str = "the log's schema";
-
-/// The error of a connection that is not used any more, because of what another one has found.
-pub(in crate::decision_log) const OUTDATED: &str =
-    "the log has entered a new era, so this connection is closed";
-
-/// An error of a connection to the log.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum SessionError {
-    /// The statement or the connection failed.
-    #[error(transparent)]
-    Database(sqlx::Error),
-    /// No answer in time. The statement may still be executed.
-    #[error("no answer within {0:?}")]
-    TimedOut(Duration),
-    /// The answer came with a WARNING. The write may be durable on this server, but not on its standby.
-    #[error("the server sent a warning with its answer: {0}")]
-    Warned(String),
-    /// The answer does not have the expected rows.
-    #[error("the server's answer does not say which rows were written")]
-    Incomplete,
-    /// The answer came from another server process than the one that this session was set up on.
-    #[error(
-        "the log answered from another server process than the one that was set up, as behind {}: {}",
-        pooler::KIND,
-        pooler::REMEDY
-    )]
-    Replaced,
-    /// Another connection found that a new era has begun.
-    #[error("{OUTDATED}")]
-    Outdated,
-}
-
-impl SessionError {
-    /// Whether the log is reachable but refuses writes, and would refuse those of other connections too: no disk space,
-    /// memory or connections left, read-only, starting, a disk error, a missing table or right.
-    pub(super) fn refuses_writes(&self) -> bool {
-        let Self::Database(error) = self else { return false };
-        let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
-        code.is_some_and(|code| {
-            ["53", "58"].iter().any(|class| code.starts_with(class))
-                || ["25006", "3F000", "42501", "42P01", "57P02", "57P03"].contains(&&*code)
-        })
-    }
-}
-
-impl From<sqlx::Error> for SessionError {
-    fn from(error: sqlx::Error) -> Self {
-        let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
-        // The prepared statement is unknown or exists already: this is another server process.
-        if code.is_some_and(|code| ["26000", "42P05"].contains(&&*code)) {
-            return Self::Replaced;
-        }
-        Self::Database(error)
-    }
-}
-
-impl From<SessionError> for DecisionLogError {
-    fn from(error: SessionError) -> Self {
-        let database =
-            if let SessionError::Database(error) = &error { error.as_database_error() } else { None };
-        let refusal =
-            database.and_then(|error| Some((error.code()?.into_owned(), error.message().to_owned())));
-        match refusal {
-            Some((code, found)) if ["3F000", "42P01"].contains(&&*code) => Self::Refused {
-                setting: NO_SCHEMA,
-                found: format!("incomplete ({found})"),
-                remedy: "check that this is the log's database; if it is, restore the log from a backup, or drop its schema pactum to begin a new log",
-            },
-            Some((code, found)) if code == "42501" => Self::Refused {
-                setting: "the role's access to the log",
-                found: format!("insufficient ({found})"),
-                remedy: "as the owner of the log, grant this role what migrations/README.md lists",
-            },
-            Some(_) | None => Self::Database(Box::new(error)),
-        }
-    }
-}
 
 /// How the commits of a connection behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +50,6 @@ pub(super) enum Commits {
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) connection: PgConnection,
-    pub(super) notices: Notices,
     /// The longest wait for the answer to a statement.
     pub(super) limit: Duration,
     /// How many standbys a commit waits for.
@@ -227,12 +146,10 @@ impl Session {
         // sqlx would log every statement, which costs time for each batch.
         let options = options.clone().disable_statement_logging();
         let connection = options.connect().await.map_err(SessionError::from)?;
-        let notices = Notices::new();
         let mark = format!("{:032x}", rand::random::<u128>());
         let host = options.get_socket().map_or(options.get_host().into(), |socket| socket.to_string_lossy());
         let mut session = Self {
             connection,
-            notices,
             limit,
             required: 0,
             forced: "on",
@@ -251,7 +168,7 @@ impl Session {
     /// Runs statements that return nothing.
     pub(super) async fn execute(&mut self, sql: &'static str) -> Result<(), SessionError> {
         let statement = sqlx::raw_sql(sql).execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await.map(drop)
+        watch(self.limit, statement).await.map(drop)
     }
 
     /// Makes a forced write. When it returns, everything that was visible before is as durable as this process's own
@@ -260,7 +177,7 @@ impl Session {
     pub(super) async fn barrier(&mut self) -> Result<(), SessionError> {
         let statement = sqlx::query_scalar::<_, bool>(sql::BARRIER).bind(self.forced).bind(&self.mark);
         let statement = statement.fetch_all(&mut self.connection);
-        match *self.notices.watch(self.limit, statement).await? {
+        match *watch(self.limit, statement).await? {
             [true] => Ok(()),
             _ => Err(SessionError::Replaced),
         }
@@ -274,7 +191,7 @@ impl Session {
              SELECT coalesce(current_setting('pactum.session', true) = '{mark}', false)"
         );
         let statement = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut self.connection);
-        let rows = self.notices.watch(self.limit, statement).await?;
+        let rows = watch(self.limit, statement).await?;
         let is_ours = rows.first().map(|row| row.try_get::<bool, _>(0)).transpose()?;
         if is_ours == Some(true) { Ok(()) } else { Err(SessionError::Replaced) }
     }
@@ -370,28 +287,21 @@ impl Session {
             self.mark
         );
         let statement = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?;
+        watch(self.limit, statement).await?;
         // A pooler may have sent these settings to another server process.
         let sql = "SELECT current_setting('synchronous_commit'), coalesce(current_setting('pactum.session', true), '')";
         let statement = sqlx::query_as::<_, (String, String)>(sql).fetch_one(&mut self.connection);
-        let (found, mark) = self.notices.watch(self.limit, statement).await?;
+        let (found, mark) = watch(self.limit, statement).await?;
         if found != synchronous_commit || mark != self.mark {
             return Err(pooler::refused());
         }
         Ok(())
     }
 
-    /// Raises a notice and checks that it arrives. It is no warning, since servers log those. Only if this build of
-    /// `tracing` lacks the INFO level, a warning is used.
+    /// Refuses a connection whose notices do not arrive, so that no decision is lost.
     async fn prove_that_warnings_arrive(&mut self) -> Result<(), DecisionLogError> {
-        let sql = if STATIC_MAX_LEVEL >= LevelFilter::INFO {
-            "DO $$ BEGIN RAISE NOTICE 'pactum checks that notices reach it'; END $$"
-        } else {
-            "DO $$ BEGIN RAISE WARNING 'pactum checks that warnings reach it'; END $$"
-        };
-        let connection = &mut self.connection;
-        let statement = async move { sqlx::raw_sql(sql).execute(connection).await.map(drop) };
-        if self.notices.hears(self.limit, statement).await? {
+        // Connecting has a time limit.
+        if notices::arrive(&mut self.connection).await.map_err(SessionError::from)? {
             return Ok(());
         }
         Err(DecisionLogError::Refused {

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use pactum_core::id::Gid;
 use uuid::Uuid;
 
+use super::answer::watch;
 use super::session::Session;
 use super::{sql, uuids};
-use crate::decision_log::{DecisionLogError, UNDECIDED_KEPT, UndecidedRecord, codec};
+use crate::{DecisionLogError, UNDECIDED_KEPT, UndecidedRecord, codec};
 
 /// The columns of the records that are added, and the gids of those that are removed.
 pub(super) struct Update {
@@ -48,7 +49,7 @@ impl Update {
             .bind(codec::FORMAT)
             .bind(self.removed)
             .execute(&mut session.connection);
-        session.notices.watch(session.limit, statement).await?;
+        watch(session.limit, statement).await?;
         Ok(())
     }
 }
@@ -57,6 +58,6 @@ impl Update {
 pub(super) async fn delete_of_the_dead(session: &mut Session) -> Result<(), DecisionLogError> {
     let statement = sqlx::query(sql::DELETE_UNDECIDED_OF_THE_DEAD).bind(UNDECIDED_KEPT.as_secs_f64());
     let statement = statement.execute(&mut session.connection);
-    session.notices.watch(session.limit, statement).await?;
+    watch(session.limit, statement).await?;
     Ok(())
 }

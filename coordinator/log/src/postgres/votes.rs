@@ -1,4 +1,4 @@
-//! The statements of a server that is one of several (`decision_log/majority.rs`). A row is a vote here.
+//! The statements of a server that is one of several (`majority.rs`). A row is a vote here.
 //!
 //! They lock the same rows as a batch of decisions, in the same order, for the same reasons (`writer.rs`): so raising the
 //! floor and putting an owner in doubt wait for them, and they see it if they waited.
@@ -10,48 +10,49 @@ use pactum_core::majority::Answer;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
+use super::answer::{SessionError, watch};
 use super::healing::identity;
 use super::rows::{self, get};
-use super::session::{Session, SessionError};
+use super::session::Session;
 use super::sql;
 use super::writer::PostgresWriter;
-use crate::decision_log::codec::{DecisionColumns, FORMAT};
-use crate::decision_log::{DecisionLogError, Proposal};
+use crate::codec::{DecisionColumns, FORMAT};
+use crate::{DecisionLogError, Proposal};
 
 /// What one server says about a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::decision_log) struct Vote {
-    pub(in crate::decision_log) answer: Answer<Proposal>,
+pub(crate) struct Vote {
+    pub(crate) answer: Answer<Proposal>,
     /// Whether it did what it was asked to: insert, promise or accept.
-    pub(in crate::decision_log) done: bool,
+    pub(crate) done: bool,
     /// The highest ballot that it has promised.
-    pub(in crate::decision_log) promised: u64,
+    pub(crate) promised: u64,
     /// Whether it accepts commits of this owner.
-    pub(in crate::decision_log) live: bool,
+    pub(crate) live: bool,
     /// If it has promised something.
-    pub(in crate::decision_log) promiser: Option<Promiser>,
+    pub(crate) promiser: Option<Promiser>,
 }
 
 /// A server that has promised something.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::decision_log) struct Promiser {
-    pub(in crate::decision_log) identity: String,
+pub(crate) struct Promiser {
+    pub(crate) identity: String,
     /// The servers that it votes with on this owner; empty if with any.
-    pub(in crate::decision_log) voters: Vec<String>,
+    pub(crate) voters: Vec<String>,
 }
 
 /// What servers are asked to accept.
 #[derive(Clone, Debug)]
-pub(in crate::decision_log) struct Chosen {
-    pub(in crate::decision_log) proposal: Proposal,
-    pub(in crate::decision_log) ballot: u64,
+pub(crate) struct Chosen {
+    pub(crate) proposal: Proposal,
+    pub(crate) ballot: u64,
     /// The servers that have promised the ballot, separated by blanks. A server that has bound its vote must know them.
-    pub(in crate::decision_log) promisers: String,
+    pub(crate) promisers: String,
 }
 
 impl Vote {
     /// That of an empty database.
-    pub(in crate::decision_log) const NONE: Self = Self {
+    pub(crate) const NONE: Self = Self {
         answer: Answer { holds: None, votes: false, forgotten: false },
         done: false,
         promised: 0,
@@ -60,13 +61,13 @@ impl Vote {
     };
 
     /// That of a server which has just inserted its owner's commit.
-    pub(in crate::decision_log) fn inserted(commit: &Proposal) -> Self {
+    pub(crate) fn inserted(commit: &Proposal) -> Self {
         let answer = Answer { holds: Some((0, commit.clone())), ..Answer::NOTHING };
         Self { answer, done: true, promised: 0, live: true, promiser: None }
     }
 
     /// The answer without a record below the floor, which may be deleted at any time.
-    pub(in crate::decision_log) fn above_floor(&self) -> Answer<Proposal> {
+    pub(crate) fn above_floor(&self) -> Answer<Proposal> {
         let mut answer = self.answer.clone();
         answer.holds = answer.holds.filter(|_| !answer.forgotten);
         answer
@@ -74,7 +75,7 @@ impl Vote {
 }
 
 /// The votes in the order asked. `None` if a record cannot be read, which is logged (B10).
-pub(in crate::decision_log) type Votes = Vec<Option<Vote>>;
+pub(crate) type Votes = Vec<Option<Vote>>;
 
 /// Whether a server votes on the transactions of an owner: the owner's start has reached it, and it did not go back in time
 /// since. `absent_doubted` is always set here. `$1` and `$2` name the owner's row and the log's.
@@ -185,7 +186,7 @@ SELECT $1, '', now(), s.absent_doubted FROM pactum.log_state s
 ON CONFLICT (id) DO UPDATE SET ended_at = coalesce(i.ended_at, excluded.ended_at)";
 
 /// A transaction and, if known, its owner.
-pub(in crate::decision_log) type Asked = (Gid, Option<Incarnation>);
+pub(crate) type Asked = (Gid, Option<Incarnation>);
 
 impl Session {
     /// What this server holds. Durable on return.
@@ -195,7 +196,7 @@ impl Session {
             asked.iter().map(|(_, owner)| owner.map(|owner| *owner.as_uuid())).collect();
         let statement =
             sqlx::query(READ).bind(gids).bind(owners).bind(&self.mark).fetch_all(&mut self.connection);
-        let found = self.notices.watch(self.limit, statement).await?;
+        let found = watch(self.limit, statement).await?;
         if found.len() != asked.len() {
             return Err(SessionError::Incomplete.into());
         }
@@ -225,7 +226,7 @@ impl Session {
             .bind(&self.mark)
             .bind(asked.iter().map(|(_, ballot)| ballot.cast_signed()).collect::<Vec<i64>>())
             .fetch_all(&mut self.connection);
-        let promised = self.notices.watch(self.limit, statement).await?;
+        let promised = watch(self.limit, statement).await?;
         let mut done = BTreeMap::new();
         for row in &promised {
             done.insert(get::<Uuid>(row, "gid")?, row);
@@ -267,7 +268,7 @@ impl Session {
             .bind(FORMAT)
             .bind(records.iter().map(|chosen| &*chosen.promisers).collect::<Vec<&str>>())
             .fetch_all(&mut self.connection);
-        let mut accepted = self.notices.watch(self.limit, statement).await?;
+        let mut accepted = watch(self.limit, statement).await?;
         accepted.sort_unstable();
         let done: BTreeMap<_, _> =
             records.iter().map(|chosen| (chosen.proposal.record.id.gid, chosen)).collect();
@@ -304,14 +305,14 @@ impl Session {
         self.begin_forced().await?;
         self.execute(sql::LOCK_INCARNATIONS).await?;
         let statement = sqlx::query(END).bind(*incarnation.as_uuid()).execute(&mut self.connection);
-        self.notices.watch(self.limit, statement).await?;
+        watch(self.limit, statement).await?;
         Ok(self.execute("COMMIT").await?)
     }
 }
 
 /// What a server holds after commits were sent to it.
 #[derive(Debug)]
-pub(in crate::decision_log) enum Inserted {
+pub(crate) enum Inserted {
     /// It has inserted all of them.
     All,
     Part(Votes),
@@ -322,7 +323,7 @@ impl PostgresWriter {
     ///
     /// # Errors
     /// The answer was lost. The writer must not be used again.
-    pub(in crate::decision_log) async fn vote(
+    pub(crate) async fn vote(
         &mut self,
         incarnation: Incarnation,
         commits: &[(Proposal, DecisionColumns)],

@@ -27,13 +27,14 @@ use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use sqlx::Row as _;
 use uuid::Uuid;
 
+use super::answer::{SessionError, watch};
 use super::ledger::{Era, Written};
 use super::rows::get;
-use super::session::{Commits, Server, Session, SessionError};
+use super::session::{Commits, Server, Session};
 use super::{rows, sql};
-use crate::decision_log::batch::rounds;
-use crate::decision_log::codec::{self, DecisionColumns, FORMAT};
-use crate::decision_log::{DecisionLogError, DecisionWriter, Proposal, TRY_WRITE_PERIOD, WriterProblem};
+use crate::batch::rounds;
+use crate::codec::{self, DecisionColumns, FORMAT};
+use crate::{DecisionLogError, DecisionWriter, Proposal, TRY_WRITE_PERIOD, WriterProblem};
 
 /// `$1` this incarnation, `$2` to `$9` the columns, `$10` the format, `$11` the owners of the aborts, without
 /// duplicates, `$12` the number of rows, `$13` the value for `synchronous_commit`, `$14` the session's mark. A commit
@@ -101,7 +102,7 @@ FROM pactum.log_state s LEFT JOIN pactum.decisions d ON d.gid = ANY ($1)";
 
 /// The writer of one lane.
 #[derive(Debug)]
-pub(in crate::decision_log) struct PostgresWriter {
+pub(crate) struct PostgresWriter {
     server: Arc<Server>,
     pub(super) session: Session,
     era: Era,
@@ -233,7 +234,7 @@ impl PostgresWriter {
             // Reads to the end of the statement. The server sends the first row before the commit, and only the end of
             // the statement shows that the rows are durable (law 2).
             .fetch_all(&mut self.session.connection);
-        let mut answer = self.session.notices.watch(self.session.limit, statement).await?;
+        let mut answer = watch(self.session.limit, statement).await?;
         match (answer.pop(), answer.is_empty()) {
             (Some((count, None)), true) if count == all => Ok(None),
             (Some((_, Some(won))), true) => Ok(Some(won)),
@@ -260,7 +261,7 @@ impl PostgresWriter {
             .bind(&self.session.mark)
             // To the end of the statement, as for a batch.
             .fetch_all(&mut self.session.connection);
-        match *self.session.notices.watch(self.session.limit, statement).await? {
+        match *watch(self.session.limit, statement).await? {
             [] => Ok(Some(Vec::new())),
             [inserted] if inserted == *gid.as_uuid() => Ok(None),
             _ => Err(SessionError::Incomplete),
@@ -277,7 +278,7 @@ impl PostgresWriter {
         let statement =
             sqlx::query(READ).bind(gids).bind(*incarnation.as_uuid()).bind(owners).bind(&self.session.mark);
         let statement = statement.fetch_all(&mut self.session.connection);
-        let rows = self.session.notices.watch(self.session.limit, statement).await?;
+        let rows = watch(self.session.limit, statement).await?;
         let Some(first) = rows.first() else {
             return Err(rows::no_state());
         };

@@ -4,10 +4,10 @@ use pactum_core::id::Incarnation;
 use sqlx::Connection as _;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
-use super::database;
 use super::rows::{self, get};
-use crate::decision_log::audit::{AuditColumns, UNENDED_MAX, now_microseconds};
-use crate::decision_log::{AuditDraft, AuditEntry, AuditPage, DecisionLogError};
+use super::values::database;
+use crate::audit::{AuditColumns, UNENDED_MAX, now_microseconds};
+use crate::{AuditDraft, AuditEntry, AuditPage, DecisionLogError};
 
 const ADD: &str = "\
 INSERT INTO audit (number, at, kind, begun, who, origin, act, target, reason, plan, state_before,
@@ -37,7 +37,7 @@ const UNENDED: &str = concat!(
 ORDER BY a.number LIMIT ?1"
 );
 
-/// Adds an entry; see [`DecisionLog::append_audit`](crate::decision_log::DecisionLog::append_audit).
+/// Adds an entry; see [`DecisionLog::append_audit`](crate::DecisionLog::append_audit).
 pub(super) async fn append(
     connection: &mut SqliteConnection,
     draft: AuditDraft,

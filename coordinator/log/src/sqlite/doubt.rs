@@ -8,11 +8,10 @@ use sqlx::sqlite::SqliteConnection;
 use sqlx::{Connection as _, Sqlite, Transaction};
 
 use super::rows::{self, get};
-use super::{database, now, sql};
-use crate::decision_log::status::EVENTS_MAX;
-use crate::decision_log::{
-    DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release, codec,
-};
+use super::sql;
+use super::values::{database, now};
+use crate::status::EVENTS_MAX;
+use crate::{DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release, codec};
 
 pub(super) async fn note(
     tx: &mut Transaction<'_, Sqlite>,

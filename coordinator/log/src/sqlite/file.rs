@@ -4,15 +4,15 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use sqlx::migrate::Migrate as _;
 use sqlx::sqlite::{
     SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqliteLockingMode, SqliteSynchronous,
 };
 use sqlx::{ConnectOptions as _, Connection as _};
+use sqlx_core::migrate::Migrate as _;
 
-use super::database;
-use crate::decision_log::schema::{self, Migrated};
-use crate::decision_log::{Access, DecisionLogError};
+use super::values::database;
+use crate::schema::{self, Migrated};
+use crate::{Access, DecisionLogError};
 
 /// `path` with `ending` appended to the file name.
 pub(super) fn beside(path: &Path, ending: &str) -> PathBuf {

@@ -3,7 +3,7 @@
 //! With presumed abort a missing record means abort, so a file that lost records would turn reported commits into
 //! aborts. Therefore the log and a file beside it hold the same number. Both are raised at each opening and
 //! periodically. An older copy then does not match the file beside it. In that case all live incarnations are put in
-//! doubt (`decision_log.rs`), and both numbers continue above the higher one.
+//! doubt (`lib.rs`), and both numbers continue above the higher one.
 //!
 //! ```text
 //!  beside: "7"  ──1──▶ "7 8"  ──────────────3──▶ "8"
@@ -18,8 +18,10 @@ use std::path::Path;
 
 use sqlx::sqlite::SqliteConnection;
 
-use super::{beside, database, doubt};
-use crate::decision_log::DecisionLogError;
+use super::doubt;
+use super::file::beside;
+use super::values::database;
+use crate::DecisionLogError;
 
 /// Compares the two numbers and raises both. If they do not match, first puts the live incarnations in doubt. Durable
 /// on return.

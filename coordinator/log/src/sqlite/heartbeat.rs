@@ -7,8 +7,9 @@ use pactum_core::id::{Gid, Incarnation};
 use sqlx::sqlite::SqliteConnection;
 
 use super::rows::get;
-use super::{Inner, database, doubt, generation, rows, sql};
-use crate::decision_log::{DecisionLogError, IncarnationView, LogView};
+use super::values::database;
+use super::{Inner, doubt, generation, rows, sql};
+use crate::{DecisionLogError, IncarnationView, LogView};
 
 /// How often the generation is advanced while the log runs. If a copy older than this replaces the file, it is noticed.
 /// Each advance forces two small files and one row.

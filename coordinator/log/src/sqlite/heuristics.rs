@@ -6,10 +6,9 @@ use pactum_core::id::Gid;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
 use super::rows::get;
-use super::{database, json, now, rows, sql};
-use crate::decision_log::{
-    CLEARED_MAX, DecisionLogError, HeuristicRecord, StoredHeuristic, codec, whole_gids,
-};
+use super::values::{database, json, now};
+use super::{rows, sql};
+use crate::{CLEARED_MAX, DecisionLogError, HeuristicRecord, StoredHeuristic, codec, whole_gids};
 
 /// As a JSON array, for `json_each`.
 pub(super) fn text(heuristics: &[HeuristicRecord]) -> String {

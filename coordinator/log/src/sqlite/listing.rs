@@ -2,8 +2,9 @@
 
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
-use super::{database, gids_text, heuristics, rows};
-use crate::decision_log::{DecisionLogError, ListPage, PageFilter, StoredTransaction, page_filter};
+use super::values::{database, gids_text};
+use super::{heuristics, rows};
+use crate::{DecisionLogError, ListPage, PageFilter, StoredTransaction, page_filter};
 
 /// `?1` only gids below this one, `?4` only this gid. Written as ranges, since an OR would prevent the use of the key.
 macro_rules! range {

@@ -1,4 +1,4 @@
-//! Notices a copy of the file at another path, and forks it (`decision_log/copy.rs`).
+//! Notices a copy of the file at another path, and forks it (`copy.rs`).
 
 use std::path::Path;
 
@@ -6,8 +6,9 @@ use pactum_core::id::Cluster;
 use sqlx::Connection as _;
 use sqlx::sqlite::SqliteConnection;
 
-use super::{database, doubt, now};
-use crate::decision_log::{DecisionLogError, LogEventKind, copy};
+use super::doubt;
+use super::values::{database, now};
+use crate::{DecisionLogError, LogEventKind, copy};
 
 const TABLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/sqlite/addresses.sql"));
 
@@ -57,7 +58,7 @@ pub(super) async fn arrive(connection: &mut SqliteConnection, path: &Path) -> Re
     sqlx::query(REPLACE).bind(address(path)?).execute(connection).await.map(drop).map_err(database)
 }
 
-/// See [`DecisionLog::fork`](crate::decision_log::DecisionLog::fork).
+/// See [`DecisionLog::fork`](crate::DecisionLog::fork).
 pub(super) async fn fork(
     connection: &mut SqliteConnection,
     from: Cluster,

@@ -7,9 +7,9 @@ use pactum_core::outcome::{DecisionRecord, Details};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteRow;
 
-use super::{database, now};
-use crate::decision_log::codec::{self, DecisionColumns};
-use crate::decision_log::{
+use super::values::{database, now};
+use crate::codec::{self, DecisionColumns};
+use crate::{
     DecisionLogError, HeuristicRecord, NumberedCommit, StoredState, StoredTransaction, UndecidedRecord,
 };
 

@@ -3,8 +3,9 @@
 use sqlx::Connection as _;
 use sqlx::sqlite::SqliteConnection;
 
-use super::{database, json, millis, now, sql};
-use crate::decision_log::{DecisionLogError, UNDECIDED_KEPT, UndecidedRecord, codec};
+use super::sql;
+use super::values::{database, json, millis, now};
+use crate::{DecisionLogError, UNDECIDED_KEPT, UndecidedRecord, codec};
 
 /// As a JSON array, for `json_each`.
 pub(super) fn text(records: &[UndecidedRecord]) -> String {

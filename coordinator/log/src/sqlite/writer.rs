@@ -14,10 +14,11 @@ use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use sqlx::sqlite::SqliteConnection;
 
 use super::rows::{self, get};
-use super::{Inner, database, gids_text, json, now, sql};
-use crate::decision_log::batch::rounds;
-use crate::decision_log::codec::{DecisionColumns, FORMAT};
-use crate::decision_log::{DecisionLogError, DecisionWriter, Proposal, TRY_WRITE_PERIOD, WriterProblem};
+use super::values::{database, gids_text, json, now};
+use super::{Inner, sql};
+use crate::batch::rounds;
+use crate::codec::{DecisionColumns, FORMAT};
+use crate::{DecisionLogError, DecisionWriter, Proposal, TRY_WRITE_PERIOD, WriterProblem};
 
 /// The writer of one lane. Lanes share the log's connection.
 #[derive(Debug)]

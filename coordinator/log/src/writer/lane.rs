@@ -10,15 +10,15 @@ use pactum_core::time::RetryDelay;
 use tokio::time::Instant;
 
 use super::Shared;
-use crate::decision_log::DecisionWriter;
-use crate::journal::chain;
+use crate::DecisionWriter;
+use crate::causes::chain;
 
 /// The pause between two attempts to connect. The cap is how late a coordinator may notice that its log is back.
-pub(in crate::decision_log) const RECONNECT: RetryDelay =
+pub(crate) const RECONNECT: RetryDelay =
     RetryDelay { first: Duration::from_millis(50), cap: Duration::from_secs(2) };
 
 /// How often an idle lane checks its connection, to notice the loss of the log before the next decision.
-pub(in crate::decision_log) const IDLE_CHECK: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_CHECK: Duration = Duration::from_secs(1);
 
 /// Runs a lane, and restarts it after a panic. Its batch was answered when it was dropped.
 pub(super) async fn supervise(shared: Arc<Shared>) {

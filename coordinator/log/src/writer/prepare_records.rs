@@ -15,7 +15,7 @@ use pactum_core::id::Gid;
 use tokio::sync::Notify;
 
 use super::Shared;
-use crate::decision_log::UndecidedRecord;
+use crate::UndecidedRecord;
 
 /// The pause between two rounds. Records gather meanwhile, and those of decided transactions are removed.
 const ROUND: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use pactum_core::outcome::ProposalResult;
 use tokio::sync::Notify;
 
 use super::{Answer, Reply};
-use crate::decision_log::Proposal;
+use crate::Proposal;
 
 /// A proposal, and where to send the answer.
 pub(super) struct Submission {

@@ -30,7 +30,7 @@ mod retry;
 mod state;
 mod trail;
 
-use pactum_console::operator::{Operator, Role};
+use pactum_access::operator::{Operator, Role};
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;

@@ -25,8 +25,8 @@ impl Admin {
             (Some(after), None) => self.log.whole_audit(after, limit).await,
             (None, before) => self.log.audit(AuditPage::Before(before), limit).await,
         };
-        let entries =
-            entries.map_err(|error| ServiceError::LogFailed { why: crate::journal::chain(&error) })?;
+        let entries = entries
+            .map_err(|error| ServiceError::LogFailed { why: crate::decision_log::causes::chain(&error) })?;
         Ok(v1::ListAuditResponse { entries: entries.into_iter().map(Into::into).collect() })
     }
 }

@@ -16,9 +16,9 @@ use pactum_core::vote::Evidence;
 use pactum_proto::v1;
 
 use super::Admin;
+use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
 use crate::examine::Silent;
-use crate::journal::chain;
 use crate::shard::{Inspect, Selection};
 use crate::wire::{Examined, FINDINGS_MAX};
 use verdict::{Facts, Owner, Prepared};

@@ -10,8 +10,8 @@ use super::Admin;
 use super::find::Found;
 use super::show::{self, Surroundings};
 use super::why::Waits;
+use crate::decision_log::causes::chain;
 use crate::examine::Silent;
-use crate::journal::chain;
 use crate::wire;
 
 impl Admin {

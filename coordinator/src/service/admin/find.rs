@@ -184,11 +184,10 @@ impl Admin {
         let mut found: BTreeMap<Reverse<Gid>, Found> = BTreeMap::new();
         let mut cut = None;
         // The log first, so that a transaction that ends meanwhile is found in at least one of the two.
-        let stored = self
-            .log
-            .list(page)
-            .await
-            .map_err(|error| ServiceError::LogFailed { why: crate::journal::chain(&error) })?;
+        let stored =
+            self.log.list(page).await.map_err(|error| ServiceError::LogFailed {
+                why: crate::decision_log::causes::chain(&error),
+            })?;
         if paged && stored.len() >= limit {
             cut = cut.max(stored.last().map(|last| last.id.gid));
         }

@@ -24,7 +24,7 @@ impl Admin {
                 ServiceError::malformed("page_token", "it is not a token of this coordinator")
             })?),
         };
-        let failed = |error| ServiceError::LogFailed { why: crate::journal::chain(&error) };
+        let failed = |error| ServiceError::LogFailed { why: crate::decision_log::causes::chain(&error) };
         let page = self.log.list_heuristics(before, limit).await.map_err(failed)?;
         // A page may be short, because the branches of a transaction stay together.
         let last = page.last().map(|last| last.record.id.gid);

@@ -12,7 +12,9 @@ const INCARNATIONS_MAX: usize = 100;
 impl Admin {
     /// Asks the log, and measures how long a write takes.
     pub(super) async fn log_status(&self) -> Result<v1::GetLogStatusResponse, ServiceError> {
-        let failed = |error: DecisionLogError| ServiceError::LogFailed { why: crate::journal::chain(&error) };
+        let failed = |error: DecisionLogError| ServiceError::LogFailed {
+            why: crate::decision_log::causes::chain(&error),
+        };
         let status = self.log.status().await.map_err(failed)?;
         let LogProbe { write, clock_difference_microseconds: ahead } =
             self.log.probe().await.map_err(failed)?;

@@ -11,7 +11,7 @@
 //! own transactions; without one participant, it shows the databases of the others.
 
 mod in_doubt;
-mod judge;
+pub(crate) mod judge;
 mod latest;
 mod words;
 
@@ -27,12 +27,11 @@ use tonic::{Code, Request, Status};
 
 use super::{Admin, branches};
 use crate::decision_log::StoredHeuristic;
+use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
-use crate::journal::chain;
 use crate::metrics::not_ready;
 use crate::wire::FINDINGS_MAX;
 use in_doubt::InDoubt;
-pub(crate) use judge::LABELS;
 pub(crate) use latest::Latest;
 use latest::Wanted;
 

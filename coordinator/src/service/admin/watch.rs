@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use pactum_console::identities::Admitted;
+use pactum_access::identities::Admitted;
 use pactum_core::coordinator::Event;
 use pactum_core::id::Gid;
 use pactum_proto::v1;
@@ -14,8 +14,9 @@ use tonic::{Request, Status};
 
 use super::find::Listing;
 use super::{Admin, show};
+use crate::access::caller;
 use crate::error::ServiceError;
-use crate::{access, wire};
+use crate::wire;
 
 /// Interval of the looks at a watched transaction. A look costs its shard some microseconds.
 const WATCH_LOOK: Duration = Duration::from_millis(50);
@@ -156,7 +157,7 @@ pub(super) fn while_admitted<T: Send + 'static, R>(
         };
         Some(match state.and_then(|state| admitted.lapsed().map_or(Ok(state), Err)) {
             Ok(state) => (state, Some((states, admitted))),
-            Err(why) => (Err(access::unknown(why).into()), None),
+            Err(why) => (Err(caller::unknown(why).into()), None),
         })
     };
     stream::unfold(Some((states, admitted)), next).boxed()

@@ -31,12 +31,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Request, Status};
 
-use crate::access::Caller;
+use crate::access::caller::Caller;
 use crate::config::Config;
 use crate::connection::Peer;
 use crate::decision_log::DecisionLog;
+use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
-use crate::journal::chain;
 use crate::seldom::Seldom;
 use crate::service::transactions::Transactions;
 

@@ -1,52 +1,18 @@
-//! Reads the WARNINGs that a server sends along with an answer.
+//! Decides when to listen for the WARNINGs of a server, which make a result unknown (`pactum_guards::notices`).
 //!
-//! If the wait for a synchronous standby is cancelled, `PREPARE TRANSACTION`, `COMMIT PREPARED` and `COMMIT` still
-//! return success, with a WARNING. The change is then durable on this server only, and a failover would lose it. So a
-//! warning makes the result unknown (law 5, `docs/failures.md`, H8).
-//!
-//! sqlx reports notices only to `tracing`, with the target `sqlx::postgres::notice`. Important statements therefore
-//! run under our own subscriber, which notes warnings and passes all events on to the previous one.
-//!
-//! If there was none, our subscriber has a side effect: `tracing` stops sending events to the `log` crate. So it is
-//! not set until a server has a synchronous standby.
+//! In a program without a subscriber, listening has a side effect: `tracing` stops sending events to the `log` crate.
+//! So it does not begin there until a server has a synchronous standby.
 
-use std::cell::RefCell;
-use std::fmt::Debug;
-use std::future::{Future, poll_fn};
-use std::pin::pin;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(super) use pactum_guards::notices::can_hear;
+use pactum_guards::notices::with_warning;
 use sqlx::PgConnection;
 use sqlx::postgres::PgRow;
-
-use tracing::dispatcher::{self, Dispatch};
-use tracing::field::{Field, Visit};
-use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
-use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::{Interest, NoSubscriber, Subscriber};
-use tracing::{Event, Level, Metadata};
+use tracing::dispatcher;
+use tracing::subscriber::NoSubscriber;
 
 use super::sql::{Answers, Sql, column, run, simple};
-
-/// The target of sqlx's events for notices.
-const TARGET: &str = "sqlx::postgres::notice";
-
-thread_local! {
-    /// The statement that this thread is polling.
-    static POLLED: RefCell<Polled> = const { RefCell::new(Polled { before: None, warning: None }) };
-}
-
-struct Polled {
-    /// The previous subscriber, which gets all other events.
-    before: Option<Dispatch>,
-    warning: Option<String>,
-}
-
-/// Whether warnings can be read. `tracing` may have been built without them.
-pub(super) fn can_hear() -> bool {
-    STATIC_MAX_LEVEL >= LevelFilter::WARN
-}
 
 /// Whether any server of this process has a synchronous standby, so that a commit's wait may be cancelled.
 static HAS_STANDBY: AtomicBool = AtomicBool::new(false);
@@ -63,14 +29,14 @@ pub(super) fn saw(waits_for_standby: &str) -> bool {
     waits
 }
 
-/// Sends a message. Returns the last warning that came with the answers.
+/// Sends a message. Returns the first warning that came with the answers.
 pub(super) async fn listen(
     session: &mut PgConnection,
     sql: Sql,
 ) -> Result<(Answers, Option<String>), sqlx::Error> {
     let has_subscriber = dispatcher::get_default(|current| !current.is::<NoSubscriber>());
     if has_subscriber || HAS_STANDBY.load(Ordering::Relaxed) {
-        let (answer, warning) = hear(run(session, sql)).await;
+        let (answer, warning) = with_warning(run(session, sql)).await;
         return Ok((answer?, warning));
     }
     let answers = run(&mut *session, sql).await?;
@@ -93,114 +59,6 @@ pub(super) async fn unwarned(session: &mut PgConnection, sql: Sql) -> Result<Vec
     }
 }
 
-/// Runs a statement under our subscriber.
-async fn hear<T>(statement: impl Future<Output = T>) -> (T, Option<String>) {
-    // Two subscribers, because `tracing` asks each of them about an event only if there are several. With one, it
-    // asks the subscriber that is current when the event first occurs. A warning on another connection could then
-    // switch the event off for good.
-    static LISTENERS: OnceLock<[Dispatch; 2]> = OnceLock::new();
-    let [listener, _] = LISTENERS.get_or_init(|| [Dispatch::new(Listener), Dispatch::new(Listener)]);
-    let mut statement = pin!(statement);
-    let mut heard = None;
-    let answer = poll_fn(|context| {
-        // Never our own subscriber, or events would loop forever.
-        let current = dispatcher::get_default(|current| (!current.is::<Listener>()).then(|| current.clone()));
-        let outer = POLLED.replace(Polled { before: current.or_else(|| Some(before())), warning: None });
-        let polled = dispatcher::with_default(listener, || statement.as_mut().poll(context));
-        if let Some(warning) = POLLED.replace(outer).warning {
-            heard = Some(warning);
-        }
-        polled
-    })
-    .await;
-    (answer, heard)
-}
-
-/// Our subscriber. It leaves spans to the previous one.
-struct Listener;
-
-fn is_warning(metadata: &Metadata<'_>) -> bool {
-    metadata.target() == TARGET && *metadata.level() <= Level::WARN
-}
-
-/// The previous subscriber. Cloned, since it may be called again while it works.
-fn before() -> Dispatch {
-    POLLED.with_borrow(|polled| polled.before.clone()).unwrap_or_else(Dispatch::none)
-}
-
-impl Subscriber for Listener {
-    /// Called for all callsites of the process. `never` for other events does not switch them off, since that
-    /// needs the same answer from every subscriber.
-    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if is_warning(metadata) { Interest::sometimes() } else { Interest::never() }
-    }
-
-    fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::WARN)
-    }
-
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        is_warning(metadata) || before().enabled(metadata)
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        if is_warning(event.metadata()) {
-            let mut text = Text(String::new());
-            event.record(&mut text);
-            POLLED.with_borrow_mut(|polled| polled.warning = Some(text.0));
-        }
-        let before = before();
-        if before.enabled(event.metadata()) {
-            before.event(event);
-        }
-    }
-
-    fn new_span(&self, span: &Attributes<'_>) -> Id {
-        before().new_span(span)
-    }
-
-    fn record(&self, span: &Id, values: &Record<'_>) {
-        before().record(span, values);
-    }
-
-    fn record_follows_from(&self, span: &Id, follows: &Id) {
-        before().record_follows_from(span, follows);
-    }
-
-    fn enter(&self, span: &Id) {
-        before().enter(span);
-    }
-
-    fn exit(&self, span: &Id) {
-        before().exit(span);
-    }
-
-    fn clone_span(&self, span: &Id) -> Id {
-        before().clone_span(span)
-    }
-
-    fn try_close(&self, span: Id) -> bool {
-        before().try_close(span)
-    }
-}
-
-/// Reads an event's message.
-struct Text(String);
-
-impl Visit for Text {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        if field.name() == "message" {
-            self.0 = format!("{value:?}");
-        }
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        if field.name() == "message" {
-            value.clone_into(&mut self.0);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use sqlx::Connection as _;
@@ -215,9 +73,15 @@ mod tests {
         sqlx::raw_sql("COMMIT").execute(&mut session).await.unwrap();
         // COMMIT without a transaction causes a warning.
         for (sql, is_warned) in [("SELECT 1", false), ("COMMIT", true), ("SELECT 1", false)] {
-            let (answer, warning) = hear(sqlx::raw_sql(sql).execute(&mut session)).await;
+            let (answer, warning) = with_warning(sqlx::raw_sql(sql).execute(&mut session)).await;
             answer.unwrap();
             assert_eq!(warning.is_some(), is_warned, "{sql}: {warning:?}");
         }
+        // The first one counts, also for a call around the one that heard it.
+        let sql = "DO $$ BEGIN RAISE NOTICE 'no'; RAISE WARNING 'first'; RAISE WARNING 'second'; END $$";
+        let ((answer, inner), outer) =
+            with_warning(with_warning(sqlx::raw_sql(sql).execute(&mut session))).await;
+        answer.unwrap();
+        assert_eq!([inner.as_deref(), outer.as_deref()], [Some("first"); 2]);
     }
 }

@@ -3,7 +3,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::decision_log::contract::gid;
+use crate::contract::gid;
 
 fn server(timeline: u32) -> ServerIdentity {
     ServerIdentity { system: 7, timeline }

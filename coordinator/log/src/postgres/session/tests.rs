@@ -5,10 +5,10 @@ use std::sync::Arc;
 use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
 
 use super::*;
-use crate::decision_log::contract::{abort, commit, gid};
-use crate::decision_log::postgres::writer::PostgresWriter;
-use crate::decision_log::postgres::{PostgresLog, PostgresLogOptions};
-use crate::decision_log::{DecisionLog as _, DecisionWriter as _};
+use crate::contract::{abort, commit, gid};
+use crate::postgres::writer::PostgresWriter;
+use crate::postgres::{PostgresLog, PostgresLogOptions};
+use crate::{DecisionLog as _, DecisionWriter as _};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 
 async fn open(url: &str) -> PostgresLog {

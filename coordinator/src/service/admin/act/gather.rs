@@ -208,7 +208,7 @@ impl Subject {
 
 /// The error when an act could not use the log.
 pub(super) fn log_failed(error: &DecisionLogError) -> ServiceError {
-    ServiceError::LogFailed { why: crate::journal::chain(error) }
+    ServiceError::LogFailed { why: crate::decision_log::causes::chain(error) }
 }
 
 /// Limit of pages of heuristic outcomes that are searched for a part of a gid.

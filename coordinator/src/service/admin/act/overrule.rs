@@ -24,9 +24,9 @@ use super::resolve;
 use super::state::heuristic_name;
 use super::{End, Proposal, Refusal};
 use crate::decision_log::HeuristicRecord;
+use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
 use crate::examine::OverruleError;
-use crate::journal::chain;
 
 /// Pause between attempts to store a heuristic outcome.
 const KEEP_RETRY: Duration = Duration::from_millis(250);

@@ -46,7 +46,7 @@ impl Admin {
         let begun = self.trail.begin(draft, head).await.map_err(|error| ServiceError::LogFailed {
             why: format!(
                 "{}: the act could not be written to the audit, so it was not started",
-                crate::journal::chain(&error)
+                crate::decision_log::causes::chain(&error)
             ),
         })?;
         let AuditEntry { number, draft, .. } = &begun.entry;

@@ -89,16 +89,12 @@ impl State {
 
     /// The hash of an act in this state: 64 hexadecimal digits. Each part is preceded by its length.
     pub(super) fn hash(&self, act: &str, target: &str) -> String {
-        use std::fmt::Write as _;
         let mut hash = Sha256::new();
         for part in ["pactum plan 1", act, target, &self.timeless().json()] {
             hash.update((part.len() as u64).to_be_bytes());
             hash.update(part.as_bytes());
         }
-        hash.finalize().iter().fold(String::with_capacity(64), |mut text, byte| {
-            let _written = write!(text, "{byte:02x}");
-            text
-        })
+        hex::encode(hash.finalize())
     }
 }
 

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::decision_log::causes::chain;
 use crate::decision_log::{AuditDraft, AuditEntry, AuditKind, AuditPage, DecisionLog, DecisionLogError};
-use crate::journal::chain;
 use crate::tasks::Tasks;
 
 /// Pause between attempts to write an end.

@@ -14,9 +14,9 @@ use super::super::branches::Answer;
 use super::super::find::Found;
 use super::super::{Admin, show};
 use super::{READ_MAX, judge};
+use crate::decision_log::causes::chain;
 use crate::decision_log::{ListPage, StoredState, StoredTransaction};
 use crate::error::ServiceError;
-use crate::journal::chain;
 
 /// How long the log may list a finished commit as unfinished: its finish mark waits two seconds for earlier commits. A
 /// living coordinator's commit only counts as waiting after this time.

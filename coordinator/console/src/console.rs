@@ -1,0 +1,46 @@
+//! The state that all pages share.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use pactum_access::gate::Gate;
+use pactum_proto::v1;
+use pactum_proto::v1::admin_service_server::AdminService;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+/// Limit of streams, for all browsers together. Further pages show a link for reloading instead.
+const STREAMS_MAX: usize = 64;
+
+/// The service that the pages call: the coordinator's own, or a scripted one in tests.
+pub type Service = dyn AdminService<
+        WatchTransactionStream = BoxStream<'static, Result<v1::WatchTransactionResponse, Status>>,
+        WatchTransactionsStream = BoxStream<'static, Result<v1::WatchTransactionsResponse, Status>>,
+    >;
+
+/// The admin address, as a set of routes.
+#[derive(Clone)]
+pub struct Console {
+    pub(crate) service: Arc<Service>,
+    pub(crate) gate: Arc<Gate>,
+    /// Cancelled when the coordinator closes its connections. Event streams end then.
+    pub(crate) let_go: CancellationToken,
+    /// Limits the event streams of open pages.
+    pub(crate) streams: Arc<Semaphore>,
+}
+
+impl fmt::Debug for Console {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Console").field("gate", &self.gate).finish_non_exhaustive()
+    }
+}
+
+impl Console {
+    /// Serves pages from this service. `let_go` is cancelled when all streams must end.
+    pub fn new(service: Arc<Service>, gate: Gate, let_go: CancellationToken) -> Self {
+        let streams = Arc::new(Semaphore::new(STREAMS_MAX));
+        Self { service, gate: Arc::new(gate), let_go, streams }
+    }
+}

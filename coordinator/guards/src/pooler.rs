@@ -1,0 +1,66 @@
+//! Detects a connection pooler that gives a server session to another client after each transaction.
+//!
+//! With such a pooler, session settings do not hold for us and affect other clients. So this check runs before
+//! anything is set. It opens two connections, and the second begins a transaction while the first is idle. If the
+//! second gets the first one's server session, or the first gets another session at its next statement, the pooler
+//! shares sessions.
+//!
+//! Under load the check can miss such a pooler by chance. So callers also compare the session when they use a
+//! connection again.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection, PgConnection, Row as _};
+
+/// The time limit of the whole check. A pooler in session mode may let the second connection wait, which is no
+/// reason to refuse it.
+const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// How often to compare the two sessions, since other clients may interfere.
+const ROUNDS: usize = 3;
+
+/// Sends some statements, and asks in the same message which session of the server serves the connection.
+pub type AskSession<C> = for<'a> fn(&'a mut C, &'static str) -> BoxFuture<'a, Result<String, sqlx::Error>>;
+
+/// The [`AskSession`] of PostgreSQL.
+pub fn postgres_session<'a>(
+    connection: &'a mut PgConnection,
+    before: &'static str,
+) -> BoxFuture<'a, Result<String, sqlx::Error>> {
+    Box::pin(async move {
+        let sql = AssertSqlSafe(format!("{before}SELECT pg_catalog.pg_backend_pid()::text"));
+        sqlx::raw_sql(sql).fetch_all(connection).await?.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
+    })
+}
+
+/// Whether such a pooler was found. `false` also if there is no second connection, or no answer in time.
+///
+/// # Errors
+/// The first connection or a statement failed.
+pub async fn shares_sessions<C: Connection>(
+    options: &C::Options,
+    ask: AskSession<C>,
+) -> Result<bool, sqlx::Error> {
+    let options = options.clone().disable_statement_logging();
+    tokio::time::timeout(LOOK_TIME_MAX, compare(&options, ask)).await.unwrap_or(Ok(false))
+}
+
+async fn compare<C: Connection>(options: &C::Options, ask: AskSession<C>) -> Result<bool, sqlx::Error> {
+    let mut one = options.connect().await?;
+    let session = ask(&mut one, "").await?;
+    // The server may have no connection left. A later connection will report that.
+    let Ok(mut other) = options.connect().await else { return Ok(false) };
+    // Without a transaction first, since a pooler in statement mode refuses them.
+    let mut shares = ask(&mut other, "").await? == session;
+    for _ in 0..ROUNDS {
+        if shares {
+            break;
+        }
+        shares = ask(&mut other, "BEGIN; ").await? == session || ask(&mut one, "").await? != session;
+        ask(&mut other, "ROLLBACK; ").await?;
+    }
+    // They hold nothing, so errors while closing do not matter.
+    drop(futures::future::join(one.close(), other.close()).await);
+    Ok(shares)
+}
