@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until};
-use pactum_postgres_server::PostgresServer;
+use pactum_postgres_server::{PostgresServer, Restored};
 
 fn document(args: &[&str]) -> serde_json::Value {
     let answer = run(&[args, &["-o", "json"]].concat());
@@ -127,7 +127,8 @@ fn a_copy_is_forked_and_the_original_is_not(original: &str, copy: &str) {
     refused(copy, "in use by 1 coordinators");
     document(&["log", "doubt", "--log", copy]);
 
-    let forked = document(&fork(copy));
+    refused(copy, "gives up the open transactions of the incarnation");
+    let forked = document(&[&fork(copy)[..], &["--yes"]].concat());
     assert!(forked["cluster_before"] == cluster && forked["cluster"] != cluster, "{forked}");
     let after = status(copy);
     assert!(after["cluster"] == forked["cluster"] && after["absent_doubted"] == false, "{after}");
@@ -153,4 +154,105 @@ fn a_copy_of_a_server_is_in_doubt_until_it_is_forked() {
     let _original = Coordinator::start(serve(&url, &[]));
     let copy = server.start_copy().unwrap();
     a_copy_is_forked_and_the_original_is_not(&url, &copy.url("log"));
+}
+
+fn fork(url: &str) -> std::process::Output {
+    run(&["log", "fork", "--log", url, "--reason", "for tests"])
+}
+
+fn is_not_forked(url: &str, exit: i32, why: &str) {
+    let cluster = || document(&["log", "status", "--log", url])["cluster"].clone();
+    let (before, refused) = (cluster(), fork(url));
+    assert_eq!(cluster(), before, "{refused:?}");
+    assert!(stderr(&refused).contains(why), "{refused:?}");
+    assert_exit(&refused, exit);
+}
+
+#[test]
+fn a_file_is_forked_only_after_a_move_that_was_not_released() {
+    let folder = tempfile::tempdir().unwrap();
+    let [first, second, third] = ["first", "second", "third"].map(|name| folder.path().join(name));
+    let url = |folder: &std::path::Path| format!("sqlite:{}/log.db", folder.display());
+    std::fs::create_dir(&first).unwrap();
+    document(&["log", "migrate", "--log", &url(&first)]);
+    document(&["log", "doubt", "--log", &url(&first)]);
+    is_not_forked(&url(&first), 6, "not at a new address");
+
+    std::fs::rename(&first, &second).unwrap();
+    document(&["log", "release", "--log", &url(&second), "--all", "--reason", "moved"]);
+    document(&["log", "doubt", "--log", &url(&second)]);
+    is_not_forked(&url(&second), 6, "not at a new address");
+
+    // It gives up nothing, and so does not ask.
+    std::fs::rename(&second, &third).unwrap();
+    assert_exit(&fork(&url(&third)), 0);
+}
+
+#[test]
+fn a_restored_original_is_not_forked_and_a_promoted_standby_asks() {
+    const GID: &str = "0199c3d0-0000-7000-8000-000000000002";
+    const BRANCHES: &str =
+        r#"[{"branch":"b1","resource":"bank","instance":"one","marker":false,"execution":"7"}]"#;
+    let server = PostgresServer::start().unwrap();
+    let url = server.create_database("log").unwrap();
+    document(&["log", "migrate", "--log", &url]);
+    document(&["log", "release", "--log", &url, "--all", "--reason", "the first use"]);
+    let standby = server.standby("other").unwrap();
+    standby.promote().unwrap();
+
+    let backup = server.copy().unwrap();
+    server.restore(&backup, Restored::NewTimeline).unwrap();
+    is_not_forked(&url, 6, "not at a new address");
+
+    let commit = format!(
+        "INSERT INTO pactum.incarnations (id, address, ended_at) VALUES ('{GID}', '', now());
+         INSERT INTO pactum.progress (incarnation) VALUES ('{GID}');
+         INSERT INTO pactum.decisions (gid, incarnation, number, decision, branches)
+         VALUES ('{GID}', '{GID}', 1, 'commit', '{BRANCHES}')"
+    );
+    standby.psql("log", &commit).unwrap();
+    let url = standby.url("log");
+    is_not_forked(&url, 2, &format!("gives up the unfinished commit {GID}"));
+    document(&["log", "fork", "--log", &url, "--reason", "for tests", "--yes"]);
+}
+
+#[test]
+fn an_older_log_gets_the_table_of_addresses_with_its_rights_or_says_why_not() {
+    let server = PostgresServer::start().unwrap();
+    let owner = server.create_database("log").unwrap();
+    let serving = format!("postgres://serving:secret@127.0.0.1:{}/log", server.port());
+    let sql = |sql: &str| server.psql("log", sql).unwrap();
+    let copies = || {
+        let report = run(&["doctor", "--no-coordinator", "--log", &serving, "-o", "json"]);
+        let report: serde_json::Value = serde_json::from_str(&stdout(&report)).unwrap();
+        let mut findings = report["findings"].as_array().unwrap().iter();
+        findings
+            .find(|finding| finding["what"] == "copies of the log")
+            .map(|finding| finding["level"].clone())
+    };
+    document(&["log", "migrate", "--log", &owner]);
+    sql("DROP TABLE pactum.addresses; CREATE ROLE serving LOGIN PASSWORD 'secret';
+         GRANT USAGE ON SCHEMA pactum TO serving;
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA pactum TO serving");
+
+    let denied = run(&["log", "migrate", "--log", &serving]);
+    assert!(!denied.status.success() && stderr(&denied).contains("pactum.addresses"), "{denied:?}");
+    assert_eq!(copies().unwrap(), "warn");
+    // The log works without the table.
+    document(&["log", "doubt", "--log", &serving]);
+
+    document(&["log", "migrate", "--log", &owner]);
+    let rights = |table: &str| {
+        sql(&format!(
+            "SELECT grantee::regrole, privilege_type FROM pg_class, aclexplode(relacl) \
+             WHERE oid = 'pactum.{table}'::regclass ORDER BY 1, 2"
+        ))
+    };
+    assert_eq!(rights("addresses"), rights("incarnations"));
+    assert_eq!(copies().unwrap(), "ok");
+    document(&["log", "doubt", "--log", &serving]);
+    assert_eq!(sql("SELECT count(*) FROM pactum.addresses").trim(), "1");
+
+    sql("REVOKE DELETE ON pactum.addresses FROM serving");
+    assert_eq!(copies().unwrap(), "warn");
 }

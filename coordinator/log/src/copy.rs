@@ -6,30 +6,57 @@
 
 use pactum_core::id::Cluster;
 
-use super::DecisionLogError;
+use super::{DecisionLogError, LogEventKind, LogStatus};
 
-/// Why a log at a new address is in doubt.
+/// Marks the event of a doubt that began at a new address. Logs have stored it, so it must stay.
+const WAS_USED_AT: &str = "it was used at ";
+
+/// Says that a log has a new address.
 pub(super) fn moved(known: &str, address: &str) -> String {
+    format!("{WAS_USED_AT}{known}, and is at {address} now")
+}
+
+/// Why a log is in doubt if nothing but its address is new.
+pub(super) fn only_moved(moved: &str) -> String {
     format!(
-        "it was used at {known}, and is at {address} now (if it was moved, release it; if it is a copy and the original \
-         goes on, run `pactum log fork` and do not release it)"
+        "{moved} (if it was moved, release it; if it is a copy and the original goes on, run `pactum log fork` and do not \
+         release it)"
     )
 }
 
-/// Refuses to fork a log that may be the original, or is in use.
-pub(super) fn check_fork(is_in_doubt: bool, live: i64) -> Result<(), DecisionLogError> {
-    let (found, remedy) = match (is_in_doubt, live) {
-        (true, 0) => return Ok(()),
-        (false, _) => (
-            "not known to be a copy, or forked already".into(),
-            "make sure that this is not the original; if it is a copy, stop its coordinators and run `pactum log doubt` first",
-        ),
-        (true, _) => (
-            format!("in use by {live} coordinators"),
-            "stop them; if they were killed, run `pactum log doubt` first",
-        ),
-    };
-    Err(DecisionLogError::Refused { setting: "the log", found, remedy })
+impl LogStatus {
+    /// Checks that the log may be a copy, and is not in use. An original that was moved passes too.
+    ///
+    /// # Errors
+    /// [`DecisionLogError::Refused`]: it must not be [forked](super::DecisionLog::fork).
+    pub fn check_fork(&self) -> Result<(), DecisionLogError> {
+        let has_moved = self
+            .events
+            .iter()
+            .take_while(|event| event.kind != LogEventKind::Released || event.incarnation.is_some())
+            .any(|event| event.kind == LogEventKind::Doubted && event.detail.contains(WAS_USED_AT));
+        let live = self.incarnations.iter().filter(|seen| seen.live).count();
+        let (found, remedy) = if !self.absent_doubted {
+            (
+                "not known to be a copy, or forked already".into(),
+                "check the address; if it is a copy that was not noticed, give its system an empty log instead",
+            )
+        } else if !has_moved {
+            (
+                "in doubt, but not at a new address, so it may be the original".into(),
+                "after a restore or a failover, compare the databases and run `pactum log release`; if it is a copy, \
+                 give its system an empty log instead",
+            )
+        } else if live > 0 {
+            (
+                format!("in use by {live} coordinators"),
+                "stop them; if they were killed, run `pactum log doubt` first",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(DecisionLogError::Refused { setting: "the log", found, remedy })
+    }
 }
 
 /// The name of a fork, in the form that a new log has.

@@ -346,7 +346,7 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// to use it. Durable on return.
     ///
     /// # Errors
-    /// [`DecisionLogError::Refused`]: the log is not in doubt, has live incarnations, or is of a kind that cannot be
+    /// [`DecisionLogError::Refused`]: it fails [`LogStatus::check_fork`], or is of a kind that cannot be
     /// forked, which is the default. After any other error it may or may not have been done.
     async fn fork(&self, reason: &str) -> Result<Cluster, DecisionLogError> {
         let _ = reason;

@@ -47,8 +47,9 @@ pub(crate) enum Log {
     Doubt(doubt::Doubt),
     /// Make a copy of a log a cluster of its own, which leaves the original's branches alone
     ///
-    /// Use this for a test system that was made from a backup. Stop the coordinators of the copy first. A log that is
-    /// not in doubt is refused, since it may be the original.
+    /// Use this for a test system that was made from a backup. Stop the coordinators of the copy first. A log that was
+    /// not found at a new address is refused, since it may be the original. If the log has unfinished transactions or
+    /// incarnations in doubt, the command lists them and asks for confirmation.
     Fork(fork::Fork),
 }
 

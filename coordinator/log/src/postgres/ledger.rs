@@ -26,7 +26,7 @@ use pactum_core::id::{Gid, Incarnation};
 
 use super::moving::Place;
 use super::seat::Seat;
-use crate::{DecisionLogError, ServerIdentity};
+use crate::{DecisionLogError, ServerIdentity, copy};
 
 /// How many replaced servers are remembered, to refuse them if they come back.
 const LEFT_MAX: usize = 64;
@@ -164,11 +164,16 @@ impl Ledger {
             let known = state.current.map_or(0, |era| era.switches);
             Verdict::WentBack { why, switches: seen.switches.max(known) + 1 }
         };
+        // A restored log may be a copy as well, which only its address shows.
+        let restored = |why: String| match &seen.place {
+            Place::Moved(moved) => went_back(format!("{why}; {moved}")),
+            Place::Unchecked | Place::Listed | Place::New => went_back(why),
+        };
         let Some(stored) = seen.stored else { return Verdict::Introduce };
         if stored != seen.server {
             let ServerIdentity { system, timeline } = stored;
             let now = seen.server;
-            return went_back(format!(
+            return restored(format!(
                 "it was last used on timeline {timeline} of system {system}, and is on timeline {} of system {} now",
                 now.timeline, now.system
             ));
@@ -177,15 +182,15 @@ impl Ledger {
             None => return Verdict::Introduce,
             Some(stored) if *stored != seen.objects => {
                 let found = &seen.objects;
-                return went_back(format!(
+                return restored(format!(
                     "its tables were created again since it was last used, for example by a restore from a dump \
                      (object ids {found}, and {stored} before)"
                 ));
             }
             Some(_) => {}
         }
-        if let Place::Moved(why) = &seen.place {
-            return went_back(why.clone());
+        if let Place::Moved(moved) = &seen.place {
+            return went_back(copy::only_moved(moved));
         }
         let era = Era { server: seen.server, switches: seen.switches };
         if let Some(known) = state.current.filter(|known| known.server == era.server) {

@@ -24,7 +24,8 @@ const AGAIN: Duration = Duration::from_secs(3);
 /// each other. Each step is applied completely or not at all.
 ///
 /// # Errors
-/// The log cannot be reached or refuses, it is newer than this program, or it cannot be written afterwards.
+/// The log cannot be reached or refuses, it is newer than this program, it cannot be written afterwards, or the table
+/// by which copies are noticed cannot be made.
 pub async fn migrate(url: &str) -> Result<Migrated, DecisionLogError> {
     migrate_as(url, false).await
 }
@@ -48,6 +49,7 @@ fn migrate_as(url: &str, is_member: bool) -> BoxFuture<'_, Result<Migrated, Deci
         let migrated = run_migrations(options, is_member).await?;
         // Applied steps do not prove that the tables still exist.
         session.try_write().await?;
+        moving::migrate(&mut session.connection).await?;
         Ok(migrated)
     })
 }
@@ -78,7 +80,8 @@ pub(super) async fn prepare(
     };
     if !missing.is_empty() {
         run_migrations(options, is_member).await?;
-    } else if access != Access::Read {
+    }
+    if access != Access::Read {
         moving::prepare(&mut session.connection).await?;
     }
     Ok(())
@@ -211,7 +214,6 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
         }
         migrator.run_direct(None, &mut connection, false).await.map_err(failed)?;
     }
-    moving::prepare(&mut connection).await?;
     connection.close().await.map_err(SessionError::from)?;
     Ok(schema::done(&migrator, missing))
 }

@@ -30,9 +30,6 @@ ON CONFLICT (address) DO UPDATE SET server_started_at = excluded.server_started_
 /// For the transaction that puts the log in doubt.
 pub(super) const FORGET: &str = "DELETE FROM pactum.addresses";
 
-const FORKABLE: &str = "\
-SELECT absent_doubted, (SELECT count(*) FROM pactum.incarnations WHERE ended_at IS NULL) FROM pactum.log_state";
-
 const LEAVE_TO_THE_ORIGINAL: &str = "\
 UPDATE pactum.incarnations SET doubted = false, recovered_at = coalesce(recovered_at, now());
 DELETE FROM pactum.stragglers; DELETE FROM pactum.undecided";
@@ -49,18 +46,31 @@ pub(super) enum Place {
     Listed,
     /// It is not listed for this run of the server, which is no sign of a copy.
     New,
-    /// The log may be a copy. Says why, for people.
+    /// The log may be a copy. Names both addresses, for people.
     Moved(String),
 }
 
-/// Makes the table of addresses if it is missing. The log works without it.
-pub(super) async fn prepare(connection: &mut PgConnection) -> Result<(), SessionError> {
+/// Makes the table of addresses if it is missing.
+pub(super) async fn migrate(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
     match sqlx::raw_sql(TABLE).execute(connection).await {
-        Err(sqlx::Error::Database(error)) => {
-            tracing::warn!(%error, "a copy of this log would not be noticed: run `pactum log migrate` as its owner");
+        Err(sqlx::Error::Database(error)) => Err(DecisionLogError::SchemaNotReady {
+            problem: format!(
+                "the table pactum.addresses cannot be made ({error}), so a copy of this log would not be noticed; run \
+                 `pactum log migrate` as its owner"
+            ),
+        }),
+        made => Ok(made.map(drop).map_err(SessionError::from)?),
+    }
+}
+
+/// As [`migrate`], for a log that is opened. It works without the table.
+pub(super) async fn prepare(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
+    match migrate(connection).await {
+        Err(DecisionLogError::SchemaNotReady { problem }) => {
+            tracing::warn!("{problem}");
             Ok(())
         }
-        made => made.map(drop).map_err(SessionError::from),
+        made => made,
     }
 }
 
@@ -89,9 +99,7 @@ impl Session {
     pub(super) async fn fork(&mut self, from: &Cluster, reason: &str) -> Result<Cluster, DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_HISTORY).await?;
-        let statement = sqlx::query_as(FORKABLE).fetch_one(&mut self.connection);
-        let (is_in_doubt, live) = watch(self.limit, statement).await?;
-        if let Err(refused) = copy::check_fork(is_in_doubt, live) {
+        if let Err(refused) = self.status(from.clone()).await?.check_fork() {
             self.execute("ROLLBACK").await?;
             return Err(refused);
         }

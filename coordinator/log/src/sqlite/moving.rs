@@ -21,9 +21,6 @@ const OTHER: &str = "SELECT address FROM addresses WHERE address <> ?1";
 const REPLACE: &str =
     "INSERT OR IGNORE INTO addresses VALUES (?1); DELETE FROM addresses WHERE address <> ?1";
 
-const FORKABLE: &str =
-    "SELECT absent_doubted, (SELECT count(*) FROM incarnations WHERE ended_at IS NULL) FROM log_state";
-
 /// `?1` the time, `?2` cluster.
 const FORK: &str = "\
 UPDATE incarnations SET doubted = 0, recovered_at = coalesce(recovered_at, ?1);
@@ -46,7 +43,7 @@ pub(super) async fn moved(
     }
     let address = address(path)?;
     let known = sqlx::query_scalar::<_, String>(OTHER).bind(&address).fetch_optional(connection).await;
-    Ok(known.map_err(database)?.map(|known| copy::moved(&known, &address)))
+    Ok(known.map_err(database)?.map(|known| copy::only_moved(&copy::moved(&known, &address))))
 }
 
 /// Stores the path. If the log has moved, first puts it in doubt.
@@ -65,8 +62,7 @@ pub(super) async fn fork(
     reason: String,
 ) -> Result<Cluster, DecisionLogError> {
     let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(database)?;
-    let (is_in_doubt, live) = sqlx::query_as(FORKABLE).fetch_one(&mut *tx).await.map_err(database)?;
-    copy::check_fork(is_in_doubt, live)?;
+    doubt::status(&mut tx, from.clone()).await?.check_fork()?;
     let cluster = copy::new_cluster();
     sqlx::query(FORK).bind(now()).bind(cluster.as_str()).execute(&mut *tx).await.map_err(database)?;
     doubt::note(&mut tx, LogEventKind::Released, None, &copy::forked(&from, &cluster, &reason)).await?;

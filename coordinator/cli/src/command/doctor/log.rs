@@ -307,6 +307,7 @@ async fn schema(connection: &mut PgConnection, is_member: bool) -> Result<Vec<Fi
         let found = "this is one of the servers of a log, and the others are not checked";
         findings.push(Finding::warn(ABOUT, "servers", found).next("give each with --log"));
     }
+    findings.push(copies(&mut *connection, addresses).await?);
     // This uses the primary key, because gids are ordered by time.
     let row = sqlx::query(
         "SELECT (SELECT extract(epoch FROM now() - decided_at)::float8 / 86400 FROM pactum.decisions ORDER BY gid LIMIT 1), \
@@ -339,6 +340,24 @@ async fn schema(connection: &mut PgConnection, is_member: bool) -> Result<Vec<Fi
         Finding::ok(ABOUT, "tables", size(row.try_get(5)?)),
     ]);
     Ok(findings)
+}
+
+/// Checks the table by which a copy of the log is noticed. A role that may write the log must be able to use it.
+async fn copies(connection: &mut PgConnection, addresses: &str) -> Result<Finding, sqlx::Error> {
+    const WHAT: &str = "copies of the log";
+    let sql = "SELECT bool_and(has_table_privilege(to_regclass('pactum.addresses'), needed) \
+                               OR NOT has_table_privilege('pactum.incarnations', 'INSERT')) \
+               FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) needed \
+               WHERE to_regclass('pactum.addresses') IS NOT NULL";
+    Ok(match sqlx::query_scalar::<_, Option<bool>>(sql).fetch_one(connection).await? {
+        Some(true) => Finding::ok(ABOUT, WHAT, "noticed by their address"),
+        Some(false) => {
+            Finding::warn(ABOUT, WHAT, "not noticed: this role may not use the table pactum.addresses")
+                .next("as the schema's owner, grant this role what migrations/README.md lists")
+        }
+        None => Finding::warn(ABOUT, WHAT, "not noticed: the table pactum.addresses is missing")
+            .next(format!("pactum log migrate {addresses}, as the schema's owner")),
+    })
 }
 
 /// Checks a log in a file. The file is not opened, because its coordinator is using it.
