@@ -3,6 +3,7 @@
 
 use std::future::Future;
 
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,6 +21,14 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        self.spawn_boxed(Box::pin(future))
+    }
+
+    /// tokio's task is compiled once for each output, and not for each future.
+    fn spawn_boxed<T: Send + 'static>(
+        &self,
+        future: BoxFuture<'static, T>,
+    ) -> tokio::task::JoinHandle<Option<T>> {
         let killed = self.killed.clone();
         self.tracker.spawn(async move { killed.run_until_cancelled(future).await })
     }

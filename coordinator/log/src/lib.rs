@@ -567,6 +567,7 @@ mod schema;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 mod status;
+mod task;
 pub mod writer;
 
 pub use access::Access;

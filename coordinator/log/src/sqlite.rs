@@ -53,6 +53,7 @@ use super::{
     HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, StoredHeuristic,
     StoredTransaction, UndecidedRecord, codec,
 };
+use crate::task::{self, Answer, Work};
 
 /// The decision log in a SQLite file.
 #[derive(Debug)]
@@ -164,26 +165,23 @@ impl Inner {
             + Send
             + 'static,
     {
-        let this = Arc::clone(self);
-        let task = tokio::spawn(async move {
-            let mut slot = this.connection.lock().await;
-            // The slot stays empty during the work, so that a panic drops the connection too.
-            let mut connection = match slot.take() {
-                Some(connection) => connection,
-                None => this.reopen().await?,
-            };
-            let result = work(&mut connection).await;
-            if result.is_ok() {
-                *slot = Some(connection);
-            } else if let Err(error) = connection.close().await {
-                tracing::warn!(%error, "a connection to the decision log did not close well");
-            }
-            result
-        });
-        match task.await {
-            Ok(result) => result,
-            Err(panicked) => Err(DecisionLogError::Database(Box::new(panicked))),
+        task::run(work, |work| Box::pin(Arc::clone(self).with_connection(work))).await
+    }
+
+    async fn with_connection(self: Arc<Self>, work: Work<SqliteConnection>) -> Answer {
+        let mut slot = self.connection.lock().await;
+        // The slot stays empty during the work, so that a panic drops the connection too.
+        let mut connection = match slot.take() {
+            Some(connection) => connection,
+            None => self.reopen().await?,
+        };
+        let result = work(&mut connection).await;
+        if result.is_ok() {
+            *slot = Some(connection);
+        } else if let Err(error) = connection.close().await {
+            tracing::warn!(%error, "a connection to the decision log did not close well");
         }
+        result
     }
 
     /// Reopens the file after an error, and forces a write before anything is read.

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use pactum_core::id::Cluster;
 use pactum_core::majority::majority;
@@ -328,11 +329,13 @@ impl Servers {
         let (answers, mut answered) = mpsc::unbounded_channel();
         for server in &self.all {
             let (server, ask, answers) = (Arc::clone(server), ask.clone(), answers.clone());
-            tokio::spawn(async move {
+            // Boxed, so that tokio's task is compiled once for all questions.
+            let question: BoxFuture<'static, ()> = Box::pin(async move {
                 let answer = server.ask(|log| ask(log, Arc::clone(&server))).await;
                 // The caller may have gone on.
                 drop(answers.send((server.place, answer)));
             });
+            tokio::spawn(question);
         }
         drop(answers);
         let (mut told, mut failure, mut late) = (Vec::new(), None, None);

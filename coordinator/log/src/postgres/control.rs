@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use super::answer::SessionError;
 use super::session::{Commits, Server, Session};
 use crate::DecisionLogError;
+use crate::task::{self, Answer, Work};
 
 /// The most connections of one kind. Heartbeats, look-ups and end records are short, so this only limits the load on a
 /// slow server.
@@ -50,31 +51,28 @@ impl Control {
         T: Send + 'static,
         W: for<'a> FnOnce(&'a mut Session) -> BoxFuture<'a, Result<T, DecisionLogError>> + Send + 'static,
     {
-        let this = Arc::clone(self);
-        let task = tokio::spawn(async move {
-            let _permit = match this.permits.acquire().await {
-                Ok(permit) => permit,
-                Err(closed) => return Err(DecisionLogError::Database(Box::new(closed))),
-            };
-            let mut session = match this.reusable().await {
-                Some(session) => session,
-                None => this.server.session(this.commits).await?,
-            };
-            let mut result = work(&mut session).await;
-            if result.is_ok() && !this.is_current(&session) {
-                result = Err(SessionError::Outdated.into());
-            }
-            match &result {
-                Ok(_) => this.idle().push((session, Instant::now())),
-                // The idle connections are probably broken too, for example after a restart of the server.
-                Err(_) => this.idle().clear(),
-            }
-            result
-        });
-        match task.await {
-            Ok(result) => result,
-            Err(panicked) => Err(DecisionLogError::Database(Box::new(panicked))),
+        task::run(work, |work| Box::pin(Arc::clone(self).with_connection(work))).await
+    }
+
+    async fn with_connection(self: Arc<Self>, work: Work<Session>) -> Answer {
+        let _permit = match self.permits.acquire().await {
+            Ok(permit) => permit,
+            Err(closed) => return Err(DecisionLogError::Database(Box::new(closed))),
+        };
+        let mut session = match self.reusable().await {
+            Some(session) => session,
+            None => self.server.session(self.commits).await?,
+        };
+        let mut result = work(&mut session).await;
+        if result.is_ok() && !self.is_current(&session) {
+            result = Err(SessionError::Outdated.into());
         }
+        match &result {
+            Ok(_) => self.idle().push((session, Instant::now())),
+            // The idle connections are probably broken too, for example after a restart of the server.
+            Err(_) => self.idle().clear(),
+        }
+        result
     }
 
     /// An idle connection that still works.
