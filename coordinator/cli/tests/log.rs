@@ -191,8 +191,8 @@ fn a_file_is_forked_only_after_a_move_that_was_not_released() {
 #[test]
 fn a_restored_original_is_not_forked_and_a_promoted_standby_asks() {
     const GID: &str = "0199c3d0-0000-7000-8000-000000000002";
-    const BRANCHES: &str =
-        r#"[{"branch":"b1","resource":"bank","instance":"one","marker":false,"execution":"7"}]"#;
+    const BRANCHES: &str = r#"[{"branch":"00000000000000b1","resource":"bank",
+        "instance":"0199c3d0-0000-7000-8000-000000000003","marker":false,"execution":"7"}]"#;
     let server = PostgresServer::start().unwrap();
     let url = server.create_database("log").unwrap();
     document(&["log", "migrate", "--log", &url]);

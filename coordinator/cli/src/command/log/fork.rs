@@ -21,7 +21,7 @@ pub(crate) struct Fork {
     /// What the copy is for; recorded in the log
     #[arg(long)]
     reason: String,
-    /// Do not ask
+    /// Do not ask. The variable `PACTUM_YES` has no effect here
     #[arg(short, long)]
     yes: bool,
 }
