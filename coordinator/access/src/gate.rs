@@ -3,7 +3,7 @@
 //!
 //! It checks in this order: the host name is ours (`hosts.rs`); no page of another site sent the request;
 //! who sent it (a token, a session opened with one, or a client certificate; without a file of identities, anyone who
-//! can reach a loopback address); whether the role allows the call ([`calls`](super::calls)). Liveness probes need no
+//! can reach a loopback address); whether the role allows the call ([`calls`]). Liveness probes need no
 //! identity. Proxy headers about the caller are ignored.
 
 use std::net::{IpAddr, SocketAddr};

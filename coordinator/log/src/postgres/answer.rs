@@ -7,7 +7,7 @@ use pactum_guards::notices::with_warning;
 use crate::DecisionLogError;
 
 /// The kind of pooler that the log cannot use, for people.
-pub(super) const POOLER: &str = "a connection pooler in transaction mode";
+pub(super) const POOLER: &str = "a connection pooler in transaction mode, or with statement pooling";
 /// How to fix it.
 pub(super) const POOLER_REMEDY: &str = "connect the log to the server itself, or set the pooler to session mode (PgBouncer: pool_mode = session)";
 
