@@ -23,7 +23,7 @@ BALANCE = 1_000_000_000
 # Of the superuser `postgres`.
 PASSWORD = secrets.token_hex(16)
 
-# Where packages install the server's programs, as in tests/postgres-server/src/binaries.rs.
+# Where packages install the server's programs, as in coordinator/sandbox/postgres-server/src/binaries.rs.
 PLACES = (
     "/usr/lib/postgresql/*/bin",
     "/usr/pgsql-*/bin",
@@ -33,8 +33,8 @@ PLACES = (
     "/usr/local/pgsql/bin",
 )
 
-# As in tests/postgres-server/src/settings.rs and coordinator/bench/src/place.rs. Settings for durability keep their
-# defaults. There is room for everything that a run writes, so that no checkpoint starts during a measurement.
+# As in coordinator/sandbox/postgres-server/src/settings.rs and coordinator/bench/src/place.rs. Settings for durability
+# keep their defaults. There is room for everything that a run writes, so that no checkpoint starts during a measurement.
 SETTINGS = {
     "listen_addresses": "127.0.0.1",
     "unix_socket_directories": "",

@@ -88,7 +88,7 @@ class Process:
 
 
 def free_address() -> str:
-    """An address that is reserved until this process ends. tests/process/src/port.rs explains how."""
+    """An address that is reserved until this process ends. coordinator/sandbox/process/src/port.rs explains how."""
     ports = range(15_000, 30_000)
     for port in random.sample(ports, len(ports)):
         with socket.socket(type=socket.SOCK_DGRAM) as reservation, socket.socket() as probe:
