@@ -34,7 +34,7 @@ PLACES = (
 )
 
 # As in coordinator/sandbox/postgres-server/src/settings.rs and coordinator/bench/src/place.rs. Settings for durability
-# keep their defaults. There is room for everything that a run writes, so that no checkpoint starts during a measurement.
+# keep their defaults. There is room for all that a run writes, so that no checkpoint starts during a measurement.
 SETTINGS = {
     "listen_addresses": "127.0.0.1",
     "unix_socket_directories": "",

@@ -35,7 +35,7 @@ def imports(tree: str) -> Iterator[tuple[str, str]]:
 def graph(sources: dict[Module, str]) -> Graph:
     """Which modules each module needs."""
     code = {
-        module: re.split(r"#\[cfg\(test\)\]\s*mod \w+ \{", _NOT_CODE.sub(" ", text))[0]
+        module: re.split(r"#\[cfg\(test\)\]\s*(?:pub\S* )?mod \w+ \{", _NOT_CODE.sub(" ", text))[0]
         for module, text in sources.items()
     }
     used = {module: [item for tree in _USE.findall(text) for item in imports(tree)] for module, text in code.items()}
@@ -104,5 +104,6 @@ if __name__ == "__main__":
         sys.stdout.writelines(f"{line}\n" for line in report(Path(sys.argv[1]), 1))
     else:
         manifests = [*Path().glob("*/Cargo.toml"), *Path().glob("*/*/Cargo.toml")]
+        manifests += Path().glob("coordinator/*/*/Cargo.toml")
         crates = sorted(manifest.parent for manifest in manifests if manifest.parts[0] != "target")
         sys.exit("\n".join(line for crate in crates for line in report(crate, FILES_MAX)) or None)

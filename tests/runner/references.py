@@ -27,5 +27,6 @@ def missing(page: Path) -> Iterator[str]:
 
 if __name__ == "__main__":
     mains = [*Path().glob("*/tests/main.rs"), *Path().glob("*/*/tests/main.rs")]
+    mains += Path().glob("coordinator/*/*/tests/main.rs")
     problems = [problem for main in mains for problem in unlisted(main.parent.parent)]
     sys.exit("\n".join([*problems, *missing(Path("docs/failures.md"))]) or None)

@@ -13,6 +13,7 @@ import jobs
 import ordinary
 import record
 import references
+import shipped
 
 
 def ended(passed, ignored=0, before="", status=0):
@@ -75,3 +76,13 @@ class Runner(unittest.TestCase):
         self.assertEqual([problem.split()[0] for problem in references.unlisted(Path())], ["tests/lost.rs"])
         Path("page.md").write_text("[`here`][a] [`gone`][a] [`here`][b]\n\n[a]: tests/used.rs\n")
         self.assertEqual(len(list(references.missing(Path("page.md")))), 2)
+
+    def test_a_shipped_crate_that_needs_the_folder_of_tests_fails(self):
+        def problems(folder, publish, kind):
+            needs = [{"kind": None}, {"path": "/w/tests/tool", "kind": kind}]
+            crate = {"name": "a", "manifest_path": f"/w/{folder}/Cargo.toml", "publish": publish, "dependencies": needs}
+            return list(shipped.problems({"workspace_root": "/w", "packages": [crate]}))
+
+        self.assertEqual(problems("a", None, None), ["a is shipped, and needs tests/tool"])
+        self.assertTrue(problems("a", None, "build") and problems("examples", [], None))
+        self.assertFalse(problems("a", None, "dev") or problems("tests", [], None))
