@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::network::Network;
+use crate::participant::until;
 use crate::script::{
     Coordinator, Greeting, Reply, aborted, branch, branches, committed, gid, welcome, welcome_naming,
 };
@@ -33,15 +34,6 @@ fn both() -> [(Incarnation, &'static str); 2] {
 
 fn pending() -> Reply {
     Reply::Outcome(TransactionOutcome::Pending)
-}
-
-async fn until(test: impl Fn() -> bool) {
-    let waiting = async {
-        while !test() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(LONG, waiting).await.expect("it never came to be so");
 }
 
 /// Two scripted coordinators. The application was given the address of the first.

@@ -87,10 +87,5 @@ impl World {
 
 /// Waits until the condition is true.
 pub(crate) async fn until(test: impl Fn() -> bool) {
-    let waiting = async {
-        while !test() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_mins(2), waiting).await.expect("it never came to be so");
+    pactum_process::wait::eventually("the condition", || std::future::ready(test().then_some(()))).await;
 }

@@ -5,21 +5,27 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
+use pactum_process::Relay;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::broadcast;
 
-/// Forwards connections to a server.
+/// Forwards connections to a server, until it is dropped.
 pub(crate) struct Proxy {
-    server_port: Arc<AtomicU16>,
-    made: Arc<AtomicU64>,
+    relay: Relay,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    server_port: AtomicU16,
+    ends_answer: fn(&[u8]) -> bool,
+    made: AtomicU64,
     /// Connections with a lower number forward nothing.
-    silent_below: Arc<AtomicU64>,
-    port: u16,
+    silent_below: AtomicU64,
     cut: broadcast::Sender<()>,
-    mute_on: Arc<std::sync::Mutex<Option<&'static str>>>,
-    muted: Arc<AtomicBool>,
-    away_after_loss: Arc<AtomicBool>,
+    mute_on: std::sync::Mutex<Option<&'static str>>,
+    muted: AtomicBool,
+    away_after_loss: AtomicBool,
     inject: broadcast::Sender<&'static [u8]>,
 }
 
@@ -40,110 +46,89 @@ impl Proxy {
     }
 
     async fn start_for(server_port: u16, ends_answer: fn(&[u8]) -> bool) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let (cut, _) = broadcast::channel(1);
-        let (inject, _) = broadcast::channel(1);
-        let mute_on = Arc::new(std::sync::Mutex::new(None));
-        let muted = Arc::new(AtomicBool::new(false));
-        let (server_port, made) = (Arc::new(AtomicU16::new(server_port)), Arc::new(AtomicU64::new(0)));
-        let silent_below = Arc::new(AtomicU64::new(0));
-        let away_after_loss = Arc::new(AtomicBool::new(false));
-        let proxy = Self {
-            away_after_loss: Arc::clone(&away_after_loss),
-            server_port: Arc::clone(&server_port),
-            made: Arc::clone(&made),
-            silent_below: Arc::clone(&silent_below),
-            port,
-            cut: cut.clone(),
-            mute_on: Arc::clone(&mute_on),
-            muted: Arc::clone(&muted),
-            inject: inject.clone(),
-        };
-        tokio::spawn(async move {
-            loop {
-                let (client, _) = listener.accept().await.unwrap();
-                let (away, lost) = (Arc::clone(&away_after_loss), Arc::clone(&muted));
-                let is_away = move || away.load(Ordering::SeqCst) && lost.load(Ordering::SeqCst);
-                if is_away() {
-                    continue;
-                }
-                let server_port = server_port.load(Ordering::SeqCst);
-                let server = TcpStream::connect(("127.0.0.1", server_port)).await.unwrap();
-                let (mute_on, muted) = (Arc::clone(&mute_on), Arc::clone(&muted));
-                let (number, silent_below) = (made.fetch_add(1, Ordering::SeqCst), Arc::clone(&silent_below));
-                let silent = move || number < silent_below.load(Ordering::SeqCst);
-                let (cut_all, mut cut, inject) = (cut.clone(), cut.subscribe(), inject.subscribe());
-                tokio::spawn(async move {
-                    tokio::select! {
-                        _ = cut.recv() => {}
-                        () = forward(client, server, &mute_on, &muted, silent, ends_answer, inject) => {}
-                    }
-                    if is_away() {
-                        cut_all.send(()).ok();
-                    }
-                });
-            }
+        let shared = Arc::new(Shared {
+            server_port: AtomicU16::new(server_port),
+            ends_answer,
+            made: AtomicU64::new(0),
+            silent_below: AtomicU64::new(0),
+            cut: broadcast::channel(1).0,
+            mute_on: std::sync::Mutex::new(None),
+            muted: AtomicBool::new(false),
+            away_after_loss: AtomicBool::new(false),
+            inject: broadcast::channel(1).0,
         });
-        proxy
+        let served = Arc::clone(&shared);
+        let relay = Relay::start(move |client| serve(client, Arc::clone(&served))).await.unwrap();
+        Self { relay, shared }
     }
 
     /// The URL that leads through the proxy.
     pub(crate) fn url(&self, url: &str, server_port: u16) -> String {
-        url.replace(&format!(":{server_port}/"), &format!(":{}/", self.port))
+        url.replace(&format!(":{server_port}/"), &format!(":{}/", self.relay.address().port()))
     }
 
     /// Drops all data on existing connections without closing them, like a firewall that has forgotten them.
     pub(crate) fn fall_silent(&self) {
-        self.silent_below.store(self.made.load(Ordering::SeqCst), Ordering::SeqCst);
+        self.shared.silent_below.store(self.shared.made.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
     /// How many connections were made.
     pub(crate) fn connections_made(&self) -> u64 {
-        self.made.load(Ordering::SeqCst)
+        self.shared.made.load(Ordering::SeqCst)
     }
 
     /// Leads new connections to another server. Existing ones stay.
     pub(crate) fn lead_to(&self, server_port: u16) {
-        self.server_port.store(server_port, Ordering::SeqCst);
+        self.shared.server_port.store(server_port, Ordering::SeqCst);
     }
 
     /// Cuts all connections to clients and to the server.
     pub(crate) fn cut(&self) {
-        self.cut.send(()).ok();
+        self.shared.cut.send(()).ok();
     }
 
     /// Sends a message of its own on every connection, and drops the answers.
     pub(crate) fn inject(&self, message: &'static [u8]) {
-        self.inject.send(message).unwrap();
+        self.shared.inject.send(message).unwrap();
     }
 
     /// Forwards the first message that contains this text, but not its answer. The connection is cut once the
     /// server has answered.
     pub(crate) fn lose_answer_to(&self, text: &'static str) {
-        *self.mute_on.lock().unwrap() = Some(text);
+        *self.shared.mute_on.lock().unwrap() = Some(text);
     }
 
     /// While this is set, the server cannot be reached once an answer was dropped.
     pub(crate) fn stay_away_after_loss(&self, away: bool) {
-        self.away_after_loss.store(away, Ordering::SeqCst);
+        self.shared.away_after_loss.store(away, Ordering::SeqCst);
     }
 
     /// Whether an answer was dropped this way.
     pub(crate) fn has_lost_an_answer(&self) -> bool {
-        self.muted.load(Ordering::SeqCst)
+        self.shared.muted.load(Ordering::SeqCst)
     }
 }
 
-async fn forward(
-    client: TcpStream,
-    server: TcpStream,
-    mute_on: &std::sync::Mutex<Option<&'static str>>,
-    muted: &AtomicBool,
-    silent: impl Fn() -> bool,
-    ends_answer: fn(&[u8]) -> bool,
-    mut inject: broadcast::Receiver<&'static [u8]>,
-) {
+async fn serve(client: TcpStream, shared: Arc<Shared>) {
+    let is_away = || shared.away_after_loss.load(Ordering::SeqCst) && shared.muted.load(Ordering::SeqCst);
+    if is_away() {
+        return;
+    }
+    let server = TcpStream::connect(("127.0.0.1", shared.server_port.load(Ordering::SeqCst))).await.unwrap();
+    let mut cut = shared.cut.subscribe();
+    tokio::select! {
+        _ = cut.recv() => {}
+        () = forward(client, server, &shared) => {}
+    }
+    if is_away() {
+        shared.cut.send(()).ok();
+    }
+}
+
+async fn forward(client: TcpStream, server: TcpStream, shared: &Shared) {
+    let Shared { ends_answer, made, silent_below, mute_on, muted, inject, .. } = shared;
+    let (number, mut inject) = (made.fetch_add(1, Ordering::SeqCst), inject.subscribe());
+    let silent = || number < silent_below.load(Ordering::SeqCst);
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
     let (mut asked, mut answered) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);

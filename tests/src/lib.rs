@@ -25,5 +25,6 @@ pub mod process;
 pub mod python;
 pub mod rewrite;
 pub mod role;
-pub mod wait;
 pub mod ways;
+
+pub use pactum_process::wait;

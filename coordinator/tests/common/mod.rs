@@ -43,12 +43,7 @@ pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 
 /// Checks repeatedly until a condition holds.
 pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    soon(what, async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    soon(what, pactum_process::wait::within(DEADLINE, what, async || holds().await.then_some(()))).await;
 }
 
 /// Settings for tests: free ports, and short times where a test waits.

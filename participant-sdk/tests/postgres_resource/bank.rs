@@ -1,7 +1,7 @@
 //! The test data: a temporary server, and for each test a database with a ledger.
 
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pactum::Cluster;
 use pactum::resource::{BeginOptions, BranchContext, PostgresBranch, PostgresResource, Prepared, Resource};
@@ -165,12 +165,5 @@ pub(crate) fn yes(vote: Result<Prepared, AbortReason>) -> Evidence {
 
 /// Waits for a condition.
 pub(crate) async fn until<T>(what: &str, condition: impl AsyncFn() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(met) = condition().await {
-            return met;
-        }
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        tokio::task::yield_now().await;
-    }
+    pactum_process::wait::within(PATIENCE, what, condition).await
 }

@@ -9,10 +9,8 @@ pub(crate) mod terminal;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::time::{Duration, Instant};
 
-/// The time limit for each wait. Only a fault takes this long.
-pub(crate) const LONG: Duration = Duration::from_mins(2);
+pub(crate) use pactum_process::wait::{SOON as LONG, blocking as until};
 
 /// The command with a clean environment.
 pub(crate) fn pactum(args: &[&str]) -> Command {
@@ -127,18 +125,4 @@ pub(crate) fn send(child: &Child, signal: rustix::process::Signal) {
 /// Waits until a process has ended.
 pub(crate) fn wait(child: &mut Child) -> ExitStatus {
     until("the process has ended", || child.try_wait().unwrap())
-}
-
-/// Waits until `look` returns a value.
-#[track_caller]
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let limit = Instant::now() + LONG;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < limit, "waited in vain until {what}");
-        std::thread::yield_now();
-        std::thread::park_timeout(Duration::from_millis(5));
-    }
 }

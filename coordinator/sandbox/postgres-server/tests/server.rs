@@ -6,9 +6,10 @@ use std::any::Any;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError, binaries};
+use pactum_process::wait;
 
 fn kinds() -> Vec<String> {
     MysqlKind::under_test().iter().map(MysqlKind::to_string).chain(["PostgreSQL".to_owned()]).collect()
@@ -26,15 +27,6 @@ fn start(kind: &str) -> (Box<dyn Any>, u32, PathBuf) {
     let server = MysqlServer::start(kind).unwrap();
     let (pid, directory) = (server.pid().unwrap(), directory(server.log_path()));
     (Box::new(server), pid, directory)
-}
-
-/// Waits for a condition, generously.
-fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_mins(1);
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what} did not happen within a minute");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 #[test]
@@ -195,8 +187,8 @@ fn a_server_does_not_outlive_a_killed_parent() {
         assert!(is_alive(pid) && directory.is_dir(), "{kind}");
         holder.kill().unwrap();
         holder.wait().unwrap();
-        eventually(&format!("the end of the orphaned {kind}"), || !is_alive(pid));
-        eventually("the removal of its directory", || !directory.exists());
+        wait::blocking(&format!("the end of the orphaned {kind}"), || (!is_alive(pid)).then_some(()));
+        wait::blocking("the removal of its directory", || (!directory.exists()).then_some(()));
     }
 }
 

@@ -11,14 +11,15 @@
 //! A child ends when its standard input is closed, so it never outlives its parent. Orders are not passed as arguments,
 //! because they may contain passwords. [`halt`] lets a process kill or stop itself at an exact step.
 //!
-//! A [`Relay`] forwards connections between two processes. [`free_port`] reserves a port for a server.
-//! Unix only.
+//! A [`Relay`] forwards connections between two processes. [`free_port`] reserves a port for a server. Tests
+//! [`wait`] for conditions. Unix only.
 
 mod child;
 mod halt;
 mod parent;
 mod port;
 mod relay;
+pub mod wait;
 
 pub use child::{Child, send};
 pub use halt::{go_on, halt};
