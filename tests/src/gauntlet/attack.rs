@@ -328,7 +328,7 @@ impl Attack {
 
     async fn crash(&self, server: &Server, step: &str, down: Duration) {
         let (outage, tally) = (self.stage.outages.begin(), &self.stage.tally);
-        tally.server_killed(server, step);
+        tally.server_killed(server.name, server.is_mariadb(), step);
         tally.list(&format!("the server of {} is killed at {step}, and down for {down:?}", server.name));
         if let Err(error) = server.crash(down).await {
             tally.violation(format!("the server of {} does not come back: {error:#}", server.name));

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use pactum::Incarnation;
 
 use super::journal::now;
-use super::stage::Server;
 use super::targets::Counters;
 
 /// The kill of a coordinator, with all incarnations that it had.
@@ -141,14 +140,14 @@ impl Tally {
     }
 
     /// A database server was killed while a process of its bank was at this step.
-    pub(crate) fn server_killed(&self, server: &Server, step: &str) {
+    pub(crate) fn server_killed(&self, server: &str, is_mariadb: bool, step: &str) {
         let mut counts = self.lock();
-        if server.is_mariadb() {
+        if is_mariadb {
             counts.mariadb_kills += 1;
         } else {
             counts.postgres_kills += 1;
         }
-        *counts.server_kills_at.entry(format!("{}@{step}", server.name)).or_default() += 1;
+        *counts.server_kills_at.entry(format!("{server}@{step}")).or_default() += 1;
     }
 
     pub(crate) fn violation(&self, text: impl Into<String>) {
