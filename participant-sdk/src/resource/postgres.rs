@@ -48,6 +48,7 @@ mod demand;
 pub mod evidence;
 mod examine;
 mod execute;
+mod fate;
 mod finish;
 mod guard;
 mod hooked;

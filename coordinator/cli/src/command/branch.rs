@@ -13,6 +13,7 @@
 mod act;
 mod database;
 mod finish;
+mod hooks;
 mod list;
 mod log;
 mod mysql;

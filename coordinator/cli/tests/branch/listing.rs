@@ -2,7 +2,7 @@
 
 use super::gid;
 use super::scene::Scene;
-use crate::support::{assert_exit, stdout, until};
+use crate::support::{assert_exit, stderr, stdout, until};
 
 #[test]
 fn the_list_shows_who_waits_and_what_is_locked() {
@@ -55,6 +55,31 @@ fn a_branch_whose_role_was_dropped_is_listed_and_ended() {
     assert_exit(&output, 0);
     assert!(stdout(&output).contains("(dropped role)"), "{}", stdout(&output));
     scene.decide_commit(&name);
+    assert_exit(&scene.finish(&[&gid(&name)]), 0);
+    assert_eq!(scene.balance(1), 90);
+}
+
+#[test]
+fn a_role_ends_the_branches_of_another_only_as_its_member() {
+    let mut scene = Scene::new();
+    let name = scene.name();
+    let roles =
+        "CREATE ROLE service; GRANT ALL ON account TO service; CREATE ROLE helper LOGIN PASSWORD 'helps'";
+    scene.server.psql("bank", roles).unwrap();
+    let sql = format!(
+        "BEGIN; SET LOCAL ROLE service; \
+         UPDATE account SET balance = balance - 10 WHERE id = 1; PREPARE TRANSACTION '{name}'"
+    );
+    scene.server.psql("bank", &sql).unwrap();
+    scene.decide_commit(&name);
+    scene.bank_url = format!("postgres://helper:helps@127.0.0.1:{}/bank", scene.server.port());
+
+    let refused = scene.finish(&[&gid(&name)]);
+    assert_exit(&refused, 1);
+    assert!(stderr(&refused).contains("belongs to the role service"), "{}", stderr(&refused));
+    assert!(scene.is_prepared(&name));
+
+    scene.server.psql("bank", "GRANT service TO helper").unwrap();
     assert_exit(&scene.finish(&[&gid(&name)]), 0);
     assert_eq!(scene.balance(1), 90);
 }

@@ -48,6 +48,11 @@ pub(super) enum Trouble {
 }
 
 impl Trouble {
+    /// No answer within the limit.
+    pub(super) fn late(limit: Duration) -> Self {
+        Self::Lost(format!("timed out after {}", humantime::format_duration(limit)))
+    }
+
     /// The message for people.
     pub(super) fn text(&self) -> String {
         match self {
@@ -137,7 +142,7 @@ impl Database {
     /// The prepared branches, oldest first. If a cluster is given, only its branches.
     pub(super) async fn prepared(&mut self, cluster: Option<&Cluster>) -> Result<Vec<Prepared>, Trouble> {
         match &mut self.server {
-            Server::Postgres(postgres) => scan::scan(postgres, cluster).await,
+            Server::Postgres(postgres) => Box::pin(scan::scan(postgres, cluster)).await,
             Server::Mysql(mysql) => Box::pin(mysql.prepared(cluster)).await,
         }
     }
@@ -168,7 +173,7 @@ impl Database {
     /// How an execution ended.
     pub(super) async fn fate(&mut self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Trouble> {
         match &mut self.server {
-            Server::Postgres(postgres) => postgres.fate(evidence).await,
+            Server::Postgres(postgres) => postgres.fate(name, evidence).await,
             Server::Mysql(mysql) => Box::pin(mysql.fate(name, evidence)).await,
         }
     }
@@ -180,10 +185,9 @@ impl Database {
     /// [`Trouble::Refused`]: nothing was done. [`Trouble::Lost`]: the result is unknown, or another session is ending
     /// the branch.
     pub(super) async fn end(&mut self, branch: &Prepared, end: Decision) -> Result<Ended, Trouble> {
-        let (name, evidence) = (&branch.name, &branch.evidence);
         match &mut self.server {
-            Server::Postgres(postgres) => postgres.end(name, evidence, end).await,
-            Server::Mysql(mysql) => Box::pin(mysql.end(name, evidence, end)).await,
+            Server::Postgres(postgres) => Box::pin(postgres.end(branch, end)).await,
+            Server::Mysql(mysql) => Box::pin(mysql.end(branch, end)).await,
         }
     }
 

@@ -1,11 +1,9 @@
 //! A participant's MySQL or MariaDB. The SDK's own resource finds and ends the branches.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use pactum::resource::{
-    BranchContext, BranchFinding, BranchPresence, BranchQuestion, MysqlResource, Resource as _,
-};
+use pactum::resource::{BranchFinding, BranchPresence, BranchQuestion, MysqlResource, Resource as _};
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
@@ -13,7 +11,8 @@ use pactum_core::vote::Evidence;
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
 use sqlx::{ConnectOptions as _, MySqlPool};
 
-use super::database::{Ended, Trouble, fate_of, unreachable};
+use super::database::{Ended, Trouble, unreachable};
+use super::hooks::Hooks;
 use super::record::{Actor, action};
 use super::scan::{Other, Prepared, Waiter};
 use crate::exit::Exit;
@@ -24,15 +23,12 @@ use crate::failure::Failure;
 pub(super) struct Mysql {
     pool: MySqlPool,
     resource: MysqlResource,
-    limit: Duration,
+    hooks: Hooks,
     /// The database's name on its server.
     pub(super) name: String,
     /// Why not all locks could be read.
     unseen: Option<String>,
 }
-
-/// The time between attempts to end a branch.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
 
 /// The table for acts without the log.
 const MAKE_TABLE: &str = "\
@@ -65,13 +61,19 @@ impl Mysql {
         let options = options.clone().disable_statement_logging();
         // The pool would try again until its time limit.
         let connected = tokio::time::timeout(limit, options.connect()).await;
-        let connected = connected.map_err(|_elapsed| Trouble::Lost(late(limit)));
+        let connected = connected.map_err(|_elapsed| Trouble::late(limit));
         let connected = connected.and_then(|done| done.map_err(|error| Trouble::Lost(error.to_string())));
         drop(connected.map_err(|trouble| unreachable(&shown, &trouble))?);
         let pool =
             MySqlPoolOptions::new().max_connections(4).acquire_timeout(limit).connect_lazy_with(options);
         let resource = MysqlResource::new("database", pool.clone()).expect("a valid name");
-        let mysql = Self { pool, resource, limit, name, unseen: None };
+        // At MariaDB the session that prepared a branch may be about to end.
+        let hooks = Hooks {
+            limit,
+            trouble: |text| Trouble::Refused { code: String::new(), text },
+            refusals_pass: true,
+        };
+        let mysql = Self { pool, resource, hooks, name, unseen: None };
         let tables = sqlx::query("SHOW TABLES LIKE 'pactum\\_marker%'").fetch_all(&mysql.pool);
         let tables = mysql.run(tables).await.map_err(|trouble| unreachable(&shown, &trouble))?;
         if tables.len() < 2 {
@@ -83,7 +85,7 @@ impl Mysql {
     }
 
     async fn run<T>(&self, work: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, Trouble> {
-        match tokio::time::timeout(self.limit, work).await {
+        match tokio::time::timeout(self.hooks.limit, work).await {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(error)) => Err(match error.as_database_error() {
                 Some(refused) => Trouble::Refused {
@@ -92,25 +94,13 @@ impl Mysql {
                 },
                 None => Trouble::Lost(error.to_string()),
             }),
-            Err(_elapsed) => Err(Trouble::Lost(late(self.limit))),
-        }
-    }
-
-    /// The same for a hook of the resource.
-    async fn ask<T>(
-        &self,
-        hook: impl Future<Output = Result<T, pactum::resource::HookError>>,
-    ) -> Result<T, Trouble> {
-        match tokio::time::timeout(self.limit, hook).await {
-            Ok(Ok(done)) => Ok(done),
-            Ok(Err(error)) => Err(Trouble::Refused { code: String::new(), text: error.to_string() }),
-            Err(_elapsed) => Err(Trouble::Lost(late(self.limit))),
+            Err(_elapsed) => Err(Trouble::late(self.hooks.limit)),
         }
     }
 
     /// The prepared branches, oldest first. If a cluster is given, only its branches.
     pub(super) async fn prepared(&mut self, cluster: Option<&Cluster>) -> Result<Vec<Prepared>, Trouble> {
-        let mut findings = self.ask(self.resource.prepared_branches()).await?;
+        let mut findings = self.hooks.ask(self.resource.prepared_branches()).await?;
         findings.retain(|finding| cluster.is_none_or(|cluster| finding.name.cluster == *cluster));
         self.unseen = findings.iter().map(|finding| finding.note.clone()).find(|note| !note.is_empty());
         Ok(findings.into_iter().filter_map(prepared).collect())
@@ -118,7 +108,7 @@ impl Mysql {
 
     /// The prepared branches of other clusters.
     pub(super) async fn others(&mut self, cluster: &Cluster) -> Result<Vec<Other>, Trouble> {
-        let findings = self.ask(self.resource.prepared_branches()).await?;
+        let findings = self.hooks.ask(self.resource.prepared_branches()).await?;
         let others = findings.into_iter().filter(|finding| finding.name.cluster != *cluster);
         let other = |finding: BranchFinding| Other {
             name: finding.name,
@@ -135,7 +125,7 @@ impl Mysql {
     /// How an execution ended.
     pub(super) async fn fate(&mut self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Trouble> {
         let question = BranchQuestion::new(name.clone(), Some(evidence.clone()));
-        let found = self.ask(self.resource.examine(&[question])).await?;
+        let found = self.hooks.ask(self.resource.examine(&[question])).await?;
         let other = found.first().and_then(|finding| finding.evidence.as_ref());
         if other.is_some_and(|other| !other.same_execution(evidence)) {
             // Two executions cannot both have a marker, so this one was rolled back.
@@ -150,30 +140,8 @@ impl Mysql {
     }
 
     /// Ends this execution of a branch, and no other.
-    pub(super) async fn end(
-        &mut self,
-        name: &PreparedName,
-        evidence: &Evidence,
-        end: Decision,
-    ) -> Result<Ended, Trouble> {
-        let until = Instant::now() + self.limit;
-        let branch = BranchContext { name: name.clone(), deadline: until };
-        let ended = loop {
-            let ended = self.ask(self.resource.overrule(&branch, evidence, end == Decision::Commit)).await;
-            // At MariaDB the session that prepared the branch may be about to end.
-            if ended.is_ok() || Instant::now() >= until {
-                break ended?;
-            }
-            tokio::time::sleep(BETWEEN_LOOKS).await;
-        };
-        let fate = match ended {
-            BranchPresence::Committed => Fate::Committed,
-            BranchPresence::Aborted => Fate::Aborted,
-            BranchPresence::Open | BranchPresence::Prepared | BranchPresence::Unknown => {
-                return Err(Trouble::Lost(String::from("the database does not tell how the branch ended")));
-            }
-        };
-        Ok(if fate == fate_of(end) { Ended::Done } else { Ended::Gone(fate) })
+    pub(super) async fn end(&mut self, branch: &Prepared, end: Decision) -> Result<Ended, Trouble> {
+        self.hooks.end(&self.resource, branch, end).await
     }
 
     pub(super) async fn begin_record(
@@ -210,10 +178,6 @@ impl Mysql {
             sqlx::query("UPDATE pactum_overruled SET ended_at = UTC_TIMESTAMP(), result = ? WHERE id = ?");
         self.run(end.bind(result).bind(id).execute(&self.pool)).await.map(drop)
     }
-}
-
-fn late(limit: Duration) -> String {
-    format!("timed out after {}", humantime::format_duration(limit))
 }
 
 fn prepared(finding: BranchFinding) -> Option<Prepared> {

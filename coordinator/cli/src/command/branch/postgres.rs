@@ -1,33 +1,43 @@
-//! A direct connection to a participant's PostgreSQL, opened again when it is lost.
-//!
-//! Every statement has a time limit. A statement without an answer is *lost*: it may have been executed (law 5), and
-//! the next look at the evidence tells whether it was.
+//! A participant's PostgreSQL. The SDK's own resource finds, judges and ends the branches. What only this command shows or
+//! records goes over a direct connection, which is opened again when it is lost.
 
 use std::time::Duration;
 
-use pactum::resource::postgres::evidence::{self, XidStatus};
+use pactum::resource::postgres::evidence;
+use pactum::resource::{PostgresResource, PreparedBranch, Resource as _};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::postgres::connect_options;
-use pactum_core::id::PreparedName;
+use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
-use sqlx::postgres::{PgConnectOptions, PgDatabaseError, PgSeverity};
-use sqlx::{AssertSqlSafe, ConnectOptions as _, PgConnection, Row as _};
+use sqlx::postgres::{PgConnectOptions, PgDatabaseError, PgPoolOptions, PgSeverity};
+use sqlx::{ConnectOptions as _, Executor as _, PgConnection, Row as _};
 
 use super::database::{Ended, Trouble, fate_of, unreachable};
+use super::hooks::Hooks;
+use super::scan::Prepared;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
 /// `pg_locks.waitstart` came with PostgreSQL 14, the oldest version that participants support.
 const VERSION_MIN: i32 = 140_000;
 
+/// Makes a connection's commits durable, also at synchronous standbys. Its `search_path` prevents that functions of other
+/// schemas are called.
+const SET_UP: &str = "\
+SELECT set_config('search_path', 'pg_catalog', false),
+       set_config('default_transaction_isolation', 'read committed', false),
+       set_config('synchronous_commit',
+                  CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, false)";
+
 /// A participant's PostgreSQL.
 #[derive(Debug)]
 pub(super) struct Postgres {
     options: PgConnectOptions,
     connection: Option<PgConnection>,
-    limit: Duration,
+    resource: PostgresResource,
+    hooks: Hooks,
     /// The database's name on its server.
     pub(super) name: String,
     /// The role of our connection.
@@ -52,6 +62,17 @@ fn trouble(error: &sqlx::Error) -> Trouble {
     }
 }
 
+/// What an error of the resource means. It is a refusal if the server has named a cause, except that another session is
+/// ending the branch (55000) or that the server stops or starts (57P).
+fn of_resource(text: String) -> Trouble {
+    match text.rsplit_once("(SQLSTATE ") {
+        Some((_, code)) if !code.starts_with("55000") && !code.starts_with("57P") => {
+            Trouble::Refused { code: String::new(), text }
+        }
+        Some(_) | None => Trouble::Lost(text),
+    }
+}
+
 impl Postgres {
     /// Connects, and checks that the server is a primary of a supported version.
     pub(super) async fn connect(url: &LogUrl, limit: Duration) -> Result<Self, Failure> {
@@ -61,8 +82,19 @@ impl Postgres {
         };
         let options = connect_options(url.reveal()).map_err(|error| malformed().because(&error))?;
         let options = options.application_name("pactum branch").disable_statement_logging();
-        let mut database =
-            Self { options, connection: None, limit, name: String::new(), role: String::new() };
+        let pool = PgPoolOptions::new()
+            .after_connect(|connection, _| {
+                Box::pin(async move { connection.execute(SET_UP).await.map(drop) })
+            })
+            .connect_lazy_with(options.clone());
+        let mut database = Self {
+            options,
+            connection: None,
+            resource: PostgresResource::new("database", pool).expect("a valid name"),
+            hooks: Hooks { limit, trouble: of_resource, refusals_pass: false },
+            name: String::new(),
+            role: String::new(),
+        };
         let facts = database
             .run(async |connection: &mut PgConnection| {
                 sqlx::query(
@@ -102,8 +134,8 @@ impl Postgres {
         &mut self,
         work: impl AsyncFnOnce(&mut PgConnection) -> Result<T, sqlx::Error>,
     ) -> Result<T, Trouble> {
-        let Self { options, connection, limit, .. } = self;
-        let limited = tokio::time::timeout(*limit, async {
+        let Self { options, connection, hooks, .. } = self;
+        let limited = tokio::time::timeout(hooks.limit, async {
             let mut session = match connection.take() {
                 Some(session) => session,
                 None => open(options).await?,
@@ -118,116 +150,40 @@ impl Postgres {
         });
         match limited.await {
             Ok(done) => done.map_err(|error| trouble(&error)),
-            Err(_elapsed) => {
-                Err(Trouble::Lost(format!("timed out after {}", humantime::format_duration(self.limit))))
-            }
+            Err(_elapsed) => Err(Trouble::late(self.hooks.limit)),
         }
     }
 
-    /// The xid that is prepared under the name now.
-    async fn prepared_xid(&mut self, name: &PreparedName) -> Result<Option<u64>, Trouble> {
-        self.run(async |connection: &mut PgConnection| evidence::still_prepared_xid(connection, name).await)
-            .await
+    /// The executions that are prepared for this cluster.
+    pub(super) async fn executions(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, Trouble> {
+        self.hooks.ask(self.resource.recover(cluster)).await
     }
 
     /// How an execution ended.
-    pub(super) async fn fate(&mut self, evidence: &Evidence) -> Result<Fate, Trouble> {
-        let Some((xid, anchor)) = evidence::read(evidence) else { return Ok(Fate::Unprovable) };
-        let look = async |connection: &mut PgConnection| evidence::look_up(connection, xid).await;
-        let (status, now) = self.run(look).await?;
-        Ok(match status {
-            _ if !now.is_some_and(|now| anchor.still_holds(&now)) => Fate::Unprovable,
-            XidStatus::Committed => Fate::Committed,
-            XidStatus::Aborted => Fate::Aborted,
-            XidStatus::InProgress => Fate::InProgress,
-            XidStatus::TooOld | XidStatus::NeverAssigned => Fate::Unprovable,
-        })
+    pub(super) async fn fate(&self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Trouble> {
+        self.hooks.ask(self.resource.fate(name, evidence)).await
     }
 
-    /// Ends this execution of a branch, and no other. The result is what the database says afterwards, not the
-    /// answer to the statement itself.
-    ///
-    /// # Errors
-    /// [`Trouble::Refused`]: nothing was done. [`Trouble::Lost`]: the result is unknown, or another session is ending
-    /// the branch.
-    pub(super) async fn end(
-        &mut self,
-        name: &PreparedName,
-        evidence: &Evidence,
-        end: Decision,
-    ) -> Result<Ended, Trouble> {
-        let xid = evidence::read(evidence).map(|(xid, _)| xid);
-        let until = tokio::time::Instant::now() + self.limit;
-        let mut sent = false;
-        let mut trouble = Trouble::Lost("another session is ending it, or waits for a standby".to_owned());
-        loop {
-            match self.prepared_xid(name).await {
-                Ok(found) if found.is_some() && found == xid => {}
-                Ok(found) => {
-                    let fate = self.fate(evidence).await?;
-                    return Ok(match (found, fate) {
-                        (_, Fate::InProgress) => return Err(trouble),
-                        (Some(other), _) if !sent => Ended::Another(other),
-                        (_, fate) if sent && fate == fate_of(end) => Ended::Done,
-                        (_, fate) => Ended::Gone(fate),
-                    });
-                }
-                // The server may answer again before the limit.
-                Err(lost @ Trouble::Lost(_)) => trouble = lost,
-                Err(refused) => return Err(refused),
-            }
-            match self.send(name, end).await {
-                Ok(()) => sent = true,
-                Err(Trouble::Refused { code, .. }) if code == "42704" => {}
-                Err(Trouble::Refused { code, .. }) if code == "55000" => {}
-                Err(Trouble::Refused { code, text }) => {
-                    let hint = match code.as_str() {
-                        "42501" => "; only the role that prepared it, or a superuser, may end it",
-                        "0A000" => "; it belongs to another database of this server",
-                        _ => "",
-                    };
-                    return Err(Trouble::Refused { text: format!("{text}{hint}"), code });
-                }
-                Err(lost) => {
-                    sent = true;
-                    trouble = lost;
-                }
-            }
-            if tokio::time::Instant::now() >= until {
-                return Err(trouble);
-            }
-            tokio::time::sleep(BETWEEN_LOOKS).await;
-        }
-    }
-
-    async fn send(&mut self, name: &PreparedName, end: Decision) -> Result<(), Trouble> {
-        // PostgreSQL allows no parameter here. Names contain only letters, digits and `-_.:`.
-        let verb = match end {
-            Decision::Commit => "COMMIT",
-            Decision::Abort => "ROLLBACK",
+    /// Ends this execution of a branch, and no other.
+    pub(super) async fn end(&mut self, branch: &Prepared, end: Decision) -> Result<Ended, Trouble> {
+        // The resource looks again by itself. This look only tells the operator what other sessions have done.
+        let look = async |connection: &mut PgConnection| {
+            evidence::still_prepared_xid(connection, &branch.name).await
         };
-        let sql = format!("{verb} PREPARED '{name}'");
-        self.run(async |connection: &mut PgConnection| {
-            sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await.map(drop)
-        })
-        .await
+        let was_gone = match self.run(look).await {
+            Ok(Some(other)) if other != branch.xid => return Ok(Ended::Another(other)),
+            found => matches!(found, Ok(None)),
+        };
+        if was_gone && self.fate(&branch.name, &branch.evidence).await? == Fate::Unprovable {
+            return Ok(Ended::Gone(Fate::Unprovable));
+        }
+        let ended = self.hooks.end(&self.resource, branch, end).await?;
+        Ok(if was_gone && ended == Ended::Done { Ended::Gone(fate_of(end)) } else { ended })
     }
 }
 
-/// The time between looks at a branch that another session is ending.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
-
-/// Opens a connection whose commits are durable, also at synchronous standbys. Its `search_path` prevents that
-/// functions of other schemas are called.
 async fn open(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
     let mut connection = options.connect().await?;
-    sqlx::raw_sql(
-        "SELECT set_config('search_path', 'pg_catalog', false), \
-                set_config('default_transaction_isolation', 'read committed', false), \
-                set_config('synchronous_commit', CASE current_setting('synchronous_commit') \
-                           WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, false)",
-    )
-    .execute(&mut connection)
-    .await?;
+    connection.execute(SET_UP).await?;
     Ok(connection)
 }

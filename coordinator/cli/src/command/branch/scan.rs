@@ -1,10 +1,11 @@
-//! What is known of a prepared branch. Finds Pactum's prepared branches in a participant's PostgreSQL, with their locks and the sessions that they block.
+//! What is known of a prepared branch. At PostgreSQL this adds to the resource's list what only this command shows: the
+//! owner, the names of the locks, and all sessions that are blocked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pactum::resource::postgres::evidence::{self, Anchor, xid_of};
+use pactum::resource::postgres::evidence;
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::vote::Evidence;
 use sqlx::{PgConnection, Row as _};
@@ -59,20 +60,11 @@ pub(super) struct Waiter {
     pub(super) directly: bool,
 }
 
-const PREPARED: &str = "\
-SELECT p.gid, p.transaction::text, (SELECT pg_snapshot_xmax(pg_current_snapshot())::text),
-       age(p.transaction)::int8, p.owner::text, extract(epoch FROM p.prepared)::float8,
-       extract(epoch FROM clock_timestamp() - p.prepared)::float8,
-       (SELECT system_identifier::text FROM pg_control_system()),
-       substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), pg_current_wal_flush_lsn()::text
-  FROM pg_prepared_xacts p
- WHERE p.database = current_database() AND starts_with(p.gid, $1)
- ORDER BY p.prepared, p.gid";
-
-/// `$1`: the prefix of all of Pactum's names. `$2`: the prefix of the cluster to leave out.
-const OTHERS: &str = "\
-SELECT gid, extract(epoch FROM clock_timestamp() - prepared)::float8 FROM pg_prepared_xacts
- WHERE database = current_database() AND starts_with(gid, $1) AND NOT starts_with(gid, $2)
+/// `$1`: a prefix of names.
+const LISTED: &str = "\
+SELECT gid, transaction::text, age(transaction)::int8, owner::text, extract(epoch FROM prepared)::float8,
+       extract(epoch FROM clock_timestamp() - prepared)::float8
+  FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, $1)
  ORDER BY prepared, gid";
 
 /// `$1`: low halves of xids. A prepared transaction has no process. All its locks have the same virtual transaction as
@@ -137,8 +129,33 @@ pub(super) async fn scan(
     cluster: Option<&Cluster>,
 ) -> Result<Vec<Prepared>, Trouble> {
     let prefix = cluster.map_or_else(|| PreparedName::PREFIX.to_owned(), PreparedName::prefix_of);
-    let mut found =
-        database.run(async |connection: &mut PgConnection| prepared(connection, &prefix).await).await?;
+    let listed = listed(database, &prefix).await?;
+    let mut executions = BTreeMap::new();
+    for cluster in listed.iter().map(|row| &row.name.cluster).collect::<BTreeSet<_>>() {
+        executions
+            .extend(database.executions(cluster).await?.into_iter().map(|one| (one.name, one.evidence)));
+    }
+    // What has ended between the two lists is left out.
+    let with_evidence = |row: Listed| {
+        let evidence = executions.remove(&row.name)?;
+        let (xid, _) = evidence::read(&evidence).filter(|(xid, _)| low_half(*xid) == row.low_xid)?;
+        let Listed { name, xid_age, owner, prepared_at, age, .. } = row;
+        let (locks, blocks) = (Vec::new(), Vec::new());
+        Some(Prepared {
+            name,
+            xid,
+            xid_age,
+            owner,
+            prepared_at,
+            age,
+            evidence,
+            locks,
+            row_locks: 0,
+            blocks,
+            marker: None,
+        })
+    };
+    let mut found: Vec<Prepared> = listed.into_iter().filter_map(with_evidence).collect();
     if found.is_empty() {
         return Ok(found);
     }
@@ -162,20 +179,11 @@ pub(super) struct Other {
 /// # Errors
 /// The branches could not be read.
 pub(super) async fn others(database: &mut Postgres, cluster: &Cluster) -> Result<Vec<Other>, Trouble> {
-    let prefix = PreparedName::prefix_of(cluster);
-    let rows = database
-        .run(async |connection: &mut PgConnection| {
-            sqlx::query(OTHERS).bind(PreparedName::PREFIX).bind(prefix).fetch_all(connection).await
-        })
-        .await?;
-    let read = |error: sqlx::Error| Trouble::Refused { code: String::new(), text: error.to_string() };
-    let mut others = Vec::new();
-    for row in rows {
-        if let Ok(name) = row.try_get::<&str, _>(0).map_err(read)?.parse() {
-            others.push(Other { name, age: seconds(row.try_get(1).map_err(read)?) });
-        }
-    }
-    Ok(others)
+    let all = listed(database, PreparedName::PREFIX).await?.into_iter();
+    Ok(all
+        .filter(|row| row.name.cluster != *cluster)
+        .map(|Listed { name, age, .. }| Other { name, age })
+        .collect())
 }
 
 /// Adds the locks of each branch and the sessions that wait for it.
@@ -183,12 +191,8 @@ pub(super) async fn others(database: &mut Postgres, cluster: &Cluster) -> Result
 /// # Errors
 /// Not everything could be read. Some locks and sessions may have been added.
 pub(super) async fn examine(database: &mut Postgres, found: &mut [Prepared]) -> Result<(), Trouble> {
-    // pg_locks only has the low half of an xid. It is unique among live xids.
-    let places: BTreeMap<String, usize> = found
-        .iter()
-        .enumerate()
-        .map(|(place, branch)| ((branch.xid & 0xffff_ffff).to_string(), place))
-        .collect();
+    let places: BTreeMap<String, usize> =
+        found.iter().enumerate().map(|(place, branch)| (low_half(branch.xid), place)).collect();
     let xids: Vec<String> = places.keys().cloned().collect();
     let (locks, waiters) = database
         .run(async |connection: &mut PgConnection| {
@@ -219,42 +223,37 @@ pub(super) async fn examine(database: &mut Postgres, found: &mut [Prepared]) -> 
     Ok(())
 }
 
-async fn prepared(connection: &mut PgConnection, prefix: &str) -> Result<Vec<Prepared>, sqlx::Error> {
-    let rows = sqlx::query(PREPARED).bind(prefix).fetch_all(&mut *connection).await?;
-    let names: Vec<String> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
-    // The second look: see `evidence::still_prepared_xid`.
-    let still: Vec<String> = sqlx::query_scalar("SELECT gid FROM pg_prepared_xacts WHERE gid = ANY ($1)")
-        .bind(names)
-        .fetch_all(connection)
-        .await?;
-    let mut found = Vec::with_capacity(rows.len());
-    for row in rows {
-        let text: String = row.try_get(0)?;
-        // A name that has our prefix but not our format is not ours.
-        let Ok(name) = text.parse() else { continue };
-        if !still.contains(&text) {
-            continue;
-        }
-        let columns: [String; 3] = [row.try_get(7)?, row.try_get(8)?, row.try_get(9)?];
-        let anchor = Anchor::from_columns(&columns[0], &columns[1], &columns[2]).ok_or_else(|| {
-            sqlx::Error::Protocol(format!("the server returned the invalid identity {columns:?}"))
-        })?;
-        let xid = xid_of(&row.try_get::<String, _>(1)?, &row.try_get::<String, _>(2)?)?;
-        found.push(Prepared {
-            name,
-            xid,
-            xid_age: row.try_get(3)?,
-            owner: row.try_get(4)?,
-            prepared_at: timestamp(row.try_get(5)?),
-            age: seconds(row.try_get(6)?),
-            evidence: evidence::evidence(xid, &anchor),
-            locks: Vec::new(),
-            row_locks: 0,
-            blocks: Vec::new(),
-            marker: None,
-        });
-    }
-    Ok(found)
+/// An xid as the server's views show it. It is unique among live xids.
+fn low_half(xid: u64) -> String {
+    (xid & 0xffff_ffff).to_string()
+}
+
+/// A row of the server's list. It is no evidence.
+struct Listed {
+    name: PreparedName,
+    low_xid: String,
+    xid_age: i64,
+    owner: Option<String>,
+    prepared_at: Option<Timestamp>,
+    age: Duration,
+}
+
+async fn listed(database: &mut Postgres, prefix: &str) -> Result<Vec<Listed>, Trouble> {
+    let read =
+        async |connection: &mut PgConnection| sqlx::query_as(LISTED).bind(prefix).fetch_all(connection).await;
+    let rows: Vec<(String, _, _, _, f64, f64)> = database.run(read).await?;
+    // A name that has our prefix but not our format is not ours.
+    let ours = rows.into_iter().filter_map(|(name, low_xid, xid_age, owner, at, age)| {
+        Some(Listed {
+            name: name.parse().ok()?,
+            low_xid,
+            xid_age,
+            owner,
+            prepared_at: timestamp(at),
+            age: seconds(age),
+        })
+    });
+    Ok(ours.collect())
 }
 
 /// The indexes of the branches that have a marker, each with the marker's value.
