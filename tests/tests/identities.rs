@@ -122,10 +122,7 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
 fn list(path: &Path, banks: &[(&str, Vec<String>)]) {
     let mut text = "[[identity]]\nname = \"shop\"\napplication = true\ncertificate = \"shop\"\n".to_owned();
     for (name, tokens) in banks {
-        let hashes = tokens.iter().map(|token| {
-            let hash = Sha256::digest(token.as_bytes());
-            hash.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
-        });
+        let hashes = tokens.iter().map(|token| hex::encode(Sha256::digest(token.as_bytes())));
         let hashes: Vec<String> = hashes.collect();
         write!(text, "[[identity]]\nname = \"{name}\"\nresources = [\"{name}\"]\nsha256 = {hashes:?}\n")
             .unwrap();

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pactum_process::Signal;
+use pactum_sandbox::Signal;
 use pactum_terminal::table::{render, table};
 use pactum_terminal::{Exit, Failure, Output};
 use serde::Serialize;

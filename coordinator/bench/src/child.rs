@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use pactum_coordinator::{Config, Coordinator, Listeners, open_log_with};
-use pactum_process::{Parent, report};
+use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Exit, Failure};
 
 use super::wire::{CoordinatorOrders, Orders, Report};
@@ -13,11 +13,8 @@ use super::{bank, flood, keeper, load, opener, participant, phased};
 /// A child that has not stopped by then ends at once, even if its parent is gone.
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
-/// Runs until stdin ends. This happens when the parent stops the child, and also when the parent is killed.
-///
-/// # Errors
-/// The orders are invalid or cannot be carried out.
-pub async fn child() -> Result<Exit, Failure> {
+/// Runs until stdin ends.
+pub(super) async fn run() -> Result<Exit, Failure> {
     let mut parent = Parent::listen(STOP_WITHIN);
     let Ok(Some(orders)) = parent.order().await else {
         return Err(Failure::usage("this command is internal: `pactum bench` starts it"));

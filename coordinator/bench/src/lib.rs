@@ -51,9 +51,9 @@ mod usage;
 mod wire;
 mod worker;
 
+use futures::future::BoxFuture;
 use pactum_terminal::{Exit, Failure, Output};
 
-pub use child::child;
 pub use options::Bench;
 
 /// Runs the requested measurement, and prints the figures.
@@ -61,15 +61,36 @@ pub use options::Bench;
 /// # Errors
 /// A measurement failed.
 pub async fn run(bench: Bench, output: &Output) -> Result<Exit, Failure> {
-    match bench {
-        Bench::Commit(options) => commit::run(&options, output).await,
-        Bench::Transfer(options) => transfer::run(&options, output).await,
-        Bench::Open(options) => open::run(&options, output).await,
-        Bench::Overload(options) if options.neighbour => neighbour::run(&options, output).await,
-        Bench::Overload(options) => overload::run(&options, output).await,
-        Bench::Contention(options) => contention::run(&options, output).await,
-        Bench::Blip(options) => blip::run(&options, output).await,
-        Bench::Recover(options) => recover::run(&options, output).await,
-        Bench::Floors(options) => floors::run(&options, output).await,
-    }
+    measure(bench, output).await
+}
+
+/// A child process of a measurement. Runs until stdin ends. This happens when the parent stops the child, and also when
+/// the parent is killed.
+///
+/// # Errors
+/// The orders are invalid or cannot be carried out.
+pub async fn child() -> Result<Exit, Failure> {
+    obey().await
+}
+
+// The futures are in boxes, so that they are compiled in this crate, with its optimisation, and not in the program.
+
+fn measure(bench: Bench, output: &Output) -> BoxFuture<'_, Result<Exit, Failure>> {
+    Box::pin(async move {
+        match bench {
+            Bench::Commit(options) => commit::run(&options, output).await,
+            Bench::Transfer(options) => transfer::run(&options, output).await,
+            Bench::Open(options) => open::run(&options, output).await,
+            Bench::Overload(options) if options.neighbour => neighbour::run(&options, output).await,
+            Bench::Overload(options) => overload::run(&options, output).await,
+            Bench::Contention(options) => contention::run(&options, output).await,
+            Bench::Blip(options) => blip::run(&options, output).await,
+            Bench::Recover(options) => recover::run(&options, output).await,
+            Bench::Floors(options) => floors::run(&options, output).await,
+        }
+    })
+}
+
+fn obey() -> BoxFuture<'static, Result<Exit, Failure>> {
+    Box::pin(child::run())
 }

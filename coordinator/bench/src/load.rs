@@ -1,6 +1,6 @@
 //! A child process that generates load on command.
 
-use pactum_process::{Parent, report};
+use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
 use super::wire::{Report, Run, UNCLEAR, Work};

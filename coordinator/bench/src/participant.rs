@@ -4,7 +4,7 @@ use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
 };
 use pactum::{AbortReason, Cluster, Participant, Resource, ResourceName};
-use pactum_process::{Parent, report};
+use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
 use super::identity::Identity;

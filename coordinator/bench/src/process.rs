@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use pactum_process::{Child, Signal};
+use pactum_sandbox::{Child, Signal};
 use pactum_terminal::{Context as _, Failure};
 use serde::Serialize;
 

@@ -11,7 +11,6 @@ use pactum_proto::error::ErrorCode;
 
 use crate::act;
 use crate::command;
-use crate::demo;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::Global;
@@ -36,7 +35,7 @@ pub(crate) enum Command {
     Serve(command::serve::Serve),
     /// See Pactum at work: complete systems that start, run and stop by themselves
     #[command(subcommand)]
-    Demo(demo::Demo),
+    Demo(pactum_demo::Demo),
     /// Measure Pactum on this machine, against the log's own group commit and hand-written two-phase commit
     #[command(subcommand)]
     Bench(pactum_bench::Bench),
@@ -109,10 +108,10 @@ impl Cli {
         match self.command {
             Command::Dev(dev) => dev.run(global, output).await,
             Command::Serve(serve) => serve.run(global, output).await,
-            Command::Demo(demo) => Box::pin(demo.run(output)).await,
-            Command::Bench(bench) => interruptible(output, Box::pin(pactum_bench::run(bench, output))).await,
+            Command::Demo(demo) => pactum_demo::run(demo, &command::demo::Host, output).await,
+            Command::Bench(bench) => interruptible(output, pactum_bench::run(bench, output)).await,
             // Ends what it has started, also if it is interrupted.
-            Command::Conformance(options) => Box::pin(pactum_conformance::run(options, output)).await,
+            Command::Conformance(options) => pactum_conformance::run(options, output).await,
             Command::Tx(tx) => interruptible(output, Box::pin(tx.run(global, output))).await,
             Command::Quarantine(quarantine) => interruptible(output, quarantine.run(global, output)).await,
             Command::Heuristic(heuristic) => interruptible(output, heuristic.run(global, output)).await,
@@ -132,8 +131,8 @@ impl Cli {
             Command::Explain(explain) => explain.run(output),
             Command::Completion(completion) => completion.run(&mut Self::command(), output),
             Command::PackageFiles(files) => files.run(Self::command()),
-            Command::DemoCoordinator => demo::child::coordinator().await,
-            Command::DemoBank => demo::child::bank().await,
+            Command::DemoCoordinator => pactum_demo::run_coordinator(&command::demo::Host).await,
+            Command::DemoBank => pactum_demo::run_bank().await,
             Command::BenchChild => pactum_bench::child().await,
         }
     }

@@ -96,7 +96,7 @@ impl Authority {
 /// Each authority has a name of its own, so that peers can tell one from another.
 fn name(params: &mut CertificateParams, key: &KeyPair) {
     let digest = Sha256::digest(key.public_key_raw());
-    let name = format!("Pactum trial authority {:02x}{:02x}{:02x}", digest[0], digest[1], digest[2]);
+    let name = format!("Pactum trial authority {}", hex::encode(&digest[..3]));
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
 }

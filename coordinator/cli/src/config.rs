@@ -138,7 +138,7 @@ fn unknown(place: &str, key: &str) -> Failure {
         key.len() <= 64 && key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
     let named = if is_key { format!("{key:?}") } else { "with that name".to_owned() };
     let known = defaults();
-    let near = known.keys().map(|known| (distance(known, key), known)).min();
+    let near = known.keys().map(|known| (strsim::levenshtein(known, key), known)).min();
     let near = near.filter(|(letters, _)| *letters <= 3 && letters * 2 <= key.len()).map(|(_, near)| near);
     let failure = Failure::usage(format!("{place}: there is no setting {named}"));
     match near {
@@ -148,22 +148,6 @@ fn unknown(place: &str, key: &str) -> Failure {
                 + &known.keys().map(String::as_str).collect::<Vec<_>>().join(", "),
         ),
     }
-}
-
-/// The Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //! can read it. It is replaced as a whole, so that a coordinator never reads an incomplete file. Comments, and what was
 //! written by hand, stay.
 
-use std::fmt::Write as _;
 use std::fs::{File, Metadata};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
@@ -296,10 +295,7 @@ impl Identities {
 }
 
 fn hash(token: &str) -> String {
-    Sha256::digest(token.as_bytes()).iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a string never fails");
-        text
-    })
+    hex::encode(Sha256::digest(token.as_bytes()))
 }
 
 /// Gives the new file the owner, group and mode of the old one.

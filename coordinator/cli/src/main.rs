@@ -10,9 +10,9 @@
 //! * [`output`]: tables and JSON. [`pages`]: explanations of the error codes.
 //! * [`config`]: settings from defaults, file, environment and flags. [`address`]: URLs of databases. [`typed`]: quotes
 //!   and `~/` in values. [`logging`]: the log on stderr. [`otlp`]: traces for OpenTelemetry.
-//! * [`demo`]: `pactum demo` and its child processes.
 //!
-//! The crate `pactum-terminal` has the output formats, errors and exit codes. `pactum bench` is in `pactum-bench`.
+//! The crate `pactum-terminal` has the output formats, errors and exit codes. The subcommands `bench`,
+//! `conformance` and `demo` have crates of their own.
 
 mod act;
 mod address;
@@ -21,7 +21,6 @@ mod args;
 mod authority;
 mod command;
 mod config;
-mod demo;
 mod global;
 mod identities;
 mod ids;

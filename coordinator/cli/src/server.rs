@@ -81,11 +81,6 @@ impl Running {
         self.coordinator.admin_url()
     }
 
-    /// The socket addresses for applications and participants, and for operators.
-    pub(crate) fn listens_on(&self) -> (SocketAddr, SocketAddr) {
-        (self.coordinator.public_addr(), self.coordinator.admin_addr())
-    }
-
     /// The log's URL. It is displayed without its password.
     pub(crate) fn log(&self) -> &LogUrl {
         &self.log
@@ -149,9 +144,9 @@ impl Running {
         }
     }
 
-    /// Drains and stops the coordinator. For a process that does not handle signals.
-    pub(crate) async fn stop(self) -> Result<(), Failure> {
-        self.coordinator.stop().await.context("the coordinator did not stop cleanly")
+    /// The coordinator itself. For a process that does not handle signals.
+    pub(crate) fn into_coordinator(self) -> Coordinator {
+        self.coordinator
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::LocalBoxFuture;
 use pactum_terminal::{Context as _, Exit, Failure, Output};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -32,6 +33,15 @@ pub async fn run(options: Conformance, output: &Output) -> Result<Exit, Failure>
 /// # Errors
 /// The arguments are wrong, or the program does not attach.
 pub async fn check(options: Conformance, output: &Output) -> Result<Option<Report>, Failure> {
+    boxed(options, output).await
+}
+
+/// In a box, so that it is compiled in this crate and not again in the program.
+fn boxed(options: Conformance, output: &Output) -> LocalBoxFuture<'_, Result<Option<Report>, Failure>> {
+    Box::pin(stage_and_play(options, output))
+}
+
+async fn stage_and_play(options: Conformance, output: &Output) -> Result<Option<Report>, Failure> {
     let chosen = chosen(&options.rule)?;
     let database = match &options.database {
         Some(url) => Some(Database::connect(url).await?),

@@ -18,6 +18,7 @@ use axum::{Json, Router};
 use pactum::observe::{Observer, Step};
 use pactum::participant::Participant;
 use pactum::{BranchId, Context, ContextLayer};
+use pactum_terminal::{Context as _, Exit, Failure};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -30,8 +31,6 @@ use self::sqlite::SqliteBank;
 use super::reporter::Reporter;
 use super::secure;
 use super::wire::{BankOrders, Store};
-use crate::exit::Exit;
-use crate::failure::{Context as _, Failure};
 
 pub(super) use self::store::{create as create_store, survey as survey_store};
 

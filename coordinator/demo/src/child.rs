@@ -7,21 +7,20 @@ use std::time::Duration;
 use pactum_coordinator::Config;
 use pactum_coordinator::config::LogUrl;
 use pactum_core::id::BranchId;
-use pactum_process::Parent;
+use pactum_sandbox::Parent;
+use pactum_terminal::{Context as _, Exit, Failure};
 use serde::de::DeserializeOwned;
 
+use super::host::Host;
 use super::reporter::Reporter;
 use super::wire::{BankOrders, CoordinatorOrders};
 use super::{bank, secure};
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::server::Running;
 
 /// How long a child may take to shut down after its stdin was closed. Then it exits at once.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
 /// Runs the demo's coordinator.
-pub(crate) async fn coordinator() -> Result<Exit, Failure> {
+pub(crate) async fn coordinator(host: &dyn Host) -> Result<Exit, Failure> {
     let (orders, mut parent) = orders::<CoordinatorOrders>().await?;
     let reporter = Reporter::new(orders.reporting);
     let steps = reporter.clone();
@@ -46,11 +45,10 @@ pub(crate) async fn coordinator() -> Result<Exit, Failure> {
         Some(directory) => secure::serving(directory, config),
         None => config,
     };
-    let running = Running::start(config).await.inspect_err(|failure| reporter.failed(failure))?;
-    let (public, admin) = running.listens_on();
-    reporter.ready(public, Some(admin));
+    let coordinator = host.serve(config).await.inspect_err(|failure| reporter.failed(failure))?;
+    reporter.ready(coordinator.public_addr(), Some(coordinator.admin_addr()));
     parent.gone().await;
-    running.stop().await?;
+    coordinator.stop().await.context("the coordinator did not stop cleanly")?;
     for scratch in orders.scratch {
         // The parent removes it as well, unless it was killed.
         remove(&scratch).await;

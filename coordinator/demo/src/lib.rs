@@ -7,18 +7,22 @@
 //!     └─ SDK: begin, commit, outcome ──── gRPC ──▶ coordinator        with the decision log
 //! ```
 //!
-//! * [`options`]: the command line. [`run`]: the sequence of events. [`place`]: the files or databases, and the final
+//! * `options`: the command line. `run`: the sequence of events. `place`: the files or databases, and the final
 //!   count of the money.
-//! * [`process`]: starts children, reads their reports, and restarts killed ones. [`wire`]: the messages between parent
-//!   and children. [`child`]: the main functions of the children. [`reporter`]: their reports. [`bank`]: the banks.
-//! * [`workload`]: the transfers. [`steps`]: the log of each transaction's steps. [`summary`]: the results.
-//! * [`secure`]: certificates and identities for `--secure`.
-//! * [`outage`]: `demo outage`, in which operators can practise on transactions in trouble.
+//! * `process`: starts children, reads their reports, and restarts killed ones. `wire`: the messages between parent
+//!   and children. `child`: the main functions of the children. `reporter`: their reports. `bank`: the banks.
+//! * `workload`: the transfers. `steps`: the log of each transaction's steps. `summary`: the results.
+//! * `secure`: certificates and identities for `--secure`. [`Host`]: what the command does for a demo.
+//! * `outage`: `demo outage`, in which operators can practise on transactions in trouble.
 //!
 //! A child ends when its stdin is closed. So no child outlives the command, even if the command is killed.
 
+// The futures of the SDK and of sqlx are nested deeply.
+#![recursion_limit = "256"]
+
 mod bank;
-pub(crate) mod child;
+mod child;
+mod host;
 mod options;
 mod outage;
 mod place;
@@ -31,18 +35,29 @@ mod summary;
 mod wire;
 mod workload;
 
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::output::Output;
+use futures::future::LocalBoxFuture;
+use pactum_terminal::{Exit, Failure, Output};
 
-pub(crate) use options::Demo;
+pub use host::{Host, Party};
+pub use options::{Demo, Outage, Transfer};
 
-impl Demo {
-    /// Runs the demo.
-    pub(crate) async fn run(self, output: &Output) -> Result<Exit, Failure> {
-        match self {
-            Self::Transfer(transfer) => run::run(transfer, output).await,
-            Self::Outage(outage) => outage::run(outage, output).await,
-        }
+/// A running command. It is in a box, so that it is compiled here and not again in the program.
+pub type Command<'a> = LocalBoxFuture<'a, Result<Exit, Failure>>;
+
+/// Runs a demo.
+pub fn run<'a>(demo: Demo, host: &'a dyn Host, output: &'a Output) -> Command<'a> {
+    match demo {
+        Demo::Transfer(transfer) => Box::pin(run::run(transfer, host, output)),
+        Demo::Outage(outage) => Box::pin(outage::run(outage, output)),
     }
+}
+
+/// Runs a demo's coordinator. A demo starts its own program with the subcommand `demo-coordinator` for this.
+pub fn run_coordinator(host: &dyn Host) -> Command<'_> {
+    Box::pin(child::coordinator(host))
+}
+
+/// Runs one of a demo's banks. The subcommand for this is `demo-bank`.
+pub fn run_bank() -> Command<'static> {
+    Box::pin(child::bank())
 }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 
 /// The subcommands of `pactum demo`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Demo {
+pub enum Demo {
     /// Transfer money between two banks, each with its own database: all or nothing, even after a crash
     Transfer(Transfer),
     /// Practise for an outage: a coordinator, four banks, and three transactions that need an operator
@@ -23,7 +23,7 @@ pub(crate) enum Demo {
                   Type `start bank-b` to restart a bank. Press Ctrl-C to end the demo and remove everything.\n\n\
                   With -o json, prints one document when everything is set up, and then runs until interrupted."
 )]
-pub(crate) struct Outage {
+pub struct Outage {
     /// PostgreSQL server to use (as a role that may create databases), with `max_prepared_transactions`
     /// above 10; without this option, a throw-away server is started
     #[arg(long, value_name = "URL")]
@@ -40,7 +40,7 @@ pub(crate) struct Outage {
                   Examples:\n  pactum demo transfer --crash coordinator@decided\n  pactum demo transfer --crash participant@prepared\n  \
                   pactum demo transfer --postgres --transfers 2000 --in-flight 32\n  pactum demo transfer --mysql\n  pactum demo transfer --secure"
 )]
-pub(crate) struct Transfer {
+pub struct Transfer {
     /// Number of transfers
     #[arg(long, default_value_t = 200, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) transfers: u32,

@@ -16,9 +16,11 @@ use std::time::Duration;
 
 use pactum::{Pactum, Transaction};
 use pactum_core::id::Gid;
-use pactum_process::{Port, free_address};
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_sandbox::{Port, free_address};
+use pactum_terminal::table::gid_end;
+use pactum_terminal::{Context as _, Exit, Failure, Output};
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc;
@@ -32,10 +34,6 @@ use super::process::{Life, Process, Seen};
 use super::steps::COORDINATOR;
 use super::wire::{BankOrders, CoordinatorOrders, KillAt, Orders, Reporting};
 use super::workload::BankClient;
-use crate::exit::Exit;
-use crate::failure::{Context as _, Failure};
-use crate::output::Output;
-use crate::output::table::gid_end;
 
 const NO_CONNECTION: &str = "no connection to the demo's coordinator";
 

@@ -9,8 +9,9 @@ use std::path::PathBuf;
 
 use pactum_coordinator::decision_log::postgres::connect_options;
 use pactum_core::id::{Gid, PreparedName};
-use pactum_postgres_server::PostgresServer;
 use pactum_proto::error::ErrorCode;
+use pactum_sandbox::PostgresServer;
+use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, PgConnection};
 use tempfile::TempDir;
@@ -18,7 +19,6 @@ use tempfile::TempDir;
 use self::mysql::MysqlDatabase;
 use super::bank::{create_store, survey_store};
 use super::wire::Store;
-use crate::failure::{Context as _, Failure};
 
 const NOT_STARTED: &str = "the throw-away PostgreSQL server could not be started";
 

@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_process::Child;
+use pactum_sandbox::Child;
+use pactum_terminal::Failure;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::wire::{Orders, Report, StepReport, micros};
-use crate::failure::Failure;
 
 /// How long a child may take to stop before it is killed. A child ends itself sooner than that.
 const STOP_WITHIN: Duration = Duration::from_secs(10);

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pactum_core::id::{BranchId, Gid};
-use pactum_process::{Signal, halt, report};
+use pactum_sandbox::{Signal, halt, report};
+use pactum_terminal::Failure;
 
 use super::wire::{Gid16, KillAt, Report, Reporting, StepReport, micros};
-use crate::failure::Failure;
 
 /// Reports steps on stdout, and kills this process at one of them.
 #[derive(Clone, Debug)]

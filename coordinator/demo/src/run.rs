@@ -12,14 +12,17 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use pactum::Pactum;
 use pactum_core::id::{Gid, PreparedName};
+use pactum_documents::TransactionView;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_terminal::{Context as _, Exit, Failure, Output};
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 
+use super::host::Host;
 use super::options::{Role, Transfer as Options};
 use super::place::{BANKS, Place, Survey};
 use super::process::{Life, Process};
@@ -28,10 +31,6 @@ use super::steps::{COORDINATOR, Steps};
 use super::summary::{CrashSummary, Summary, Tally, round};
 use super::wire::{BankOrders, CoordinatorOrders, KillAt, Orders, Reporting};
 use super::workload::{ACCOUNTS_PER_WORKER, Application, Finished, Transfer};
-use crate::exit::Exit;
-use crate::failure::{Context as _, Failure};
-use crate::output::view::TransactionView;
-use crate::output::{Output, transaction};
 
 /// The first transfers, which run one after the other and are shown step by step. Two commit and one is refused.
 const SHOWN: u32 = 3;
@@ -51,7 +50,7 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Runs the demo. Before this returns, it stops all processes and removes all files and databases, even after an
 /// error or an interrupt.
-pub(crate) async fn run(options: Options, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: Options, host: &dyn Host, output: &Output) -> Result<Exit, Failure> {
     if options.coordinator.is_some()
         && options.crash.as_ref().is_some_and(|crash| crash.who == Role::Coordinator)
     {
@@ -77,10 +76,10 @@ pub(crate) async fn run(options: Options, output: &Output) -> Result<Exit, Failu
         place = making => place?,
         () = &mut interrupted => return Ok(Exit::Interrupted),
     };
-    let secure = if options.secure { Some(secure::create()?) } else { None };
+    let secure = if options.secure { Some(secure::create(host)?) } else { None };
     let tasks = TaskTracker::new();
     let result = tokio::select! {
-        result = system(&options, &place, secure.as_ref().map(TempDir::path), &tasks, output) => result,
+        result = system(&options, &place, secure.as_ref().map(TempDir::path), &tasks, host, output) => result,
         () = &mut interrupted => Ok(Exit::Interrupted),
     };
     // All processes were dropped and are stopping. Their tasks end after them.
@@ -117,6 +116,7 @@ async fn system(
     place: &Place,
     secure: Option<&Path>,
     tasks: &TaskTracker,
+    host: &dyn Host,
     output: &Output,
 ) -> Result<Exit, Failure> {
     let (seen, mut all_seen) = mpsc::unbounded_channel();
@@ -177,7 +177,7 @@ async fn system(
         output.note(format_args!("still prepared: {name}"));
     }
     for transaction in &open.at_coordinator {
-        output.note(format_args!("still open: {}", transaction::watch_line(transaction)));
+        output.note(format_args!("still open: {}", host.describe(transaction)));
     }
     summary.verdict()
 }
@@ -205,8 +205,8 @@ async fn start_coordinator(
 ) -> Result<Served, Failure> {
     let orders = Orders::Coordinator(CoordinatorOrders {
         log: place.log_url(),
-        listen: pactum_process::free_address(),
-        admin_listen: pactum_process::free_address(),
+        listen: pactum_sandbox::free_address(),
+        admin_listen: pactum_sandbox::free_address(),
         scratch: place.scratch().into_iter().chain(secure.map(Path::to_owned)).collect(),
         secure: secure.map(Path::to_owned),
         participant_grace: None,
@@ -240,7 +240,7 @@ fn bank_orders(
         name: bank.to_owned(),
         coordinator: coordinator.to_owned(),
         secure: secure.map(Path::to_owned),
-        listen: pactum_process::free_address(),
+        listen: pactum_sandbox::free_address(),
         store: place.store(bank),
         reporting,
     })

@@ -2,17 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use jiff::Timestamp;
 use pactum::Tls;
 use pactum_coordinator::Config;
 use pactum_coordinator::config;
+use pactum_terminal::{Context as _, Failure};
 use tempfile::TempDir;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
+use super::host::{Host, Party};
 use super::place::BANKS;
-use crate::authority::{Authority, Of};
-use crate::failure::{Context as _, Failure};
-use crate::identities::{Identities, Proof, Rights, Role};
 
 /// The application, which also counts what is open at the end.
 const APPLICATION: &str = "transfers";
@@ -21,19 +19,12 @@ const APPLICATION: &str = "transfers";
 const IDENTITIES: &str = "identities.toml";
 
 /// Makes all files in a new directory, which is removed when this is dropped.
-pub(super) fn create() -> Result<TempDir, Failure> {
+pub(super) fn create(host: &dyn Host) -> Result<TempDir, Failure> {
     let directory = tempfile::Builder::new().prefix("pactum-demo-certs-").tempdir();
     let directory = directory.context("a directory for the demo's certificates cannot be created")?;
-    let authority = Authority::open_or_create(directory.path())?;
-    authority.issue("server", &["127.0.0.1".to_owned()], Of::Server)?;
-    let application = Rights { role: Some(Role::Viewer), application: true, resources: Vec::new() };
-    let banks = BANKS.map(|bank| (bank, Rights { resources: vec![bank.to_owned()], ..Rights::default() }));
-    let mut identities = Identities::read_or_empty(&directory.path().join(IDENTITIES))?;
-    for (name, rights) in [(APPLICATION, application)].into_iter().chain(banks) {
-        authority.issue(name, &[name.to_owned()], Of::Client)?;
-        identities.add(name, &rights, Proof::Certificate(name), Timestamp::now());
-    }
-    identities.write(&directory.path().join(IDENTITIES))?;
+    let parties =
+        [Party::Application(APPLICATION), Party::Participant(BANKS[0]), Party::Participant(BANKS[1])];
+    host.certify(directory.path(), &parties, &directory.path().join(IDENTITIES))?;
     Ok(directory)
 }
 

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use pactum_core::id::Gid;
+use pactum_terminal::table::{aligned, render, short_gid, table};
 
 use super::process::{Event, Seen};
 use super::workload::{Ending, Finished};
-use crate::output::table::{aligned, render, short_gid, table};
 
 /// All reported steps.
 #[derive(Debug, Default)]

@@ -2,13 +2,12 @@
 
 use hdrhistogram::Histogram;
 use pactum_proto::error::ErrorCode;
+use pactum_terminal::table::aligned;
+use pactum_terminal::{Exit, Failure};
 use serde::Serialize;
 
 use super::steps::CrashSeen;
 use super::workload::{Ending, Finished};
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::output::table::aligned;
 
 /// The object that `-o json` prints.
 #[derive(Clone, Debug, Serialize)]

@@ -7,38 +7,40 @@ use pactum_proto::audit::{AuditDraft, AuditEntry, AuditHash, AuditKind};
 use pactum_proto::v1;
 use serde::{Deserialize, Serialize};
 
+use crate::fields;
+
 /// An entry of the audit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AuditEntryView {
-    pub(crate) number: u64,
+pub struct AuditEntryView {
+    pub number: u64,
     /// For people. The hash covers `at_microseconds` instead.
-    pub(crate) at: Option<Timestamp>,
-    pub(crate) at_microseconds: i64,
+    pub at: Option<Timestamp>,
+    pub at_microseconds: i64,
     /// `begun`, `done`, `refused`, `failed` or `found`.
-    pub(crate) kind: String,
+    pub kind: String,
     /// The number of the `begun` entry that this one completes. Null in a `begun` entry.
-    pub(crate) begun: Option<u64>,
-    pub(crate) who: String,
-    pub(crate) origin: String,
-    pub(crate) act: String,
-    pub(crate) target: String,
-    pub(crate) reason: String,
-    pub(crate) plan: String,
+    pub begun: Option<u64>,
+    pub who: String,
+    pub origin: String,
+    pub act: String,
+    pub target: String,
+    pub reason: String,
+    pub plan: String,
     /// The JSON text that was hashed.
-    pub(crate) before: String,
+    pub before: String,
     /// The JSON text that was hashed. Empty in a `begun` entry.
-    pub(crate) after: String,
-    pub(crate) result: String,
+    pub after: String,
+    pub result: String,
     /// Null if a command wrote the entry without a coordinator.
-    pub(crate) incarnation: Option<String>,
-    pub(crate) previous: String,
-    pub(crate) hash: String,
+    pub incarnation: Option<String>,
+    pub previous: String,
+    pub hash: String,
 }
 
 /// An entry with a field that cannot be read. No coordinator writes such an entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {number}: its {field} cannot be read")]
-pub(crate) struct BrokenEntry {
+pub struct BrokenEntry {
     number: u64,
     field: &'static str,
 }
@@ -63,10 +65,10 @@ impl From<v1::AuditEntry> for AuditEntryView {
             // Invalid bytes are kept as they are, so that the check of the hash finds the entry wrong.
             incarnation: match from.incarnation.as_slice() {
                 [] => None,
-                bytes => Some(super::incarnation(bytes).unwrap_or_else(|| hex(bytes))),
+                bytes => Some(fields::incarnation(bytes).unwrap_or_else(|| hex::encode(bytes))),
             },
-            previous: hex(&from.previous),
-            hash: hex(&from.hash),
+            previous: hex::encode(&from.previous),
+            hash: hex::encode(&from.hash),
         }
     }
 }
@@ -103,24 +105,9 @@ impl TryFrom<&AuditEntryView> for AuditEntry {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a string never fails");
-        text
-    })
-}
-
 /// Parses a hash of 64 hexadecimal digits.
-pub(super) fn unhex(text: &str) -> Option<AuditHash> {
-    let mut hash = AuditHash::default();
-    if text.len() != 2 * hash.0.len() || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    for (index, byte) in hash.0.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok()?;
-    }
-    Some(hash)
+fn unhex(text: &str) -> Option<AuditHash> {
+    hex::FromHex::from_hex(text).ok().map(AuditHash)
 }
 
 #[cfg(test)]

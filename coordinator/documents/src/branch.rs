@@ -1,66 +1,61 @@
 //! A branch: its state in the coordinator and in its database.
 
-use pactum_core::id::{BranchId, InstanceId};
+use pactum_core::id::InstanceId;
 use pactum_proto::v1;
 use serde::Serialize;
 
-use super::{branch_outcome, millis, plain, text, unknown};
+use crate::fields::{branch_id, branch_outcome, millis, plain, text, unknown};
 
 /// A branch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct BranchView {
-    pub(crate) branch: String,
-    pub(crate) resource: String,
-    pub(crate) instance: Option<String>,
-    pub(crate) vote: Option<String>,
+pub struct BranchView {
+    pub branch: String,
+    pub resource: String,
+    pub instance: Option<String>,
+    pub vote: Option<String>,
     /// The execution that voted.
-    pub(crate) evidence: Option<String>,
+    pub evidence: Option<String>,
     /// What the resource needs to trust the evidence later.
-    pub(crate) evidence_anchor: Option<String>,
+    pub evidence_anchor: Option<String>,
     /// `committed`, `aborted` or `heuristic_...`. Null until the branch has ended.
-    pub(crate) outcome: Option<String>,
-    pub(crate) attempts: u32,
-    pub(crate) last_error: Option<String>,
-    pub(crate) attached: bool,
-    pub(crate) next_attempt_in_ms: Option<u64>,
+    pub outcome: Option<String>,
+    pub attempts: u32,
+    pub last_error: Option<String>,
+    pub attached: bool,
+    pub next_attempt_in_ms: Option<u64>,
     /// The answer of its participant. Null if it was not asked.
-    pub(crate) report: Option<ReportView>,
+    pub report: Option<ReportView>,
 }
 
 /// A participant's answer about a branch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct ReportView {
+pub struct ReportView {
     /// If false, nothing is known. It does not mean that the branch is gone.
-    pub(crate) answered: bool,
-    pub(crate) problem: Option<String>,
-    pub(crate) finding: Option<FindingView>,
+    pub answered: bool,
+    pub problem: Option<String>,
+    pub finding: Option<FindingView>,
 }
 
 /// What a participant found in its database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct FindingView {
+pub struct FindingView {
     /// `open`, `prepared`, `committed`, `aborted` or `unknown`.
-    pub(crate) presence: String,
-    pub(crate) evidence: Option<String>,
-    pub(crate) prepared_for_ms: Option<u64>,
-    pub(crate) locks: u32,
-    pub(crate) blocked: Vec<BlockedView>,
-    pub(crate) pinned_transactions: u64,
-    pub(crate) note: Option<String>,
+    pub presence: String,
+    pub evidence: Option<String>,
+    pub prepared_for_ms: Option<u64>,
+    pub locks: u32,
+    pub blocked: Vec<BlockedView>,
+    pub pinned_transactions: u64,
+    pub note: Option<String>,
 }
 
 /// A session that waits for a lock of a branch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct BlockedView {
-    pub(crate) pid: i32,
-    pub(crate) user: String,
-    pub(crate) application: String,
-    pub(crate) waits_ms: u64,
-}
-
-/// A branch's id as text, as in the names of prepared branches.
-pub(super) fn name(id: u64) -> String {
-    BranchId::new(id).to_string()
+pub struct BlockedView {
+    pub pid: i32,
+    pub user: String,
+    pub application: String,
+    pub waits_ms: u64,
 }
 
 impl From<v1::BranchStatus> for BranchView {
@@ -68,7 +63,7 @@ impl From<v1::BranchStatus> for BranchView {
         let branch = from.branch.unwrap_or_default();
         let evidence = from.evidence.unwrap_or_default();
         Self {
-            branch: name(branch.id),
+            branch: branch_id(branch.id),
             resource: branch.resource,
             instance: InstanceId::from_slice(&branch.instance).ok().map(|instance| instance.to_string()),
             vote: text(from.vote),

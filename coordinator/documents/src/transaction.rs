@@ -7,93 +7,94 @@ use pactum_core::id::{Gid, Incarnation};
 use pactum_proto::v1;
 use serde::Serialize;
 
-use super::{BranchView, branch_outcome, gid, millis, moment, plain, text, unknown};
+use crate::branch::BranchView;
+use crate::fields::{branch_id, branch_outcome, gid, millis, moment, plain, text, unknown};
 
 /// A transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct TransactionView {
-    pub(crate) gid: String,
-    pub(crate) incarnation: String,
+pub struct TransactionView {
+    pub gid: String,
+    pub incarnation: String,
     /// `active`, `preparing`, `deciding`, `committing`, `aborting`, `committed`, `aborted` or `undecided`.
-    pub(crate) state: String,
-    pub(crate) name: String,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) age_ms: u64,
-    pub(crate) decided_at: Option<Timestamp>,
-    pub(crate) abort: Option<AbortView>,
-    pub(crate) branches: Vec<BranchView>,
-    pub(crate) waits_for: Option<String>,
-    pub(crate) next_attempt_in_ms: Option<u64>,
-    pub(crate) heuristic: Option<String>,
+    pub state: String,
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    pub age_ms: u64,
+    pub decided_at: Option<Timestamp>,
+    pub abort: Option<AbortView>,
+    pub branches: Vec<BranchView>,
+    pub waits_for: Option<String>,
+    pub next_attempt_in_ms: Option<u64>,
+    pub heuristic: Option<String>,
     /// Oldest first.
-    pub(crate) steps: Vec<StepView>,
+    pub steps: Vec<StepView>,
     /// The coordinator that works on the transaction. Null if it is the one that answers, or if there is none.
-    pub(crate) driven_by: Option<String>,
-    pub(crate) time_left_ms: Option<u64>,
+    pub driven_by: Option<String>,
+    pub time_left_ms: Option<u64>,
     /// Locks that the transaction waits for, and those that others wait for.
-    pub(crate) locks: Vec<LockView>,
+    pub locks: Vec<LockView>,
 }
 
 /// A transaction waits for a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct LockView {
-    pub(crate) resource: String,
+pub struct LockView {
+    pub resource: String,
     /// The gid of the transaction that waits.
-    pub(crate) waiting: String,
+    pub waiting: String,
     /// The gid of the transaction that holds the lock. Null if another session holds it.
-    pub(crate) holder: Option<String>,
+    pub holder: Option<String>,
     /// The session that holds the lock, if it belongs to no transaction of Pactum.
-    pub(crate) holder_session: Option<String>,
-    pub(crate) known_for_ms: u64,
+    pub holder_session: Option<String>,
+    pub known_for_ms: u64,
 }
 
 /// Why a transaction aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct AbortView {
+pub struct AbortView {
     /// `voted_no`, `deadline`, and so on.
-    pub(crate) kind: String,
-    pub(crate) message: String,
+    pub kind: String,
+    pub message: String,
 }
 
 /// A step in the history of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct StepView {
+pub struct StepView {
     /// The time since the transaction began or was recovered.
-    pub(crate) at_ms: u64,
-    pub(crate) step: String,
+    pub at_ms: u64,
+    pub step: String,
     /// Null if the step concerns the whole transaction.
-    pub(crate) branch: Option<String>,
-    pub(crate) detail: Option<String>,
+    pub branch: Option<String>,
+    pub detail: Option<String>,
 }
 
 /// What `tx show` prints: a transaction with commands that may help.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct PageView {
+pub struct PageView {
     #[serde(flatten)]
-    pub(crate) transaction: TransactionView,
-    pub(crate) next: Vec<NextView>,
+    pub transaction: TransactionView,
+    pub next: Vec<NextView>,
 }
 
 /// A command that may help.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct NextView {
-    pub(crate) command: String,
-    pub(crate) why: String,
+pub struct NextView {
+    pub command: String,
+    pub why: String,
 }
 
 impl TransactionView {
     /// The gid, or [`Gid::NIL`] if it is invalid.
-    pub(crate) fn gid(&self) -> Gid {
+    pub fn gid(&self) -> Gid {
         self.gid.parse().unwrap_or(Gid::NIL)
     }
 
     /// Whether a branch may be in doubt.
-    pub(crate) fn may_be_in_doubt(&self) -> bool {
+    pub fn may_be_in_doubt(&self) -> bool {
         matches!(self.state.as_str(), "deciding" | "committing" | "aborting" | "undecided")
     }
 
     /// Whether the transaction is finished.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         matches!(self.state.as_str(), "committed" | "aborted")
     }
 }
@@ -159,7 +160,7 @@ impl From<v1::TransactionStep> for StepView {
         Self {
             at_ms: millis(from.at).unwrap_or(0),
             step: from.step,
-            branch: (from.branch != 0).then(|| super::branch::name(from.branch)),
+            branch: (from.branch != 0).then(|| branch_id(from.branch)),
             detail: text(from.detail),
         }
     }

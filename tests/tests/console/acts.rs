@@ -220,8 +220,7 @@ async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_at_once() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tokens.toml");
     let entry = |name: &str, role: &str, token: &str| {
-        let hash = Sha256::digest(token.as_bytes());
-        let hash = hash.iter().fold(String::new(), |hash, byte| format!("{hash}{byte:02x}"));
+        let hash = hex::encode(Sha256::digest(token.as_bytes()));
         format!("[[token]]\nname = \"{name}\"\nrole = \"{role}\"\nsha256 = \"{hash}\"\n")
     };
     std::fs::write(&path, entry("alice", "operator", &operator) + &entry("wall", "viewer", &viewer)).unwrap();

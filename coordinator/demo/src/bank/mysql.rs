@@ -2,10 +2,10 @@
 
 use pactum::Context;
 use pactum::resource::MysqlResource;
+use pactum_terminal::{Context as _, Failure};
 use sqlx::mysql::{MySqlDatabaseError, MySqlPoolOptions};
 
 use super::ChangeError;
-use crate::failure::{Context as _, Failure};
 
 /// A bank in MySQL or MariaDB.
 #[derive(Clone, Debug)]

@@ -4,10 +4,10 @@
 use pactum::Context;
 use pactum::resource::PostgresResource;
 use pactum_coordinator::decision_log::postgres::connect_options;
+use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::PgPoolOptions;
 
 use super::ChangeError;
-use crate::failure::{Context as _, Failure};
 
 /// A bank in PostgreSQL.
 #[derive(Clone, Debug)]

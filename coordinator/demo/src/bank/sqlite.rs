@@ -14,10 +14,10 @@ use pactum::{AbortKind, AbortReason, BranchId, Cluster, Context, ResourceName, T
 use pactum_core::coordinator::Operation;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
+use pactum_terminal::{Context as _, Failure};
 
 use super::ChangeError;
 use super::store::{Asked, CommitAnswer, HoldAnswer, Store};
-use crate::failure::{Context as _, Failure};
 
 /// A bank in a SQLite file.
 #[derive(Clone, Debug)]

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use pactum::resource::{BranchContext, MysqlResource, Resource as _};
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_sandbox::{MysqlKind, MysqlServer};
+use pactum_terminal::{Context as _, Failure};
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, MySqlPool};
 
 use super::OPENING_BALANCE;
-use crate::failure::{Context as _, Failure};
 
 /// A database on a given server, or on a throw-away one.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! The plan and the result of an act.
 
+use pactum_documents::TransactionView;
+use pactum_documents::fields::{branch_outcome, text};
 use pactum_proto::v1;
 use serde::Serialize;
-
-use super::{TransactionView, branch_outcome, text};
 
 /// What an act would do now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -2,10 +2,9 @@
 
 use jiff::Timestamp;
 use pactum_core::id::Gid;
+use pactum_documents::fields::{branch_id, branch_outcome, gid, moment};
 use pactum_proto::v1;
 use serde::Serialize;
-
-use super::{branch_outcome, gid, moment};
 
 /// A branch that ended without the decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -33,7 +32,7 @@ impl From<v1::Heuristic> for HeuristicView {
         Self {
             gid: gid(from.id.as_ref()),
             resource: branch.resource,
-            branch: super::branch::name(branch.id),
+            branch: branch_id(branch.id),
             outcome: branch_outcome(from.outcome),
             decision: branch_outcome(from.decision),
             recorded_at: moment(from.recorded_at),

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::ServerState;
+use pactum_documents::fields::{millis, text};
 use pactum_proto::v1;
 use serde::Serialize;
 
-use super::{millis, text};
 use crate::output::table::age;
 
 /// One of several servers that keep the log.

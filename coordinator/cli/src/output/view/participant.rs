@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use pactum_core::id::InstanceId;
+use pactum_documents::fields::millis;
 use pactum_proto::v1;
 use serde::Serialize;
-
-use super::millis;
 
 /// A resource of an attached process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -1,10 +1,10 @@
 //! Branches that are prepared in databases.
 
 use pactum_core::id::Gid;
+use pactum_documents::FindingView;
+use pactum_documents::fields::{branch_id, gid, incarnation, plain, text, unknown};
 use pactum_proto::v1;
 use serde::Serialize;
-
-use super::{FindingView, gid, incarnation, plain, text, unknown};
 
 /// The prepared branches that were found, and the resources where the search failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -62,7 +62,7 @@ impl From<v1::PreparedBranch> for PreparedBranchView {
             resource: from.resource,
             gid: gid(finding.id.as_ref()),
             incarnation: finding.id.as_ref().and_then(|id| incarnation(&id.incarnation)),
-            branch: super::branch::name(finding.branch),
+            branch: branch_id(finding.branch),
             verdict: verdict.map_or_else(unknown, |verdict| plain(verdict.as_str_name(), "BRANCH_VERDICT_")),
             explanation: text(from.explanation),
             finding: finding.into(),

@@ -1,9 +1,11 @@
 //! The status of a coordinator.
 
+use pactum_documents::fields::{incarnation, millis, text};
 use pactum_proto::v1;
 use serde::Serialize;
 
-use super::{LogServerView, WaitingView, incarnation, millis, text};
+use super::log_server::LogServerView;
+use super::waiting::WaitingView;
 
 /// The status of a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

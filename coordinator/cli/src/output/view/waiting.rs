@@ -1,9 +1,8 @@
 //! What waits in a coordinator.
 
+use pactum_documents::fields::{gid, millis, plain, text, unknown};
 use pactum_proto::v1;
 use serde::Serialize;
-
-use super::{gid, millis, plain, text, unknown};
 
 /// What waits in a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
