@@ -12,6 +12,7 @@
 
 mod ask;
 mod claims;
+mod closure;
 mod connector;
 mod details;
 pub(crate) mod endpoint;
@@ -21,7 +22,7 @@ mod local;
 mod members;
 mod outcome;
 mod pipeline;
-mod run;
+mod runs;
 mod submit;
 mod transaction;
 

@@ -259,6 +259,31 @@ impl CommitError {
 /// The error type of a [transaction](crate::Pactum::transaction)'s closure. `?` converts any error into it.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
+/// An error whose sources can be read, so that [a closure runs again](crate::Pactum::transaction_retrying) after a
+/// conflict. The compiler infers `Kind`.
+///
+/// It is implemented for each [`Error`], and for wrappers such as `anyhow::Error` and [`BoxError`]. For a wrapper of
+/// your own, implement `AsRef<dyn Error + Send + Sync>`.
+#[diagnostic::on_unimplemented(
+    note = "implement `std::error::Error` or `AsRef<dyn Error + Send + Sync>` for it, or use `transaction_once`"
+)]
+pub trait AsError<Kind> {
+    /// The error itself, or the one that it wraps.
+    fn as_error(&self) -> &(dyn Error + 'static);
+}
+
+impl<E: Error + 'static> AsError<()> for E {
+    fn as_error(&self) -> &(dyn Error + 'static) {
+        self
+    }
+}
+
+impl<E: AsRef<dyn Error + Send + Sync>> AsError<BoxError> for E {
+    fn as_error(&self) -> &(dyn Error + 'static) {
+        self.as_ref()
+    }
+}
+
 /// A [transaction](crate::Pactum::transaction) that ran as a closure did not commit as requested.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

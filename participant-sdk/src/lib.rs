@@ -83,10 +83,60 @@
 //! A single service needs no separate coordinator: with the feature `embedded`, `Pactum::embedded` runs one inside it.
 //! Statements that are known before they run are fastest with [`PostgresResource::at_commit`].
 //!
-//! A function that may be called inside a transaction uses [`Pactum::join`]. Before migrations, wait for
-//! [`Pactum::recovered`].
+//! A function that may be called inside a transaction uses [`Pactum::join`] or [`Pactum::join_once`]. Before migrations,
+//! wait for [`Pactum::recovered`].
 //!
 //! Without a closure, [`Pactum::begin`] returns a [`Transaction`] that you commit or abort yourself.
+//!
+//! # Closures
+//!
+//! | Form | The closure may | Its error | After a conflict |
+//! |---|---|---|---|
+//! | [`Pactum::transaction`] | borrow values | is boxed | it runs again |
+//! | [`Pactum::transaction_once`] | borrow, own, consume and change values | keeps its type | you get an error |
+//! | [`Pactum::transaction_retrying`] | borrow values, and own and consume those that are `Clone` | keeps its type | a clone of it runs |
+//!
+//! A conflict is a deadlock, a lock timeout or a serialization failure. An abort undoes only the work in the databases.
+//! So a closure that changes a variable outside of it cannot run again. All forms work in axum handlers and in
+//! `tokio::spawn`.
+//!
+//! The last two return the closure's error type. That may be `anyhow::Error`, or a type of your own that converts from
+//! [`TransactionError`]. If the compiler cannot infer it, name it: `async |tx| -> Result<_, OrderError> { … }`.
+//!
+//! ```no_run
+//! use pactum::resource::BranchError;
+//! use pactum::{Certainty, Pactum, PostgresResource, TransactionError};
+//!
+//! #[derive(Debug, thiserror::Error)]
+//! enum OrderError {
+//!     #[error("{0} is sold out")]
+//!     SoldOut(String),
+//!     #[error(transparent)]
+//!     Database(#[from] sqlx::Error),
+//!     #[error(transparent)]
+//!     Branch(#[from] BranchError),
+//!     #[error(transparent)]
+//!     Pactum(#[from] TransactionError),
+//! }
+//!
+//! async fn order(pactum: Pactum, stock: PostgresResource, item: String) -> &'static str {
+//!     let ordered = pactum.transaction_retrying(async move |tx| {
+//!         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
+//!         match take.bind(&item).execute(&mut *stock.begin(&tx).await?).await?.rows_affected() {
+//!             0 => Err(OrderError::SoldOut(item)),
+//!             _ => Ok(()),
+//!         }
+//!     });
+//!     match ordered.await {
+//!         Ok(()) => "ordered",
+//!         Err(OrderError::SoldOut(_)) => "sold out",
+//!         Err(OrderError::Pactum(error)) if error.certainty() != Certainty::DidNotHappen => "not known yet",
+//!         Err(_) => "not ordered",
+//!     }
+//! }
+//! ```
+//!
+//! With anyhow, `error.downcast_ref::<TransactionError>()` finds Pactum's error.
 //!
 //! # Where to look
 //!

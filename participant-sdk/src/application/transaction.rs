@@ -221,7 +221,7 @@ impl Commit {
         self
     }
 
-    async fn run(mut self) -> Result<Outcome, CommitError> {
+    pub(super) async fn run(mut self) -> Result<Outcome, CommitError> {
         let result = self.ask().await;
         // If the request was not carried out, the branches must not wait for the deadline.
         self.transaction.ended =

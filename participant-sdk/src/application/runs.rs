@@ -1,0 +1,203 @@
+//! The rules of a transaction that runs as a closure: when it commits, aborts, and runs again.
+//!
+//! The closure runs again only if the transaction certainly *aborted*, for a reason that may have passed: a
+//! lock, a serialization failure, a coordinator that ended or was overloaded. If the outcome is unknown it
+//! never runs again, because the work might be done twice (law 5).
+//!
+//! Nothing here is generic and the futures are boxed, so a service does not compile this again for each closure.
+
+use std::error::Error;
+use std::fmt::Display;
+use std::future::{Ready, ready};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use backon::BackoffBuilder as _;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Either};
+use pactum_core::vote::{AbortKind, AbortReason};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::outcome::Outcome;
+use super::transaction::{Begin, Transaction};
+use crate::context::Context;
+use crate::error::{BeginError, Refusal, TransactionError};
+use crate::participant::EnlistError;
+use crate::resource::is_conflict;
+
+/// How often a closure runs at most. If a conflict lasts longer, another run is unlikely to help.
+pub(super) const RUNS_MAX: usize = 5;
+
+/// The first and the longest pause between runs. Pauses grow and are random, so that two conflicting
+/// transactions do not meet again.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+
+/// The runs of one closure. Each is a transaction of its own.
+pub(super) struct Runs {
+    begin: Begin,
+    /// A shutdown also waits for the runs that have not begun.
+    running: TaskTrackerToken,
+    /// One for each run that may follow.
+    pauses: backon::ExponentialBackoff,
+    /// The pause before the next run. `None` before the first.
+    pause: Option<Duration>,
+}
+
+/// What the rules need to know of a closure's error.
+pub(super) struct Failure {
+    message: String,
+    /// How long to wait before the next run. `None` if there must be none.
+    again: Option<Duration>,
+}
+
+/// What follows a run.
+pub(super) enum Next {
+    /// The closure's result stands: its work is committed, or aborted because of its error.
+    Return,
+    /// This error takes the place of the closure's result.
+    Fail(TransactionError),
+    Repeat,
+}
+
+type Begun = Result<Transaction, BeginError>;
+
+impl Runs {
+    /// Allows 1 to `max` runs.
+    pub(super) fn new(begin: Begin, max: usize) -> Result<Self, BeginError> {
+        let running = begin.shared.admit()?;
+        if let Some(outer) = Context::current()
+            && !begin.shared.warned_of_nesting.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                outer = %outer.id(),
+                "a transaction runs inside another one, and commits even if that aborts; `Pactum::join` takes part \
+                 in the outer one"
+            );
+        }
+        let pauses = backon::ExponentialBuilder::default()
+            .with_min_delay(PAUSE.0)
+            .with_max_delay(PAUSE.1)
+            .with_max_times(max - 1)
+            .with_jitter()
+            .build();
+        Ok(Self { begin, running, pauses, pause: None })
+    }
+
+    /// Begins the transaction of the next run.
+    pub(super) fn begin(&self) -> Either<Ready<Begun>, BoxFuture<'static, Begun>> {
+        let begin = || self.begin.clone().begin_admitted(self.running.clone());
+        // Usually a coordinator is connected, and there is nothing to wait for and no box.
+        if self.pause.is_none()
+            && let Some(begun) = begin().now_or_never()
+        {
+            return Either::Left(ready(begun));
+        }
+        let (pause, begin) = (self.pause, begin());
+        Either::Right(Box::pin(async move {
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
+            begin.await
+        }))
+    }
+
+    /// Commits the transaction of a run, or aborts it if the closure has failed.
+    pub(super) fn end(&mut self, transaction: Transaction, failure: Option<Failure>) -> BoxFuture<'_, Next> {
+        Box::pin(async move {
+            let (error, again) = match &failure {
+                None => commit(transaction).await,
+                Some(failure) => abort(transaction, failure).await,
+            };
+            let (Some(after), Some(pause)) = (again, self.pauses.next()) else {
+                return error.map_or(Next::Return, Next::Fail);
+            };
+            let cause = error.map(|error| error.to_string()).or(failure.map(|failure| failure.message));
+            tracing::debug!(error = cause, "running the transaction again");
+            self.pause = Some(pause.max(after));
+            Next::Repeat
+        })
+    }
+}
+
+/// Pactum's own error, and how long to wait before the next run if there may be one.
+type Ended = (Option<TransactionError>, Option<Duration>);
+
+async fn commit(transaction: Transaction) -> Ended {
+    let id = transaction.id();
+    match transaction.commit().run().await {
+        Ok(Outcome::Committed { heuristic: None, .. }) => (None, None),
+        Ok(Outcome::Aborted { reason, heuristic: None, .. }) => {
+            let again = again_after_abort(&reason);
+            (Some(TransactionError::Aborted { id, reason }), again)
+        }
+        Ok(outcome) => (Some(TransactionError::Heuristic { id, outcome }), None),
+        Err(error) => {
+            let again = error.refusal().and_then(Refusal::retry_after);
+            (Some(error.into()), again)
+        }
+    }
+}
+
+async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
+    let id = transaction.id();
+    // If this does not reach the coordinator, the transaction aborts at its deadline.
+    match transaction.abort().message(&failure.message).await {
+        // Its statements were cancelled because of a deadlock, and the closure's error is only a result of that.
+        Ok(Outcome::Aborted { reason, heuristic: None, .. }) if reason.is_deadlock() => {
+            (Some(TransactionError::Aborted { id, reason }), Some(Duration::ZERO))
+        }
+        Ok(_) | Err(_) => (None, failure.again),
+    }
+}
+
+fn again_after_abort(reason: &AbortReason) -> Option<Duration> {
+    matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded).then_some(Duration::ZERO)
+}
+
+impl Failure {
+    /// Looks for a cause that may be gone in the next run: the error itself, or one of its sources.
+    ///
+    /// `#[error(transparent)]`, and anyhow's conversion into a box, hide the error that they wrap and show only its
+    /// sources. So a conflict should be recognised by the *source* of what `begin`, `enlist` or a driver returns.
+    pub(super) fn of(error: &(dyn Error + 'static)) -> Self {
+        let again = std::iter::successors(Some(error), |error| (*error).source()).find_map(|cause| {
+            let refused = || cause.downcast_ref::<EnlistError>()?.retry_after();
+            is_conflict(cause).then_some(Duration::ZERO).or_else(refused)
+        });
+        Self { message: error.to_string(), again }
+    }
+
+    /// For a closure that cannot run again.
+    pub(super) fn last(error: &dyn Display) -> Self {
+        Self { message: error.to_string(), again: None }
+    }
+}
+
+/// A closure that has joined a transaction. That cannot commit while this exists, and aborts if this is dropped before
+/// [`succeeded`](Self::succeeded).
+pub(super) struct Joined {
+    pub(super) context: Context,
+    has_succeeded: bool,
+}
+
+impl Joined {
+    /// Joins the current transaction, if there is one.
+    pub(super) fn current() -> Option<Self> {
+        let context = Context::current()?;
+        context.begin_joined();
+        Some(Self { context, has_succeeded: false })
+    }
+
+    pub(super) fn succeeded(mut self) {
+        self.has_succeeded = true;
+    }
+}
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        if !self.has_succeeded {
+            self.context.spoil("a closure that had joined it failed, or was dropped");
+        }
+        self.context.end_joined();
+    }
+}
