@@ -31,3 +31,8 @@ struct Mysql;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/locks.md")]
 struct Locks;
+
+/// Compiles the program on the page about testing.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/testing.md")]
+struct Testing;

@@ -18,6 +18,7 @@ mod details;
 pub(crate) mod endpoint;
 mod gid;
 pub(crate) mod here;
+mod injection;
 mod local;
 mod members;
 mod outcome;
@@ -29,7 +30,7 @@ mod transaction;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use pactum_core::id::{Branch, Cluster, Gid, TransactionId};
@@ -53,6 +54,7 @@ pub use self::submit::Submit;
 pub use self::transaction::{Abort, Begin, BoxFuture, Commit, Transaction};
 use crate::error::{BeginError, ConnectError, InvalidInput, OutcomeError, Unreachable};
 use crate::members::Dialer;
+use crate::testing::faults::Faults;
 
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const GRACE_DEFAULT: Duration = Duration::from_secs(10);
@@ -265,6 +267,7 @@ impl Builder {
             local: Mutex::new(local),
             running: TaskTracker::new(),
             warned_of_nesting: AtomicBool::new(false),
+            faults: OnceLock::new(),
             shutdown: AssertUnwindSafe(tokio::sync::Mutex::default()),
         });
         if follows {
@@ -287,6 +290,8 @@ pub(crate) struct Shared {
     /// Transactions that have not ended. It is closed when no new ones may begin.
     running: TaskTracker,
     warned_of_nesting: AtomicBool,
+    /// Set only in a Pactum for tests.
+    faults: OnceLock<Faults>,
     /// Held during a shutdown.
     shutdown: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }

@@ -145,8 +145,8 @@
 //! * `embedded`: run a coordinator inside the service (with the feature of that name)
 //! * [`error`]: errors, which say whether something may have happened
 //! * [`participant`]: connect a service's resources to the coordinators
-//! * [`resource`]: PostgreSQL, MySQL and MariaDB (with the feature `mysql`), and the trait for your own resource;
-//!   [`testing`] has tests for it
+//! * [`resource`]: PostgreSQL, MySQL and MariaDB (with the feature `mysql`), and the trait for your own resource
+//! * [`testing`]: a Pactum for the tests of your service, and tests for your own resource
 //! * [`observe`]: stop a participant at a chosen step in a test
 //!
 //! # What it guarantees

@@ -54,6 +54,7 @@ use crate::session::hooks::DynResource;
 use crate::session::members::{Follower, Sessions};
 use crate::session::wire::Clock;
 use crate::session::{Input, Shared, check, scan, waits};
+use crate::testing::throwaway::first_checks;
 
 /// The most resources of one participant. The protocol sets the limit.
 pub const RESOURCES_MAX: usize = 64;
@@ -335,7 +336,8 @@ impl ParticipantBuilder {
             return Err(StartError::Resources);
         }
         let resources: Arc<[Arc<dyn DynResource>]> = self.resources.into();
-        let registrations = check_each(&resources).await?;
+        let for_tests = dialer.here.as_ref().is_some_and(|here| here.for_tests);
+        let registrations = first_checks(for_tests, check_each(&resources)).await?;
         let statuses = targets.iter().map(|(address, _)| SessionStatus::new(address.clone(), false));
         let (inputs, inputs_queue) = mpsc::channel(INPUTS_QUEUE_MAX);
         let shared = Arc::new(Shared {

@@ -1,5 +1,10 @@
-//! Tests for your own [`Resource`], and ways to open branches without a coordinator.
+//! Help for tests of your service, and of your own [`Resource`].
 //!
+//! # A service
+//! `start` (with the feature `embedded`) returns a [`Pactum`](crate::Pactum) that accepts throw-away databases, and
+//! [`Faults`] that make its next commit abort or end unknown.
+//!
+//! # A resource
 //! Implement [`Fixture`] for your resource and call [`contract`] in a test. It returns the rules that it
 //! checked, or the first broken rule. It never panics.
 //!
@@ -12,6 +17,10 @@
 //! ```
 
 mod contract;
+pub(crate) mod faults;
+#[cfg(feature = "embedded")]
+mod service;
+pub(crate) mod throwaway;
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -21,6 +30,9 @@ use pactum_core::id::{BranchId, Cluster, Gid, Incarnation, PreparedName, Transac
 use uuid::Uuid;
 
 pub use self::contract::{ContractBroken, contract};
+pub use self::faults::{Fault, Faults};
+#[cfg(feature = "embedded")]
+pub use self::service::start;
 use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};
 #[cfg(feature = "mysql")]
 use crate::resource::{MysqlBranch, MysqlResource};

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod atomicity;
+mod closures;
 mod conformance;
 mod console;
 mod crash_points;
@@ -33,6 +34,7 @@ mod recovery;
 mod requests;
 mod resource_restore;
 mod rolling_kill;
+mod service_tests;
 mod sql_mutants;
 mod takeover;
 mod tls;

@@ -93,7 +93,10 @@ impl Pactum {
     ///
     /// # Errors
     /// As of [`transaction_once`](Self::transaction_once), for the last run.
-    pub async fn transaction_retrying<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W + Clone) -> Result<T, E>
+    pub async fn transaction_retrying<T, E, W, Kind>(
+        &self,
+        work: impl FnOnce(Context) -> W + Clone,
+    ) -> Result<T, E>
     where
         W: Future<Output = Result<T, E>>,
         E: From<TransactionError> + AsError<Kind>,

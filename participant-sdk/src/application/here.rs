@@ -28,6 +28,8 @@ pub(crate) struct Calls {
     call: Arc<Call>,
     /// Set when it is asked to stop. Its clients then expect to lose it.
     pub(crate) stopping: Arc<AtomicBool>,
+    /// Whether it was started for a test. Its participants then accept databases that are not durable.
+    pub(crate) for_tests: bool,
 }
 
 type Call =
@@ -44,7 +46,11 @@ impl Calls {
         C: Fn(http::Request<Body>) -> F + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
         F: Future<Output = Answer> + Send + 'static,
     {
-        Self { call: Arc::new(move |request| Box::pin(call(request))), stopping: Arc::default() }
+        Self {
+            call: Arc::new(move |request| Box::pin(call(request))),
+            stopping: Arc::default(),
+            for_tests: false,
+        }
     }
 }
 

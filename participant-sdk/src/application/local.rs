@@ -173,4 +173,13 @@ impl Pactum {
     pub(crate) fn keep(&self, stop: BoxFuture<'static, ()>) {
         self.shared.local().coordinator = Some(stop);
     }
+
+    /// Makes a new embedded Pactum one for tests.
+    #[cfg(feature = "embedded")]
+    pub(crate) fn use_for_tests(&self, faults: crate::testing::faults::Faults) {
+        if let Some(here) = &mut self.shared.local().dialer.here {
+            here.for_tests = true;
+            self.shared.faults.get_or_init(|| faults);
+        }
+    }
 }

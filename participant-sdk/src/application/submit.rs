@@ -115,7 +115,7 @@ impl Submit {
                 whom: Whom::OwnerFirst,
             };
             let asked = ask
-                .run(|time_left| {
+                .commit(&[], |time_left| {
                     Call::Submit(v1::SubmitRequest {
                         id: Some(id.into()),
                         operations: self.operations.clone(),

@@ -255,20 +255,19 @@ impl Commit {
         let wire = wire_branches(&set.branches);
         let details = transaction.details.wire();
         let wait = self.wait;
-        let asked = ask
-            .run(|time_left| {
-                Call::Commit(v1::CommitRequest {
-                    id: Some(id.into()),
-                    branches: wire.clone(),
-                    wait: wait.into(),
-                    details: Some(details.clone()),
-                    timeout: time_left.try_into().ok(),
-                })
+        let call = |time_left: Duration| {
+            Call::Commit(v1::CommitRequest {
+                id: Some(id.into()),
+                branches: wire.clone(),
+                wait: wait.into(),
+                details: Some(details.clone()),
+                timeout: time_left.try_into().ok(),
             })
-            .await;
+        };
         if set.branches.is_empty() {
-            return Ok(transaction.settle_empty(&set, asked));
+            return Ok(transaction.settle_empty(&set, ask.run(call).await));
         }
+        let asked = ask.commit(&set.branches, call).await;
         match asked {
             Asked::Refused { refusal, may_have_arrived: true } => {
                 // The refusal is about its own delivery. An earlier one may have been carried out, and a

@@ -78,6 +78,7 @@ use super::{
     operation, register,
 };
 use crate::participant::Enlister;
+use crate::testing::throwaway::Throwaway;
 
 /// A MySQL or MariaDB database as a resource. Cheap to clone; all clones are the same resource.
 #[derive(Clone)]
@@ -113,6 +114,7 @@ struct Inner {
     telling: Telling,
     /// Set by the first check that found no fault.
     passed: OnceLock<()>,
+    throwaway: Throwaway,
     settings: Mutex<Settings>,
 }
 
@@ -234,6 +236,7 @@ impl MysqlResource {
                 cancelling: Arc::default(),
                 telling: Telling::default(),
                 passed: OnceLock::new(),
+                throwaway: Throwaway::default(),
                 settings: Mutex::default(),
             }),
         })

@@ -105,6 +105,7 @@ use super::{
 // Where they were before there was another database.
 pub use super::{BeginOptions, BranchError, NoVote, OperationFuture};
 use crate::participant::Enlister;
+use crate::testing::throwaway::Throwaway;
 
 /// A PostgreSQL database as a resource. Cheap to clone; all clones are the same resource.
 #[derive(Clone)]
@@ -137,6 +138,7 @@ struct Inner {
     usual: settings::Usual,
     /// Set by the first check that found no fault.
     passed: OnceLock<()>,
+    throwaway: Throwaway,
     settings: Mutex<Settings>,
 }
 
@@ -291,6 +293,7 @@ impl PostgresResource {
                 cancelling: Arc::default(),
                 usual: settings::Usual::default(),
                 passed: OnceLock::new(),
+                throwaway: Throwaway::default(),
                 settings: Mutex::default(),
             }),
         })

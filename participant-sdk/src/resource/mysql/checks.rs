@@ -48,7 +48,7 @@ async fn ask(
 ) -> Result<Result<Registration, HookError>, sqlx::Error> {
     let refuse = |why: String| Ok(Err(HookError::new(format!("resource {}: {why}", inner.name))));
     let variables = variables(session).await?;
-    if let Some(why) = judge(server.kind, &variables) {
+    if let Some(why) = judge(server.kind, &variables, !inner.throwaway.is_accepted()) {
         return refuse(why);
     }
     let mut denied = Vec::new();
@@ -123,7 +123,7 @@ async fn variables(session: &mut MySqlConnection) -> Result<Variables, sqlx::Err
 }
 
 /// Why a server with these variables would break a promise.
-fn judge(kind: Kind, variables: &Variables) -> Option<String> {
+fn judge(kind: Kind, variables: &Variables, must_be_durable: bool) -> Option<String> {
     let value = |name: &str| variables.get(name).map_or("", String::as_str);
     let is_on = |name: &str| !matches!(value(name), "" | "OFF" | "0");
     let version = version(value("version"));
@@ -144,15 +144,15 @@ fn judge(kind: Kind, variables: &Variables) -> Option<String> {
         ),
         (
             // MariaDB has a third value that forces even more writes.
-            !(flush == "1" || (is_mariadb && flush == "3")),
+            must_be_durable && !(flush == "1" || (is_mariadb && flush == "3")),
             "innodb_flush_log_at_trx_commit is not 1, so a crash could lose a promised branch: set it to 1",
         ),
         (
-            is_on("log_bin") && value("sync_binlog") != "1",
+            must_be_durable && is_on("log_bin") && value("sync_binlog") != "1",
             "the binary log is on and sync_binlog is not 1, so a crash could lose a promised branch: set it to 1",
         ),
         (
-            matches!(value("innodb_doublewrite"), "OFF" | "DETECT_ONLY" | "0"),
+            must_be_durable && matches!(value("innodb_doublewrite"), "OFF" | "DETECT_ONLY" | "0"),
             "innodb_doublewrite is off, so a torn page could destroy a promised branch: turn it on",
         ),
         (
@@ -307,7 +307,7 @@ mod tests {
     #[test]
     fn every_setting_under_which_a_promise_could_be_lost_is_refused() {
         for kind in [Kind::MariaDb, Kind::Mysql] {
-            assert_eq!(judge(kind, &good(kind)), None);
+            assert_eq!(judge(kind, &good(kind), true), None);
             for (name, value, says) in [
                 ("innodb_flush_log_at_trx_commit", "2", "set it to 1"),
                 ("innodb_flush_log_at_trx_commit", "0", "set it to 1"),
@@ -323,13 +323,14 @@ mod tests {
             ] {
                 let mut variables = good(kind);
                 variables.insert(name.to_owned(), value.to_owned());
-                let refusal = judge(kind, &variables).unwrap_or_else(|| panic!("{name} = {value} passed"));
+                let refusal =
+                    judge(kind, &variables, true).unwrap_or_else(|| panic!("{name} = {value} passed"));
                 assert!(refusal.contains(says), "{name} = {value}: {refusal}");
             }
         }
         let mut variables = good(Kind::Mysql);
         variables.insert("xa_detach_on_prepare".to_owned(), "OFF".to_owned());
-        assert!(judge(Kind::Mysql, &variables).unwrap().contains("xa_detach_on_prepare"));
+        assert!(judge(Kind::Mysql, &variables, true).unwrap().contains("xa_detach_on_prepare"));
     }
 
     #[test]

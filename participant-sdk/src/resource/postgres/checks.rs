@@ -203,6 +203,7 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
     let waits_for_standbys = !facts.try_get::<String, _>("standby_names")?.is_empty();
     let room: i32 = facts.try_get("room")?;
     let role: String = facts.try_get("role")?;
+    let is_throwaway = inner.throwaway.is_accepted();
     let refusal = if facts.try_get("standby")? {
         Some(String::from("this server is a standby (pg_is_in_recovery): connect to the primary"))
     } else if room == 0 {
@@ -210,7 +211,7 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
             "max_prepared_transactions is 0: set it to at least max_connections in postgresql.conf, on the \
              standbys first, and restart each server",
         ))
-    } else if !facts.try_get::<bool, _>("fsync")? {
+    } else if !facts.try_get::<bool, _>("fsync")? && !is_throwaway {
         Some(String::from("fsync is off, so a crash of the machine could lose prepared branches: turn it on"))
     } else if waits_for_standbys && !can_hear() {
         Some(String::from(
