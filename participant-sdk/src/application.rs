@@ -9,6 +9,9 @@
 //! * Every repetition of a commit sends the same gid and the same branches. `ask.rs` says why that is enough.
 //! * An unknown outcome is an error of its own and never guessed (law 5).
 //! * Commit names the branches that calls reported. It never commits an incomplete list (law 9).
+//!
+//! A public `async fn` only awaits a plain function that returns a box. Otherwise each crate that awaits it would compile
+//! all futures below it again.
 
 mod ask;
 mod claims;
@@ -115,24 +118,33 @@ impl Pactum {
         id: TransactionId,
         branches: impl IntoIterator<Item = Branch>,
     ) -> Result<Standing, OutcomeError> {
-        let branches: Vec<Branch> = branches.into_iter().collect();
-        let until = Instant::now() + self.shared.grace;
-        let ask = Ask {
-            shared: &self.shared,
-            id,
-            deadline: until,
-            give_up: until,
-            undecided_is_answer: true,
-            whom: Whom::Anyone,
-        };
-        match ask.run(|_| query(id, &branches)).await {
-            Asked::Known(outcome) => Ok(outcome.into()),
-            Asked::Refused { refusal, .. } => Err(OutcomeError::Refused { id, refusal }),
-            Asked::GaveUp { problem, .. } | Asked::OwnerGone { problem } => {
-                Err(OutcomeError::NotReached { id, problem })
+        self.ask_outcome(id, branches.into_iter().collect()).await
+    }
+
+    fn ask_outcome(
+        &self,
+        id: TransactionId,
+        branches: Vec<Branch>,
+    ) -> futures::future::BoxFuture<'_, Result<Standing, OutcomeError>> {
+        Box::pin(async move {
+            let until = Instant::now() + self.shared.grace;
+            let ask = Ask {
+                shared: &self.shared,
+                id,
+                deadline: until,
+                give_up: until,
+                undecided_is_answer: true,
+                whom: Whom::Anyone,
+            };
+            match ask.run(|_| query(id, &branches)).await {
+                Asked::Known(outcome) => Ok(outcome.into()),
+                Asked::Refused { refusal, .. } => Err(OutcomeError::Refused { id, refusal }),
+                Asked::GaveUp { problem, .. } | Asked::OwnerGone { problem } => {
+                    Err(OutcomeError::NotReached { id, problem })
+                }
+                Asked::Malformed { problem } => Err(OutcomeError::Malformed { id, problem }),
             }
-            Asked::Malformed { problem } => Err(OutcomeError::Malformed { id, problem }),
-        }
+        })
     }
 
     /// The cluster's name. `None` while no coordinator is connected.
@@ -219,14 +231,20 @@ impl Builder {
     /// # Errors
     /// A setting is invalid, or no coordinator answered within the connect timeout. Nothing is left running.
     pub async fn connect(self) -> Result<Pactum, ConnectError> {
-        let until = Instant::now() + self.connect_timeout;
-        let pactum = self.connect_lazy()?;
-        let shared = &pactum.shared;
-        let up = || shared.pipelines().iter().any(|pipeline| pipeline.is_up()).then_some(());
-        match shared.find(until, up).await {
-            Some(()) => Ok(pactum),
-            None => Err(shared.unreachable().into()),
-        }
+        self.connecting().await
+    }
+
+    fn connecting(self) -> BoxFuture<Result<Pactum, ConnectError>> {
+        Box::pin(async move {
+            let until = Instant::now() + self.connect_timeout;
+            let pactum = self.connect_lazy()?;
+            let shared = &pactum.shared;
+            let up = || shared.pipelines().iter().any(|pipeline| pipeline.is_up()).then_some(());
+            match shared.find(until, up).await {
+                Some(()) => Ok(pactum),
+                None => Err(shared.unreachable().into()),
+            }
+        })
     }
 
     /// Connects in the background and returns at once. Must be called inside a tokio runtime.

@@ -17,6 +17,8 @@ use crate::resource::{PostgresResource, Resource};
 /// How long a shutdown waits for transactions to end.
 const END_WITHIN: Duration = Duration::from_secs(10);
 
+type Attaching<'a> = BoxFuture<'a, Result<(), StartError>>;
+
 /// What runs in this process for its transactions.
 pub(super) struct Local {
     /// The coordinators' addresses.
@@ -78,8 +80,13 @@ impl Pactum {
     /// As of [`attach`](Self::attach), or the name is invalid.
     pub async fn postgres(&self, name: &str, pool: PgPool) -> Result<PostgresResource, StartError> {
         let resource = PostgresResource::new(name, pool)?;
-        self.attach(resource.clone()).await?;
+        self.attach_postgres(resource.clone()).await?;
         Ok(resource)
+    }
+
+    /// Not generic, so that the resource's hooks are compiled in this crate.
+    fn attach_postgres(&self, resource: PostgresResource) -> Attaching<'_> {
+        self.start(resource.name().clone(), self.participant().resource(resource))
     }
 
     /// Adds a MySQL or MariaDB database of this service, like [`postgres`](Self::postgres).
@@ -93,8 +100,13 @@ impl Pactum {
         pool: sqlx::MySqlPool,
     ) -> Result<crate::resource::MysqlResource, StartError> {
         let resource = crate::resource::MysqlResource::new(name, pool)?;
-        self.attach(resource.clone()).await?;
+        self.attach_mysql(resource.clone()).await?;
         Ok(resource)
+    }
+
+    #[cfg(feature = "mysql")]
+    fn attach_mysql(&self, resource: crate::resource::MysqlResource) -> Attaching<'_> {
+        self.start(resource.name().clone(), self.participant().resource(resource))
     }
 
     /// Adds a resource of this service: a [`PostgresResource`] with options, or your own. It takes part in transactions
@@ -103,22 +115,28 @@ impl Pactum {
     /// # Errors
     /// The resource failed its check, or one of this name was added before.
     pub async fn attach(&self, resource: impl Resource) -> Result<(), StartError> {
-        let name = resource.name().clone();
-        {
-            let mut local = self.shared.local();
-            if local.resources.contains(&name) {
-                return Err(StartError::ResourceTwice { resource: name });
+        self.start(resource.name().clone(), self.participant().resource(resource)).await
+    }
+
+    /// Starts the participant of one resource.
+    fn start(&self, name: ResourceName, participant: ParticipantBuilder) -> Attaching<'_> {
+        Box::pin(async move {
+            {
+                let mut local = self.shared.local();
+                if local.resources.contains(&name) {
+                    return Err(StartError::ResourceTwice { resource: name });
+                }
+                local.resources.push(name.clone());
             }
-            local.resources.push(name.clone());
-        }
-        // Also if this future is dropped.
-        let mut claim = Claim { pactum: self, name: Some(name) };
-        let participant = self.participant().resource(resource).start().await?;
-        // If no coordinator answers in time, transactions wait for one.
-        timeout(self.shared.connect_timeout, participant.attached()).await.ok();
-        claim.name = None;
-        self.shared.local().participants.push(participant);
-        Ok(())
+            // Also if this future is dropped.
+            let mut claim = Claim { pactum: self, name: Some(name) };
+            let participant = participant.start().await?;
+            // If no coordinator answers in time, transactions wait for one.
+            timeout(self.shared.connect_timeout, participant.attached()).await.ok();
+            claim.name = None;
+            self.shared.local().participants.push(participant);
+            Ok(())
+        })
     }
 
     /// Settings for a [`Participant`] at the same coordinators. Use this instead of [`attach`](Self::attach) to
@@ -135,37 +153,51 @@ impl Pactum {
     /// # Errors
     /// See [`RecoveryError`]. Recovery goes on, and you can call this again.
     pub async fn recovered(&self, within: Duration) -> Result<(), RecoveryError> {
-        let all: Vec<Recovery> = self.shared.local().participants.iter().map(Participant::recovery).collect();
-        let each: Vec<_> = all.iter().map(|recovery| recovery.wait(within)).collect();
-        try_join_all(each).await.map(drop)
+        self.recovering(within).await
+    }
+
+    fn recovering(&self, within: Duration) -> BoxFuture<'_, Result<(), RecoveryError>> {
+        Box::pin(async move {
+            let all: Vec<Recovery> =
+                self.shared.local().participants.iter().map(Participant::recovery).collect();
+            let each: Vec<_> = all.iter().map(|recovery| recovery.wait(within)).collect();
+            try_join_all(each).await.map(drop)
+        })
     }
 
     /// Stops what runs in this process for `self`: its [resources](Self::attach), and its coordinator if that is
     /// embedded. New transactions of `self` are refused. For up to ten seconds, those that have begun may end first, and
     /// so may branches that a crash has left. Without this call, other processes or the next start finish what is left.
     pub async fn shutdown(self) {
-        // Another clone may be shutting down. Return only when that is done.
-        let _turn = self.shared.shutdown.lock().await;
-        self.shared.running.close();
-        // Without a coordinator nothing can be recovered.
-        let recovering =
-            async { if self.cluster().is_some() { self.recovered(END_WITHIN).await } else { Ok(()) } };
-        if let (_, Err(error)) = tokio::join!(timeout(END_WITHIN, self.shared.running.wait()), recovering) {
-            tracing::warn!(%error, "branches may keep their locks until another process finishes them");
-        }
-        let (coordinator, participants) = {
-            let mut local = self.shared.local();
-            (local.coordinator.take(), mem::take(&mut local.participants))
-        };
-        // The coordinator needs the participants to finish its transactions.
-        if let Some(stop) = coordinator {
-            stop.await;
-        }
-        join_all(participants.into_iter().map(Participant::shutdown)).await;
-        if self.shared.local().dialer.here.is_none() {
-            // Other clones can still commit the work of other services.
-            self.shared.running.reopen();
-        }
+        self.stopping().await;
+    }
+
+    fn stopping(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // Another clone may be shutting down. Return only when that is done.
+            let _turn = self.shared.shutdown.lock().await;
+            self.shared.running.close();
+            // Without a coordinator nothing can be recovered.
+            let recovering =
+                async { if self.cluster().is_some() { self.recovered(END_WITHIN).await } else { Ok(()) } };
+            if let (_, Err(error)) = tokio::join!(timeout(END_WITHIN, self.shared.running.wait()), recovering)
+            {
+                tracing::warn!(%error, "branches may keep their locks until another process finishes them");
+            }
+            let (coordinator, participants) = {
+                let mut local = self.shared.local();
+                (local.coordinator.take(), mem::take(&mut local.participants))
+            };
+            // The coordinator needs the participants to finish its transactions.
+            if let Some(stop) = coordinator {
+                stop.await;
+            }
+            join_all(participants.into_iter().map(Participant::shutdown)).await;
+            if self.shared.local().dialer.here.is_none() {
+                // Other clones can still commit the work of other services.
+                self.shared.running.reopen();
+            }
+        })
     }
 
     /// Keeps the coordinator of this process. `stop` is polled at the [shutdown](Self::shutdown).
