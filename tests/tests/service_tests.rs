@@ -38,7 +38,9 @@ async fn meet_all_faults(books: &[Books], account: &str) {
     }
     let mut expected = OPENING;
     for way in ["connection", "at_commit", "submit"] {
-        FAULTS.into_iter().for_each(|fault| faults.next_commit(fault));
+        for fault in FAULTS {
+            faults.next_commit(fault);
+        }
         assert!(pactum.begin().await.unwrap().commit().await.unwrap().is_committed());
         assert_eq!(faults.unused(), FAULTS.len());
         for fault in FAULTS {
@@ -106,9 +108,8 @@ async fn a_mysql_server_that_is_not_durable_is_accepted_only_for_tests() {
     for kind in MysqlKind::under_test() {
         let settings = [("innodb_flush_log_at_trx_commit", "0"), ("innodb_doublewrite", "OFF")];
         let server = MysqlServer::start_with(kind, &settings).unwrap();
-        let any = sqlx::MySqlPool::connect(&server.url("")).await.unwrap();
-        sqlx::raw_sql("CREATE DATABASE shop; CREATE TABLE shop.orders (id INT)").execute(&any).await.unwrap();
         let pool = sqlx::MySqlPool::connect(&server.url("shop")).await.unwrap();
+        sqlx::query("CREATE TABLE orders (id INT)").execute(&pool).await.unwrap();
         let refused =
             Pactum::embedded("memory:").await.unwrap().mysql("shop", pool.clone()).await.unwrap_err();
         assert!(refused.to_string().contains("innodb_flush_log_at_trx_commit"), "{refused}");
