@@ -215,12 +215,14 @@ impl Context {
         self.change(|enlisted| enlisted.add(branch));
     }
 
-    /// The branches known to have enlisted, in the order of their ids. Empty after a closure that had
-    /// [joined](crate::Pactum::join) the transaction has failed, or after split work was refused: the commit must not
-    /// name this work.
+    /// The branches known to have enlisted, in the order of their ids. Empty if the commit must not name this work: after
+    /// a closure that had [joined](crate::Pactum::join) the transaction has failed, after split work was refused, and in
+    /// a called service while such a closure still runs. So read it for the response after these closures have returned.
     pub fn enlisted(&self) -> Vec<Branch> {
         let enlisted = self.lock();
-        if enlisted.spoilt { Vec::new() } else { enlisted.branches.iter().cloned().collect() }
+        // In the application, commit itself looks for closures that still run.
+        let is_half_done = enlisted.joined > 0 && !self.is_own();
+        if enlisted.spoilt || is_half_done { Vec::new() } else { enlisted.branches.iter().cloned().collect() }
     }
 
     /// Adds a branch that no coordinator was told of. Returns false if commit or abort was called before.

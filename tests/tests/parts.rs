@@ -108,6 +108,30 @@ async fn half_of_a_closure_that_has_joined_is_not_committed() {
     assert_eq!(added(&bank).await, 0);
 }
 
+/// The service has a transport of its own, and reports `Context::enlisted`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn half_of_a_closure_that_still_runs_when_its_service_answers_is_not_committed() {
+    let (_cluster, bank, pactum) = open().await;
+    let (tx, half_done) = (pactum.begin().await.unwrap(), tokio::sync::Notify::new());
+    call(&bank, &tx, 1, true).await;
+    let context = Context::new(tx.id(), tx.time_left());
+    let joined = pactum.join(async |tx| {
+        add(&bank.resource, &tx, 5).await?;
+        half_done.notify_one();
+        std::future::pending::<Result<(), BoxError>>().await
+    });
+    let answer_and_commit = async {
+        half_done.notified().await;
+        context.enlisted().into_iter().for_each(|branch| tx.context().record_enlisted(branch));
+        tx.commit().await.unwrap()
+    };
+    tokio::select! {
+        _ = Box::pin(joined.with(&context)) => unreachable!(),
+        outcome = answer_and_commit => assert!(!outcome.is_committed()),
+    }
+    assert_eq!(added(&bank).await, 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forgotten_part_aborts_the_earlier_work_too() {
     let (_cluster, bank, pactum) = open().await;

@@ -109,7 +109,8 @@ impl Pactum {
     ///
     /// Use it in a function that may be called inside a transaction. There, `Ok` means only that the work is done. It
     /// commits or aborts with the rest. If the closure returns `Err` or is dropped, the whole transaction aborts, even
-    /// if the caller goes on. So it does if it is committed while the closure still runs.
+    /// if the caller goes on. So it does if it is committed, or if this service answers its caller, while the closure
+    /// still runs.
     ///
     /// **A spawned task has no current transaction**, so the closure would commit alone there. Pass it on:
     /// `tokio::spawn(work.with(&tx))`.
