@@ -6,12 +6,13 @@ It kills itself at TRAP: `prepared` (before the vote), `decided` (before the com
 acknowledged).
 """
 
+import asyncio
 import os
 import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import psycopg
@@ -88,6 +89,7 @@ if kind == "flask":
 else:
     import uvicorn
     from fastapi import BackgroundTasks, Depends, FastAPI
+    from fastapi.responses import StreamingResponse
 
     api = FastAPI(on_startup=[ready])
     if kind == "fastapi-with-middleware":
@@ -127,6 +129,44 @@ else:
     @api.post("/empty/{key}", status_code=204)
     def work_without_a_body(key: str, connection: psycopg.Connection[Any] = Depends(connected)) -> None:  # noqa: B008
         add(connection, key)
+
+    async def joined() -> AsyncIterator[None]:
+        """Ends after the response."""
+        async with pactum.transaction(join=True):
+            yield
+            await asyncio.sleep(0.2)
+
+    @api.post("/joined/{key}", dependencies=[Depends(joined)])
+    async def work_in_a_joined_dependency(key: str) -> str:
+        return await work_async(key)
+
+    @api.post("/streamed/{key}", dependencies=[Depends(joined)])
+    async def stream_in_a_joined_dependency(key: str) -> StreamingResponse:
+        return StreamingResponse(iter(await work_async(key)))
+
+    tasks: set[asyncio.Task[None]] = set()
+
+    @api.post("/half/{key}")
+    async def answer_while_a_joined_block_runs(key: str) -> str:
+        half_done = asyncio.Event()
+
+        async def block() -> None:
+            async with pactum.transaction(join=True):
+                await work_async(key)
+                half_done.set()
+                await answered.wait()
+                raise KeyError(key)
+
+        tasks.add(asyncio.create_task(block()))
+        await half_done.wait()
+        return "done"
+
+    answered = asyncio.Event()
+
+    @api.get("/fail")
+    async def let_the_joined_block_fail() -> None:
+        answered.set()
+        await asyncio.wait(tasks)
 
     @api.post("/after/{key}")
     def fail_after_its_block(key: str) -> str:

@@ -319,6 +319,50 @@ def test_half_of_a_joined_block_is_not_committed(shop: Shop, orders: Database) -
     assert orders.keys() == []
 
 
+@pytest.mark.parametrize("further", [False, True])
+def test_half_of_a_joined_block_of_a_service_is_not_committed(further: bool, shop: Shop, orders: Database) -> None:
+    """The block still runs when the service answers. Its work is in that service, or in one that it called."""
+    with pytest.raises(pactum.Aborted), pactum.transaction() as tx, call(tx) as called:
+        token = pactum._context.active.set(called)
+        pactum.transaction(join=True).__enter__()
+        pactum._context.active.reset(token)
+        with (
+            call(called) if further else contextlib.nullcontext(called) as working,
+            shop.orders.begin(working) as order,
+        ):
+            add(order, "a")
+    agree(orders, orders, [])
+
+
+def test_a_connection_with_autocommit_cannot_be_used_too_late(coordinator: Coordinator, orders: Database) -> None:
+    late = "insert into ledger values ('late', '0', 0)"
+    with ConnectionPool(orders.url, min_size=1, max_size=1, open=True, kwargs={"autocommit": True}) as pool:
+        database = pactum.Postgres("orders", orders.url, pool=pool)
+        with pactum.connect(coordinator.url, databases=[database]):
+            for key in "ab":
+                with pactum.transaction(), database.begin() as order:
+                    add(order, key)
+                    cursor = order.execute("select pg_backend_pid()")
+                with pool.connection() as next_user:
+                    assert next_user.execute("select pg_backend_pid()").fetchone() == cursor.fetchone()
+                    for stale in (order, cursor, psycopg.Cursor(order)):
+                        with pytest.raises(psycopg.OperationalError, match="closed"):
+                            stale.execute(late)
+
+    async def run() -> None:
+        async with AsyncConnectionPool(orders.url, min_size=1, open=False, kwargs={"autocommit": True}) as pool:
+            database = pactum.Postgres("orders", orders.url, pool=pool)
+            async with pactum.connect(coordinator.url, databases=[database]):
+                async with pactum.transaction(), database.begin() as order:
+                    await order.execute("insert into ledger values ('c', '0', 0)")
+                async with pool.connection():
+                    with pytest.raises(psycopg.OperationalError, match="closed"):
+                        await order.execute(late)
+
+    asyncio.run(run())
+    assert orders.keys() == ["a", "b", "c"]
+
+
 def test_a_connection_that_is_used_too_late_commits_nothing(coordinator: Coordinator, orders: Database) -> None:
     with ConnectionPool(orders.url, min_size=1, max_size=1, open=True) as pool:
         database = pactum.Postgres("orders", orders.url, pool=pool)

@@ -85,10 +85,14 @@ def test_the_response_waits_for_a_dependency(kind: str, coordinator: Coordinator
         Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service,
         pactum.carry(httpx.Client(timeout=PATIENCE)) as client,
     ):
-        for path in ("dependency", "empty"):
+        for path in ("dependency", "empty", "joined", "streamed"):
             with pactum.transaction():
                 client.post(f"http://{service.address}/{path}/{path}").raise_for_status()
-        agree(stock, stock, ["dependency", "empty"])
+        # It does not wait for a task. That one fails after the response, and before the commit.
+        with pytest.raises(pactum.Aborted), pactum.transaction():
+            client.post(f"http://{service.address}/half/half").raise_for_status()
+            httpx.get(f"http://{service.address}/fail", timeout=PATIENCE).raise_for_status()
+        agree(stock, stock, ["dependency", "empty", "joined", "streamed"])
 
 
 @pytest.mark.usefixtures("application")

@@ -157,7 +157,7 @@ class BranchWork:
         work = self._work
         work.ensure_open()
         assert work.session is not None
-        return work.session.connection
+        return work.session.for_blocks()
 
     def _end(self, error: BaseException | None) -> None:
         assert self._turn is not None

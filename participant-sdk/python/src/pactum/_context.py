@@ -164,7 +164,10 @@ class Context:
         """The value of ``pactum-enlisted`` for the response to the call that brought this context, if it needs one."""
         with self._lock:
             # Without a branch here that votes no, only this makes every caller abort.
-            if self._broken or (self._failure is not None and not any(work.is_enlisted for work in self._work)):
+            has_failed = self._failure is not None and not any(work.is_enlisted for work in self._work)
+            # A branch here would vote no if the joined block is still open then.
+            is_half_done = self._joined and (self._branches or self._unanswered) and not self._enlisted_work
+            if self._broken or has_failed or is_half_done:
                 return "too-many"
             entries = [
                 f"{branch.id:016x}:{branch.resource}:{branch.instance.hex()}:{int(branch.marker)}"

@@ -106,6 +106,9 @@ class AsgiMiddleware:
             raise
         finally:
             active.reset(token)
+        if context._joined:
+            # It runs in a task of its own. If it fails after the response, that could not abort the transaction.
+            context._request_failed(Failure("the request ended before a block that had joined its transaction"))
         await response.flush()
 
 
@@ -140,7 +143,7 @@ class _Response:
         if message.get("body") and any(held.get("body") for held in self._held):
             await self.flush()
         self._held.append(message)
-        if not (self._context._open and self._context._answered):
+        if not ((self._context._open or self._context._joined) and self._context._answered):
             await self.flush()
 
     async def flush(self) -> None:

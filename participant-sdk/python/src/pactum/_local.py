@@ -166,7 +166,7 @@ class LocalWork:
         self._use(session)
 
     def _use(self, session: Session) -> None:
-        session.guard = Guard(session.connection, self)
+        session.guard = Guard(session.for_blocks(), self)
         self.session = session
 
     def check(self) -> None:
@@ -223,7 +223,8 @@ class LocalWork:
     def take(self) -> Session | Failure:
         """Takes the connection, to prepare the work. If it cannot be prepared, returns why. It then never commits."""
         with self._lock:
-            if self.failure is None and not self._inside and self.session is not None:
+            is_done = not self._inside and not any(user._joined for user in self._users)
+            if self.failure is None and is_done and self.session is not None:
                 self.failure = Failure("commit was requested")
                 session, self.session = self.session, None
                 return session

@@ -6,6 +6,7 @@ A participant works in threads. If the connection belongs to an event loop, its 
 from __future__ import annotations
 
 import asyncio
+import copy
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine
@@ -14,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import psycopg
-from psycopg import sql
+from psycopg import pq, sql
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
@@ -97,6 +98,8 @@ class Session(ABC):
     connection: Connection
     #: The event loop that the connection belongs to.
     loop: asyncio.AbstractEventLoop | None = None
+    #: What the blocks get in its place, if that is another object.
+    _stand_in: Connection | None = None
     guard: Guard | None = None
     _found: Found | None = None
     #: Whether the session is as it was before its branch. `None` until that was asked.
@@ -104,6 +107,16 @@ class Session(ABC):
 
     def __init__(self, *, pooled: bool) -> None:
         self.pooled = pooled
+
+    def for_blocks(self) -> Connection:
+        """The connection as the service gets it. This method does not block.
+
+        With autocommit, a statement that comes after the transaction would commit at once. So the service gets a second
+        object for the same connection, which is closed when the first goes back to its pool.
+        """
+        if self._stand_in is None and self.pooled and self.connection.autocommit:
+            self._stand_in = copy.copy(self.connection)
+        return self._stand_in or self.connection
 
     def refuse_stray_work(self, seconds: float) -> None:
         """Raises if the connection of an earlier branch was used after it went back to its pool."""
@@ -156,6 +169,8 @@ class Session(ABC):
 
     def release(self, *, close: bool = False) -> None:
         """Rolls back what is open. Returns the connection to its pool, closed unless it is as it was before."""
+        if self._stand_in is not None:
+            self._stand_in.pgconn = _closed()
         if self.guard is not None:
             self.guard.remove()
         try:
@@ -199,6 +214,13 @@ class Session(ABC):
 
     @abstractmethod
     def _put_back(self) -> None: ...
+
+
+def _closed() -> pq.abc.PGconn:
+    """A closed connection of libpq. Its address is malformed, so nothing is contacted."""
+    closed = pq.PGconn.connect_start(b"closed")
+    closed.finish()
+    return closed
 
 
 def _begin_statement(connection: Connection) -> LiteralString:
