@@ -9,26 +9,31 @@
 //! * Every repetition of a commit sends the same gid and the same branches. `ask.rs` says why that is enough.
 //! * An unknown outcome is an error of its own and never guessed (law 5).
 //! * Commit names the branches that calls reported. It never commits an incomplete list (law 9).
+//!
+//! A public `async fn` only awaits a plain function that returns a box. Otherwise each crate that awaits it would compile
+//! all futures below it again.
 
 mod ask;
 mod claims;
+mod closure;
 mod connector;
 mod details;
 pub(crate) mod endpoint;
 mod gid;
 pub(crate) mod here;
+mod injection;
 mod local;
 mod members;
 mod outcome;
 mod pipeline;
-mod run;
+mod runs;
 mod submit;
 mod transaction;
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use pactum_core::id::{Branch, Cluster, Gid, TransactionId};
@@ -52,6 +57,7 @@ pub use self::submit::Submit;
 pub use self::transaction::{Abort, Begin, BoxFuture, Commit, Transaction};
 use crate::error::{BeginError, ConnectError, InvalidInput, OutcomeError, Unreachable};
 use crate::members::Dialer;
+use crate::testing::faults::Faults;
 
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const GRACE_DEFAULT: Duration = Duration::from_secs(10);
@@ -112,24 +118,33 @@ impl Pactum {
         id: TransactionId,
         branches: impl IntoIterator<Item = Branch>,
     ) -> Result<Standing, OutcomeError> {
-        let branches: Vec<Branch> = branches.into_iter().collect();
-        let until = Instant::now() + self.shared.grace;
-        let ask = Ask {
-            shared: &self.shared,
-            id,
-            deadline: until,
-            give_up: until,
-            undecided_is_answer: true,
-            whom: Whom::Anyone,
-        };
-        match ask.run(|_| query(id, &branches)).await {
-            Asked::Known(outcome) => Ok(outcome.into()),
-            Asked::Refused { refusal, .. } => Err(OutcomeError::Refused { id, refusal }),
-            Asked::GaveUp { problem, .. } | Asked::OwnerGone { problem } => {
-                Err(OutcomeError::NotReached { id, problem })
+        self.ask_outcome(id, branches.into_iter().collect()).await
+    }
+
+    fn ask_outcome(
+        &self,
+        id: TransactionId,
+        branches: Vec<Branch>,
+    ) -> futures::future::BoxFuture<'_, Result<Standing, OutcomeError>> {
+        Box::pin(async move {
+            let until = Instant::now() + self.shared.grace;
+            let ask = Ask {
+                shared: &self.shared,
+                id,
+                deadline: until,
+                give_up: until,
+                undecided_is_answer: true,
+                whom: Whom::Anyone,
+            };
+            match ask.run(|_| query(id, &branches)).await {
+                Asked::Known(outcome) => Ok(outcome.into()),
+                Asked::Refused { refusal, .. } => Err(OutcomeError::Refused { id, refusal }),
+                Asked::GaveUp { problem, .. } | Asked::OwnerGone { problem } => {
+                    Err(OutcomeError::NotReached { id, problem })
+                }
+                Asked::Malformed { problem } => Err(OutcomeError::Malformed { id, problem }),
             }
-            Asked::Malformed { problem } => Err(OutcomeError::Malformed { id, problem }),
-        }
+        })
     }
 
     /// The cluster's name. `None` while no coordinator is connected.
@@ -216,14 +231,20 @@ impl Builder {
     /// # Errors
     /// A setting is invalid, or no coordinator answered within the connect timeout. Nothing is left running.
     pub async fn connect(self) -> Result<Pactum, ConnectError> {
-        let until = Instant::now() + self.connect_timeout;
-        let pactum = self.connect_lazy()?;
-        let shared = &pactum.shared;
-        let up = || shared.pipelines().iter().any(|pipeline| pipeline.is_up()).then_some(());
-        match shared.find(until, up).await {
-            Some(()) => Ok(pactum),
-            None => Err(shared.unreachable().into()),
-        }
+        self.connecting().await
+    }
+
+    fn connecting(self) -> BoxFuture<Result<Pactum, ConnectError>> {
+        Box::pin(async move {
+            let until = Instant::now() + self.connect_timeout;
+            let pactum = self.connect_lazy()?;
+            let shared = &pactum.shared;
+            let up = || shared.pipelines().iter().any(|pipeline| pipeline.is_up()).then_some(());
+            match shared.find(until, up).await {
+                Some(()) => Ok(pactum),
+                None => Err(shared.unreachable().into()),
+            }
+        })
     }
 
     /// Connects in the background and returns at once. Must be called inside a tokio runtime.
@@ -264,6 +285,7 @@ impl Builder {
             local: Mutex::new(local),
             running: TaskTracker::new(),
             warned_of_nesting: AtomicBool::new(false),
+            faults: OnceLock::new(),
             shutdown: AssertUnwindSafe(tokio::sync::Mutex::default()),
         });
         if follows {
@@ -286,6 +308,8 @@ pub(crate) struct Shared {
     /// Transactions that have not ended. It is closed when no new ones may begin.
     running: TaskTracker,
     warned_of_nesting: AtomicBool,
+    /// Set only in a Pactum for tests.
+    faults: OnceLock<Faults>,
     /// Held during a shutdown.
     shutdown: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
