@@ -14,20 +14,42 @@ fn both_databases_are_changed() {
     assert_eq!(text(&output.stdout), "orders: 1\nlamps in stock: 9\n");
 }
 
-/// The program on the page about MySQL and MariaDB runs as it stands: only the addresses differ.
-#[test]
-fn a_database_in_mariadb_is_changed_together_with_one_in_postgresql() {
-    let output = Command::new(env!("CARGO_BIN_EXE_shop_mariadb")).output().unwrap();
+/// A program of the manual runs as it stands: only the addresses differ. `page` is the text from its section on.
+fn runs_as_on_its_page(program: &str, source: &str, page: &str) {
+    let output = Command::new(program).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(output.status.success(), "{}", text(&output.stderr));
     assert_eq!(text(&output.stdout), "orders: 1\nlamps in stock: 9\n");
 
     // Without layout, which differs.
     let plain = |text: &str| text.split_whitespace().collect::<String>();
-    let page = include_str!("../../docs/mysql.md");
     let program = page.split("```").nth(1).unwrap();
     let work = plain(program.split_once("let pactum").unwrap().1.rsplit_once("Ok(())").unwrap().0);
-    assert!(plain(include_str!("../src/shop/mariadb.rs")).contains(&work), "the page has another program");
+    assert!(plain(source).contains(&work), "the page has another program");
+}
+
+#[test]
+fn a_database_in_mariadb_is_changed_together_with_one_in_postgresql() {
+    let (source, page) = (include_str!("../src/shop/mariadb.rs"), include_str!("../../docs/mysql.md"));
+    runs_as_on_its_page(env!("CARGO_BIN_EXE_shop_mariadb"), source, page);
+}
+
+macro_rules! with_driver {
+    ($($test:ident: $feature:literal, $title:literal;)*) => {$(
+        #[cfg(feature = $feature)]
+        #[test]
+        fn $test() {
+            let source = include_str!(concat!("../src/shop/with_", stringify!($test), ".rs"));
+            let page = include_str!("../../docs/drivers.md").split_once(concat!("\n## ", $title)).unwrap().1;
+            runs_as_on_its_page(env!(concat!("CARGO_BIN_EXE_shop_", stringify!($test))), source, page);
+        }
+    )*};
+}
+
+with_driver! {
+    tokio_postgres: "tokio-postgres", "tokio-postgres";
+    sea_orm: "sea-orm", "SeaORM";
+    diesel: "diesel", "diesel-async";
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod claims;
 mod closure;
 mod connector;
 mod details;
+mod drivers;
 pub(crate) mod endpoint;
 mod gid;
 pub(crate) mod here;

@@ -11,6 +11,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
+use crate::resource::SqlError;
 use pactum_core::id::{Branch, TransactionId};
 use pactum_core::vote::AbortReason;
 use pactum_proto::error::ErrorCode;
@@ -322,6 +323,22 @@ impl TransactionError {
             Self::Failed(_) | Self::Aborted { .. } | Self::Begin(_) => Certainty::DidNotHappen,
             Self::Commit(error) => error.certainty(),
             Self::Heuristic { .. } => Certainty::MayHaveHappened,
+        }
+    }
+
+    /// The error of PostgreSQL that has ended the transaction, with its SQLSTATE and constraint: that of a statement of
+    /// `at_commit`, of a deferred constraint, or the one that the closure has returned.
+    ///
+    /// ```
+    /// fn is_sold_out(error: &pactum::TransactionError) -> bool {
+    ///     error.sql_error().is_some_and(|error| error.constraint() == Some("items_pieces_check"))
+    /// }
+    /// ```
+    pub fn sql_error(&self) -> Option<SqlError> {
+        match self {
+            Self::Failed(error) => SqlError::find(&**error),
+            Self::Aborted { reason, .. } => SqlError::of(reason),
+            Self::Begin(_) | Self::Commit(_) | Self::Heuristic { .. } => None,
         }
     }
 }

@@ -174,7 +174,9 @@ pub use crate::error::{
     TransactionError,
 };
 pub use crate::participant::Participant;
-pub use crate::resource::{Lease, LeaseError, PostgresBranch, PostgresResource, Resource, Statement};
+pub use crate::resource::{
+    Lease, LeaseError, PostgresBranch, PostgresResource, Resource, SqlError, Statement,
+};
 #[cfg(feature = "mysql")]
 pub use crate::resource::{MysqlBranch, MysqlResource};
 pub use pactum_core::id::{

@@ -1,7 +1,7 @@
 //! Help for tests of your service, and of your own [`Resource`].
 //!
 //! # A service
-//! `start` (with the feature `embedded`) returns a [`Pactum`](crate::Pactum) that accepts throw-away databases, and
+//! `start` (with the feature `embedded-lean`) returns a [`Pactum`](crate::Pactum) that accepts throw-away databases, and
 //! [`Faults`] that make its next commit abort or end unknown.
 //!
 //! # A resource
@@ -18,7 +18,7 @@
 
 mod contract;
 pub(crate) mod faults;
-#[cfg(feature = "embedded")]
+#[cfg(feature = "embedded-lean")]
 mod service;
 pub(crate) mod throwaway;
 
@@ -31,7 +31,7 @@ use uuid::Uuid;
 
 pub use self::contract::{ContractBroken, contract};
 pub use self::faults::{Fault, Faults};
-#[cfg(feature = "embedded")]
+#[cfg(feature = "embedded-lean")]
 pub use self::service::start;
 use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};
 #[cfg(feature = "mysql")]

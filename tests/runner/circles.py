@@ -1,7 +1,8 @@
 """Checks that no crate has a large circle of files that need each other.
 
 A file needs another if it names one of its items, in a `use` or by a path. A re-export counts as the file that defines
-the item. Tests inside a source file do not count. With a crate's folder as argument, this prints its circles.
+the item. A visibility, and tests inside a source file, do not count. With a crate's folder as argument, this
+prints its circles.
 """
 
 import re
@@ -15,7 +16,7 @@ FILES_MAX = 10
 Module = tuple[str, ...]
 Graph = dict[Module, set[Module]]
 
-_NOT_CODE = re.compile(r"""//[^\n]*|r(#+)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
+_NOT_CODE = re.compile(r"""//[^\n]*|pub\(in [\w:]+\)|r(#+)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 _USE = re.compile(r"\buse ([^;<]+);")
 _PATH = re.compile(r"(?<![\w:])\w+(?:::\w+)+")
 

@@ -40,7 +40,9 @@ LAYERS = {
         f"{LARGE} cargo test --locked --release -p pactum-simulation --test full_stack {ALOUD}",
     ),
     "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::"),
-    "ways": Layer("every cut on every way of taking part", f"{LARGE} {TEST} system ways:: -- --test-threads 7"),
+    "ways": Layer(
+        "every cut on every way of taking part", f"{LARGE} {TEST} system ways:: -- --include-ignored --test-threads 10"
+    ),
     "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json"),
     "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),

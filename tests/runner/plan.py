@@ -68,6 +68,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_sdk", [*mypy, "src"], directory=Path("participant-sdk/python")),
         Job("lints/mypy_runner", [*mypy, "--exclude", "test_", "."], directory=Path("tests/runner")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),
+        Job("lints/circles", [*interpreter, "tests/runner/circles.py"]),
         Job("lints/shipped", [*interpreter, "tests/runner/shipped.py"]),
         Job("lints/clippy", ["cargo", "clippy", *EVERYTHING, "--all-targets", "--", "-D", "warnings"]),
         Job("lints/rustdoc", ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", *EVERYTHING, "--no-deps"]),

@@ -7,6 +7,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import circles
 import counters
 import full
 import jobs
@@ -76,6 +77,15 @@ class Runner(unittest.TestCase):
         self.assertEqual([problem.split()[0] for problem in references.unlisted(Path())], ["tests/lost.rs"])
         Path("page.md").write_text("[`here`][a] [`gone`][a] [`here`][b]\n\n[a]: tests/used.rs\n")
         self.assertEqual(len(list(references.missing(Path("page.md")))), 2)
+
+    def test_a_circle_is_found_through_re_exports_and_paths_but_not_through_tests(self):
+        sources = {
+            (): "mod a; mod b; mod c; pub use self::b::B;",
+            ("a",): "use crate::{B as Other};",
+            ("b",): "pub struct B; fn f() { super::a::g() } // crate::c::h",
+            ("c",): "use crate::a; #[cfg(test)] mod tests { use crate::B; }",
+        }
+        self.assertEqual(circles.circles(circles.graph(sources)), [[("a",), ("b",)]])
 
     def test_a_shipped_crate_that_needs_the_folder_of_tests_fails(self):
         def problems(folder, publish, kind):

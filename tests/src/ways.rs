@@ -15,8 +15,10 @@ mod cuts;
 mod databases;
 pub mod driver;
 mod events;
+mod pools;
 mod program;
 mod random;
+mod session;
 mod situations;
 mod tap;
 mod value;
@@ -49,10 +51,16 @@ pub enum Way {
     Http,
     /// The Python SDK.
     Python,
+    /// tokio-postgres with deadpool.
+    TokioPostgres,
+    /// SeaORM.
+    SeaOrm,
+    /// diesel-async with deadpool.
+    Diesel,
 }
 
 impl Way {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 10] = [
         Self::Connection,
         Self::AtCommit,
         Self::Embedded,
@@ -60,6 +68,9 @@ impl Way {
         Self::Majority,
         Self::Http,
         Self::Python,
+        Self::TokioPostgres,
+        Self::SeaOrm,
+        Self::Diesel,
     ];
 
     fn title(self) -> &'static str {
@@ -71,6 +82,9 @@ impl Way {
             Self::Majority => "majority log",
             Self::Http => "HTTP",
             Self::Python => "Python",
+            Self::TokioPostgres => "tokio-postgres",
+            Self::SeaOrm => "SeaORM",
+            Self::Diesel => "Diesel",
         }
     }
 
@@ -97,7 +111,10 @@ impl Way {
             | Self::MariaDb
             | Self::Majority
             | Self::Http
-            | Self::Python => None,
+            | Self::Python
+            | Self::TokioPostgres
+            | Self::SeaOrm
+            | Self::Diesel => None,
         }
     }
 }

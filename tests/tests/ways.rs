@@ -3,7 +3,7 @@
 use pactum_tests::ways::{self, Way};
 
 macro_rules! suite {
-    ($($name:ident: $way:ident),*) => {$(
+    ($($name:ident: $way:ident $(#[$slow:meta])?),*) => {$(
         mod $name {
             use super::{Way, ways};
 
@@ -13,11 +13,13 @@ macro_rules! suite {
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$slow])?
             async fn random_programs() {
                 Box::pin(ways::random_programs(Way::$way)).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$slow])?
             async fn cuts() {
                 Box::pin(ways::cuts(Way::$way)).await;
             }
@@ -27,7 +29,8 @@ macro_rules! suite {
 
 suite!(
     connection: Connection, at_commit: AtCommit, embedded: Embedded, mariadb: MariaDb, majority: Majority, http: Http,
-    python: Python
+    python: Python, tokio_postgres: TokioPostgres,
+    sea_orm: SeaOrm #[ignore = "tests/full ways"], diesel: Diesel #[ignore = "tests/full ways"]
 );
 
 #[test]

@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection, PgConnection, Row as _};
 
@@ -43,14 +44,36 @@ pub async fn shares_sessions<C: Connection>(
     ask: AskSession<C>,
 ) -> Result<bool, sqlx::Error> {
     let options = options.clone().disable_statement_logging();
-    tokio::time::timeout(LOOK_TIME_MAX, compare(&options, ask)).await.unwrap_or(Ok(false))
+    // They hold nothing, so errors while closing do not matter.
+    let close = |connection: C| connection.close().map(drop);
+    shares_sessions_of(|| options.connect(), ask, close).await
 }
 
-async fn compare<C: Connection>(options: &C::Options, ask: AskSession<C>) -> Result<bool, sqlx::Error> {
-    let mut one = options.connect().await?;
+/// The same for connections that are made and closed by these functions.
+///
+/// # Errors
+/// The first connection or a statement failed.
+pub async fn shares_sessions_of<
+    C,
+    Made: Future<Output = Result<C, sqlx::Error>>,
+    Closed: Future<Output = ()>,
+>(
+    connect: impl Fn() -> Made,
+    ask: AskSession<C>,
+    close: impl Fn(C) -> Closed,
+) -> Result<bool, sqlx::Error> {
+    tokio::time::timeout(LOOK_TIME_MAX, compare(connect, ask, close)).await.unwrap_or(Ok(false))
+}
+
+async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Future<Output = ()>>(
+    connect: impl Fn() -> Made,
+    ask: AskSession<C>,
+    close: impl Fn(C) -> Closed,
+) -> Result<bool, sqlx::Error> {
+    let mut one = connect().await?;
     let session = ask(&mut one, "").await?;
     // The server may have no connection left. A later connection will report that.
-    let Ok(mut other) = options.connect().await else { return Ok(false) };
+    let Ok(mut other) = connect().await else { return Ok(false) };
     // Without a transaction first, since a pooler in statement mode refuses them.
     let mut shares = ask(&mut other, "").await? == session;
     for _ in 0..ROUNDS {
@@ -60,7 +83,6 @@ async fn compare<C: Connection>(options: &C::Options, ask: AskSession<C>) -> Res
         shares = ask(&mut other, "BEGIN; ").await? == session || ask(&mut one, "").await? != session;
         ask(&mut other, "ROLLBACK; ").await?;
     }
-    // They hold nothing, so errors while closing do not matter.
-    drop(futures::future::join(one.close(), other.close()).await);
+    futures::future::join(close(one), close(other)).await;
     Ok(shares)
 }

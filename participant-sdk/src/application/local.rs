@@ -207,7 +207,7 @@ impl Pactum {
     }
 
     /// Makes a new embedded Pactum one for tests.
-    #[cfg(feature = "embedded")]
+    #[cfg(feature = "embedded-lean")]
     pub(crate) fn use_for_tests(&self, faults: crate::testing::faults::Faults) {
         if let Some(here) = &mut self.shared.local().dialer.here {
             here.for_tests = true;

@@ -10,7 +10,7 @@ use pactum_core::participant::BranchKey;
 use tokio::time::{sleep, timeout};
 
 use super::Enlister;
-use crate::session::hooks::DynResource;
+use crate::resource::DynResource;
 use crate::session::{Shared, scan};
 
 /// The pause between two lists of prepared branches.

@@ -19,7 +19,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pactum_core::id::{BranchId, PreparedName, ResourceName};
+use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 /// The branches that were begun at one resource. `L` is an open local transaction.
@@ -31,6 +31,13 @@ struct Entry<L> {
     work: Work<L>,
     /// Whether later work of its transaction would expect to see its changes.
     is_shared_writer: bool,
+}
+
+impl<L> Entry<L> {
+    fn writes(&self) -> bool {
+        self.is_shared_writer
+            && matches!(self.work, Work::Finished(_) | Work::Unfinished(Unfinished::InProgress))
+    }
 }
 
 /// How far the service is with a branch.
@@ -116,10 +123,12 @@ impl<L> BegunBranches<L> {
 
     /// Whether this branch misses changes of its own transaction, because another branch has them.
     pub(crate) fn overlaps(&self, name: &PreparedName) -> bool {
-        self.lock().range(siblings(name)).any(|(other, entry)| {
-            let has_work = matches!(entry.work, Work::Finished(_) | Work::Unfinished(Unfinished::InProgress));
-            other != name && entry.is_shared_writer && has_work
-        })
+        self.lock().range(siblings(name)).any(|(other, entry)| other != name && entry.writes())
+    }
+
+    /// Whether the transaction has a branch here whose changes its later work would expect to see.
+    pub(crate) fn has_writer(&self, id: TransactionId) -> bool {
+        self.lock().iter().any(|(name, entry)| name.id == id && entry.writes())
     }
 
     /// Drops finished work that was not asked to vote. The branch then votes no.

@@ -13,7 +13,9 @@ use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begun::InProgress;
 use super::database::{Database, Finished, Local as _};
-use super::{BeginOptions, BranchContext, BranchError};
+use super::errors::BranchError;
+use super::hooks::BranchContext;
+use super::options::BeginOptions;
 use crate::context::Context;
 use crate::error::Refusal;
 use crate::participant::{EnlistError, Enlister};
@@ -138,6 +140,13 @@ impl<D: Database> Branch<D> {
         match undone {
             Ok(()) => work.keep(),
             Err(reason) => drop(work.fail(reason).await),
+        }
+    }
+
+    /// Enlists the work at once. It is checked at its vote.
+    pub(super) fn keep(mut self) {
+        if let Some(work) = self.work.take() {
+            work.keep();
         }
     }
 

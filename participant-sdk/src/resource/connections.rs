@@ -22,8 +22,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{timeout, timeout_at};
 
 use super::ending::Failed;
-use super::pool::IDLE_ANSWER_TIME_MAX;
-use super::{HookError, unsettled};
+use super::errors::unsettled;
+use super::hooks::HookError;
+use super::pool::{IDLE_ANSWER_TIME_MAX, Source};
 
 /// A connection that was idle for at most this long is used without a test, which would cost each branch a
 /// round trip.
@@ -48,8 +49,8 @@ pub(super) const LOOKING_CONNECTIONS_MAX: u32 = 2;
 
 /// The default number of connections for ending branches: half of the service's pool. A branch uses a
 /// connection of the pool for its whole work, but one of ours only for a single statement.
-pub(super) fn connections_for<D: Database>(pool: &Pool<D>) -> u32 {
-    (pool.options().get_max_connections() / 2).clamp(ENDING_DEFAULT_MIN, ENDING_DEFAULT_MAX)
+pub(super) fn connections_for(pool: &(impl Source + ?Sized)) -> u32 {
+    (pool.status().max / 2).clamp(ENDING_DEFAULT_MIN, ENDING_DEFAULT_MAX)
 }
 
 /// What connections are for, and how they are set up.

@@ -15,8 +15,10 @@ use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begun::{BegunBranches, Unfinished, Work};
+use super::errors::BranchError;
+use super::hooks::BranchContext;
 use super::operation::{self, Handler};
-use super::{BeginOptions, BranchContext, BranchError};
+use super::options::BeginOptions;
 use crate::participant::Enlister;
 
 /// One database, with what this process knows of its branches.

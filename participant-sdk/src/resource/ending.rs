@@ -20,7 +20,8 @@ use pactum_core::id::PreparedName;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
 
-use super::{BranchContext, BranchPresence, HookError};
+use super::examine::BranchPresence;
+use super::hooks::{BranchContext, HookError};
 
 /// A database that ends prepared branches by their names.
 pub(super) trait Phase2: Send + Sync {

@@ -5,9 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use pactum_core::vote::{AbortKind, AbortReason};
-use sqlx::error::DatabaseError;
 
-use super::{HookError, postgres};
+use super::hooks::HookError;
+use super::postgres::driver::SqlError;
+use super::postgres::sql as postgres;
 use crate::participant::EnlistError;
 
 /// A branch could not be begun or enlisted. It has no effect.
@@ -70,12 +71,15 @@ struct Conflict;
 
 /// Whether this source of an error is a lock timeout, a deadlock or a serialization failure.
 pub(crate) fn is_conflict(source: &(dyn Error + 'static)) -> bool {
-    let Some(error) = source.downcast_ref::<Box<dyn DatabaseError>>() else { return source.is::<Conflict>() };
     #[cfg(feature = "mysql")]
-    if super::mysql::is_conflict(&**error) {
+    if source
+        .downcast_ref::<Box<dyn sqlx::error::DatabaseError>>()
+        .is_some_and(|error| super::mysql::is_conflict(&**error))
+    {
         return true;
     }
-    postgres::is_conflict(&**error)
+    source.is::<Conflict>()
+        || SqlError::find(source).is_some_and(|error| error.sqlstate().is_some_and(postgres::is_conflict))
 }
 
 /// The database's error message with its code, or another error's text.

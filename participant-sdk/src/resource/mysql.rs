@@ -37,6 +37,7 @@ mod checks;
 mod examine;
 mod finish;
 mod holders;
+mod hooks;
 mod marker;
 mod names;
 mod pooler;
@@ -44,168 +45,35 @@ mod prepare;
 mod server;
 mod sessions;
 mod sql;
+mod state;
 mod waits;
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
-use pactum_core::coordinator::{Operation, RegisterAnswer};
-use pactum_core::id::{Cluster, Gid, NameError, PreparedName, ResourceName};
-use pactum_core::outcome::BranchOutcome;
-use pactum_core::vote::{AbortReason, Evidence};
-use sqlx::{Connection as _, MySqlConnection, MySqlPool};
+use pactum_core::id::{Gid, NameError, ResourceName};
+use sqlx::{MySqlConnection, MySqlPool};
 use tokio::sync::Semaphore;
 
-use self::begin::LocalTransaction;
 pub use self::branch::MysqlBranch;
 use self::holders::Telling;
 use self::marker::Anchor;
 use self::prepare::HeldBranches;
-use self::server::{Connections, Control, Purpose, Server};
 pub(super) use self::sql::{abort_reason, is_conflict, message, number};
-use self::waits::OwnSessions;
-use super::begun::BegunBranches;
-use super::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
-use super::database::{self, Database, Local as _, Ready, give_up, nothing_open, ready};
-use super::limits::bounded;
-use super::register::Register as _;
-use super::waits::Cancelling;
-use super::{
-    BeginOptions, BranchContext, BranchError, BranchFinding, BranchPresence, BranchQuestion, HookError,
-    LockWait, OperationFuture, Prepared, PreparedBranch, PreparedFindings, Registration, Resource, ending,
-    operation, register,
-};
-use crate::participant::Enlister;
+use self::state::Inner;
+use super::connections::connections_for;
+use super::erased::DynResource;
+use super::examine::BranchFinding;
+use super::hooks::HookError;
+use super::operation::OperationFuture;
+use super::register;
 use crate::testing::throwaway::Throwaway;
 
 /// A MySQL or MariaDB database as a resource. Cheap to clone; all clones are the same resource.
 #[derive(Clone)]
 pub struct MysqlResource {
     inner: Arc<Inner>,
-}
-
-type Open = database::Open<Inner>;
-type Finished = database::Finished<Inner>;
-
-/// State that all clones share.
-struct Inner {
-    name: ResourceName,
-    /// The service's pool.
-    pool: MySqlPool,
-    /// Known once a connection was made.
-    server: OnceLock<Arc<Server>>,
-    /// Connections that end branches of other sessions, and check on them. Made at first use.
-    ending: OnceLock<Connections>,
-    /// Connections that answer operators. Made at the first question.
-    looking: OnceLock<Connections>,
-    /// Limits how many branches of other sessions are ended at once. Further orders wait here without a time limit, which
-    /// waiting for a connection has.
-    turns: Semaphore,
-    listings: sessions::Listings,
-    owners: sessions::Owners,
-    /// Branches that have not been asked to vote.
-    begun: Arc<BegunBranches<Finished>>,
-    /// Branches that this process has prepared.
-    held: HeldBranches,
-    own_sessions: Arc<OwnSessions>,
-    cancelling: Arc<Cancelling>,
-    telling: Telling,
-    /// Set by the first check that found no fault.
-    passed: OnceLock<()>,
-    throwaway: Throwaway,
-    settings: Mutex<Settings>,
-}
-
-#[derive(Default)]
-struct Settings {
-    operations: BTreeMap<String, operation::Handler<MySqlConnection>>,
-    replaced: Vec<Anchor>,
-    enlister: Option<Enlister>,
-}
-
-impl Inner {
-    /// Call this only inside a tokio runtime, as in a hook.
-    fn ending(&self) -> &Connections {
-        self.ending
-            .get_or_init(|| Connections::like(&self.pool, connections_for(&self.pool), Purpose::Ending))
-    }
-
-    /// Call this only inside a tokio runtime, as in a hook.
-    fn looking(&self) -> &Connections {
-        self.looking.get_or_init(|| Connections::like(&self.pool, LOOKING_CONNECTIONS_MAX, Purpose::Looking))
-    }
-
-    /// Takes a connection that ends branches.
-    async fn control(&self) -> Result<Control, HookError> {
-        self.ending().acquire().await
-    }
-
-    /// What statements need to know of the server.
-    async fn server(&self) -> Result<Arc<Server>, HookError> {
-        if let Some(server) = self.server.get() {
-            return Ok(Arc::clone(server));
-        }
-        let mut control = self.control().await?;
-        control.answered();
-        let server = control.known().server.clone();
-        // `refuse` has made sure of it.
-        let server = server.ok_or_else(|| HookError::new("the connection has no database"))?;
-        Ok(Arc::clone(self.server.get_or_init(|| server)))
-    }
-
-    fn settings(&self) -> std::sync::MutexGuard<'_, Settings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether this database has replaced that one.
-    fn replaces(&self, anchor: &Anchor) -> bool {
-        self.settings().replaced.contains(anchor)
-    }
-}
-
-impl Database for Inner {
-    type Connection = MySqlConnection;
-    type Local = LocalTransaction;
-    type Checked = ();
-
-    fn name(&self) -> &ResourceName {
-        &self.name
-    }
-
-    fn enlister(&self) -> Option<Enlister> {
-        self.settings().enlister.clone()
-    }
-
-    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
-        &self.begun
-    }
-
-    fn handler(&self, operation: &str) -> Option<operation::Handler<MySqlConnection>> {
-        self.settings().operations.get(operation).cloned()
-    }
-
-    async fn begin(
-        &self,
-        name: PreparedName,
-        deadline: Instant,
-        options: BeginOptions,
-    ) -> Result<LocalTransaction, BranchError> {
-        LocalTransaction::begin(self, &name, deadline, options).await
-    }
-
-    async fn stop_waiting(&self, name: &PreparedName) {
-        waits::stop_waiting(self, name).await;
-    }
-
-    /// The server checks the branch when it is prepared. A failed statement does not matter.
-    /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
-    async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {
-        let read = bounded(local.connection().flush()).await;
-        read.map_err(|error| abort_reason("the last statement failed", &error))?;
-        local.end_part().await
-    }
 }
 
 impl MysqlResource {
@@ -324,102 +192,15 @@ impl MysqlResource {
     pub async fn forget_markers_older_than(&self, retention: Duration) -> Result<u64, HookError> {
         self.forget_markers(register::oldest_kept(retention)).await
     }
+
+    pub(super) fn hooks(&self) -> &dyn DynResource {
+        self.inner.hooks()
+    }
 }
 
 impl fmt::Debug for MysqlResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Do not print the pool: its options contain the database's password.
         f.debug_struct("MysqlResource").field("name", &self.inner.name).finish_non_exhaustive()
-    }
-}
-
-impl Resource for MysqlResource {
-    fn name(&self) -> &ResourceName {
-        &self.inner.name
-    }
-
-    async fn check(&self) -> Result<Registration, HookError> {
-        checks::check(&self.inner).await
-    }
-
-    fn bind(&self, enlister: Enlister) {
-        self.inner.settings().enlister = Some(enlister);
-    }
-
-    async fn prepare(
-        &self,
-        branch: &BranchContext,
-        operation: Option<&Operation>,
-    ) -> Result<Prepared, AbortReason> {
-        match ready(&*self.inner, branch, operation).await? {
-            Ready::Left => Ok(Prepared::ReadOnly),
-            Ready::Open(open) => prepare::prepare(&self.inner, branch, open).await,
-            Ready::Nothing => Err(nothing_open()),
-        }
-    }
-
-    async fn commit(
-        &self,
-        branch: &BranchContext,
-        decided: &Evidence,
-        prepared: Option<&Evidence>,
-    ) -> Result<BranchOutcome, HookError> {
-        ending::commit(&*self.inner, branch, decided, prepared).await
-    }
-
-    async fn abort(
-        &self,
-        branch: &BranchContext,
-        prepared: Option<&Evidence>,
-    ) -> Result<BranchOutcome, HookError> {
-        if give_up(&*self.inner, &branch.name).await {
-            return Ok(BranchOutcome::Aborted);
-        }
-        ending::abort(&*self.inner, branch, prepared).await
-    }
-
-    async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        self.inner.recover(cluster).await
-    }
-
-    async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {
-        examine::these(&self.inner, questions).await
-    }
-
-    async fn examine_all(&self, cluster: &Cluster, limit: usize) -> Result<PreparedFindings, HookError> {
-        examine::all(&self.inner, cluster, limit).await
-    }
-
-    async fn overrule(
-        &self,
-        branch: &BranchContext,
-        prepared: &Evidence,
-        commit: bool,
-    ) -> Result<BranchPresence, HookError> {
-        if self.inner.begun.contains(&branch.name) {
-            return Ok(BranchPresence::Open);
-        }
-        ending::overrule(&*self.inner, &branch.name, prepared, commit).await
-    }
-
-    async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
-        waits::lock_waits(&self.inner).await
-    }
-
-    async fn stop_waiting(&self, branch: &BranchContext) {
-        waits::stop_waiting(&self.inner, &branch.name).await;
-    }
-
-    async fn commit_one_phase(
-        &self,
-        branch: &BranchContext,
-        operation: Option<&Operation>,
-    ) -> RegisterAnswer {
-        register::commit(&*self.inner, branch, operation).await
-    }
-
-    async fn settle(&self, branch: &BranchContext) -> RegisterAnswer {
-        give_up(&*self.inner, &branch.name).await;
-        self.inner.settle(&branch.name).await
     }
 }

@@ -12,7 +12,10 @@ use pactum_core::coordinator::Operation;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::database::{Database, Local as _};
-use super::{BeginOptions, BranchContext, BranchError, abort_reason};
+use super::errors::{BranchError, abort_reason};
+use super::hooks::BranchContext;
+use super::options::BeginOptions;
+use super::postgres::driver::SqlError;
 
 /// The future of an operation's handler.
 pub type OperationFuture<'c> = Pin<Box<dyn Future<Output = Result<(), NoVote>> + Send + 'c>>;
@@ -51,6 +54,12 @@ impl std::error::Error for NoVote {}
 impl From<sqlx::Error> for NoVote {
     fn from(error: sqlx::Error) -> Self {
         Self(abort_reason("a statement failed", &error))
+    }
+}
+
+impl From<SqlError> for NoVote {
+    fn from(error: SqlError) -> Self {
+        sqlx::Error::from(error).into()
     }
 }
 

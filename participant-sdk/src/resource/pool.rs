@@ -1,48 +1,109 @@
-//! Takes connections of the service's pool for branches.
+//! Takes connections of the service's pool for branches, and makes sure that none returns in an unknown state.
 
 use std::fmt;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use sqlx::pool::PoolConnection;
-use sqlx::{Connection, Database, Pool};
-use sqlx_core::transaction::TransactionManager as _;
+use sqlx::{Database, Pool};
+use tokio::runtime::Handle;
 use tokio::time::{timeout, timeout_at};
 
-use super::BranchError;
+use super::errors::{BranchError, describe};
 
 /// How long to wait for the answer to a test. A healthy server under load is faster.
 pub(super) const IDLE_ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// How many connections a pool has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PoolStatus {
+    idle: usize,
+    open: usize,
+    pub(super) max: u32,
+    /// Whether the pool is known to test a connection before it hands it out.
+    tests: bool,
+}
+
+impl PoolStatus {
+    /// `open` includes the `idle` ones. `max` is the size of the pool.
+    pub fn new(idle: usize, open: usize, max: usize) -> Self {
+        Self { idle, open, max: u32::try_from(max).unwrap_or(u32::MAX), tests: false }
+    }
+}
+
+/// A service's pool.
+pub(super) trait Source: Send + Sync {
+    type Taken;
+
+    fn acquire(&self) -> BoxFuture<'_, Result<Self::Taken, sqlx::Error>>;
+
+    fn status(&self) -> PoolStatus;
+
+    /// Closes the idle connections.
+    fn drop_idle(&self);
+}
+
+/// A connection that returns to its pool when it is dropped.
+pub(super) trait Closable: Send + 'static {
+    /// Closes it instead.
+    fn close(self);
+}
+
+impl<D: Database> Source for Pool<D> {
+    type Taken = PoolConnection<D>;
+
+    fn acquire(&self) -> BoxFuture<'_, Result<Self::Taken, sqlx::Error>> {
+        Box::pin(Self::acquire(self))
+    }
+
+    fn status(&self) -> PoolStatus {
+        let (max, tests) = (self.options().get_max_connections(), self.options().get_test_before_acquire());
+        PoolStatus { idle: self.num_idle(), open: self.size() as usize, max, tests }
+    }
+
+    fn drop_idle(&self) {
+        while let Some(idle) = self.try_acquire() {
+            drop(idle.detach());
+        }
+    }
+}
+
+impl<D: Database> Closable for PoolConnection<D> {
+    fn close(mut self) {
+        // The orderly way needs a runtime.
+        if Handle::try_current().is_ok() { self.close_on_drop() } else { drop(self.detach()) }
+    }
+}
+
 /// Takes a connection and begins a local transaction on it.
-pub(super) async fn begin<D: Database, L, F>(
-    pool: &Pool<D>,
+pub(super) async fn begin<S: Source + ?Sized, L, F>(
+    pool: &S,
     deadline: Instant,
-    begin_on: impl Fn(PoolConnection<D>) -> F,
+    begin_on: impl Fn(S::Taken) -> F,
 ) -> Result<L, BranchError>
 where
     F: Future<Output = Result<L, BranchError>>,
 {
     // If the pool does not test its connections, the first one may be dead. Then try the next.
-    if !pool.options().get_test_before_acquire() {
+    if !pool.status().tests {
         let beginning = begin_on(connection(pool, deadline).await?);
         match timeout(IDLE_ANSWER_TIME_MAX, beginning).await {
             Ok(begun) => return begun,
-            Err(_silence) => drop_idle(pool),
+            Err(_silence) => pool.drop_idle(),
         }
     }
     begin_on(connection(pool, deadline).await?).await
 }
 
 /// Takes a connection of the service's pool before the deadline. Nothing was sent if this is dropped while waiting.
-pub(super) async fn connection<D: Database>(
-    pool: &Pool<D>,
+pub(super) async fn connection<S: Source + ?Sized>(
+    pool: &S,
     deadline: Instant,
-) -> Result<PoolConnection<D>, BranchError> {
+) -> Result<S::Taken, BranchError> {
     match timeout_at(deadline.into(), take(pool)).await {
         Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(BranchError::NoConnection { message: super::describe(&error).into() }),
+        Ok(Err(error)) => Err(BranchError::NoConnection { message: describe(&error).into() }),
         Err(_) => Err(BranchError::DeadlinePassed),
     }
 }
@@ -53,151 +114,109 @@ pub(super) async fn connection<D: Database>(
 /// idle connections, none of them answers. So after one silence all idle connections are closed, and another one is
 /// taken beside the first. The first is not given up: it may be connecting to a busy server, and to begin that again
 /// and again would keep the server busy.
-async fn take<D: Database>(pool: &Pool<D>) -> Result<PoolConnection<D>, sqlx::Error> {
-    let has_idle = pool.num_idle() > 0;
-    // In a box, since this future is much larger than the rest.
-    let mut acquiring = Box::pin(pool.acquire());
+async fn take<S: Source + ?Sized>(pool: &S) -> Result<S::Taken, sqlx::Error> {
+    let has_idle = pool.status().idle > 0;
+    let mut acquiring = pool.acquire();
     if !has_idle {
         return acquiring.await;
     }
     if let Ok(taken) = timeout(IDLE_ANSWER_TIME_MAX, &mut acquiring).await {
         return taken;
     }
-    let in_use = (pool.size() as usize).saturating_sub(pool.num_idle());
-    if in_use >= pool.options().get_max_connections() as usize {
+    let PoolStatus { idle, open, max, .. } = pool.status();
+    if open.saturating_sub(idle) >= max as usize {
         // Still waiting in the pool's queue. Keep the place.
         return acquiring.await;
     }
     tracing::debug!("an idle connection of the pool does not answer: closing all idle connections");
-    drop_idle(pool);
+    pool.drop_idle();
     tokio::select! {
         taken = &mut acquiring => taken,
-        taken = Box::pin(pool.acquire()) => taken,
+        taken = pool.acquire() => taken,
     }
 }
 
-/// Closes the pool's idle connections.
-pub(super) fn drop_idle<D: Database>(pool: &Pool<D>) {
-    while let Some(idle) = pool.try_acquire() {
-        drop(idle.detach());
-    }
-}
-
-/// Whether a statement's answer was not read to its end, or is an error that nobody has seen. Only for PostgreSQL: at
-/// MySQL, `fetch_one` leaves the rest of its answer unread.
-pub(super) fn is_interrupted(connection: &mut impl Connection) -> bool {
-    // Unsent data is the rollback of a nested transaction, which also undoes the interrupted statement.
-    !connection.should_flush() && !matches!(connection.flush().now_or_never(), Some(Ok(())))
-}
+const HELD: &str = "the connection is taken only by the calls that consume the session";
 
 /// A session whose state is not known yet: it may be inside an unfinished BEGIN. It is closed when dropped.
 #[derive(Debug)]
-pub(super) struct Doubtful<D: Database>(Option<PoolConnection<D>>);
+pub(super) struct Doubtful<C: Closable>(Option<C>);
 
-impl<D: Database> Doubtful<D> {
-    pub(super) fn new(connection: PoolConnection<D>) -> Self {
+impl<C: Closable> Doubtful<C> {
+    pub(super) fn new(connection: C) -> Self {
         Self(Some(connection))
     }
 
-    pub(super) fn session(&mut self) -> &mut D::Connection {
-        self.0.as_mut().expect("taken only once it is answered")
+    pub(super) fn session(&mut self) -> &mut C {
+        self.0.as_mut().expect(HELD)
     }
 
     /// The session's state is known.
-    pub(super) fn answered(&mut self) -> Option<PoolConnection<D>> {
+    pub(super) fn answered(&mut self) -> Option<C> {
         self.0.take()
     }
 }
 
-impl<D: Database> Drop for Doubtful<D> {
+impl<C: Closable> Drop for Doubtful<C> {
     fn drop(&mut self) {
-        if let Some(connection) = &mut self.0 {
-            connection.close_on_drop();
+        if let Some(connection) = self.0.take() {
+            connection.close();
         }
-    }
-}
-
-/// Returns the session to the pool, which rolls back before it uses the session again. For a session in whose transaction
-/// nothing has happened. sqlx counts nested begins, and its rollback ends the whole transaction only at a depth of one.
-/// At any other depth (a nested transaction was leaked) the session is closed.
-pub(super) fn let_go<D: Database>(mut connection: PoolConnection<D>) {
-    if D::TransactionManager::get_transaction_depth(&connection) == 1 {
-        D::TransactionManager::start_rollback(&mut connection);
-    } else {
-        connection.close_on_drop();
     }
 }
 
 /// How the local transaction on a session is rolled back.
 pub(super) trait RollBack: Clone + Send + 'static {
-    type Database: Database;
+    type Connection: Closable;
 
     /// Returns the session to its pool if it is sound, and closes it otherwise. Returns whether the server has answered
     /// that it rolled back.
-    fn roll_back(self, connection: PoolConnection<Self::Database>) -> impl Future<Output = bool> + Send;
+    fn roll_back(self, ending: Doubtful<Self::Connection>) -> impl Future<Output = bool> + Send;
 }
 
 /// A session of the pool with an open local transaction, which is rolled back when this is dropped.
 pub(super) struct InTransaction<R: RollBack> {
-    /// `None` once it was taken.
-    connection: Option<PoolConnection<R::Database>>,
-    how: R,
+    session: Doubtful<R::Connection>,
+    pub(super) how: R,
 }
-
-const HELD: &str = "the connection is taken only by the calls that consume the session";
 
 impl<R: RollBack> InTransaction<R> {
     /// The transaction has begun.
-    pub(super) fn new(mut begun: Doubtful<R::Database>, how: R) -> Self {
-        Self { connection: begun.answered(), how }
+    pub(super) fn new(session: Doubtful<R::Connection>, how: R) -> Self {
+        Self { session, how }
     }
 
-    pub(super) fn connection(&mut self) -> &mut <R::Database as Database>::Connection {
-        self.connection.as_mut().expect(HELD)
+    pub(super) fn connection(&mut self) -> &mut R::Connection {
+        self.session.session()
     }
 
-    pub(super) fn connection_ref(&self) -> &<R::Database as Database>::Connection {
-        self.connection.as_ref().expect(HELD)
-    }
-
-    pub(super) fn how(&self) -> &R {
-        &self.how
+    pub(super) fn connection_ref(&self) -> &R::Connection {
+        self.session.0.as_ref().expect(HELD)
     }
 
     /// Takes the session, whose transaction has ended.
-    pub(super) fn ended(mut self) -> PoolConnection<R::Database> {
-        self.connection.take().expect(HELD)
+    pub(super) fn ended(mut self) -> R::Connection {
+        self.session.answered().expect(HELD)
     }
 
     /// Returns whether the server has answered that it rolled back.
-    pub(super) async fn roll_back(mut self) -> bool {
-        match self.connection.take() {
-            Some(connection) => self.how.clone().roll_back(connection).await,
-            None => false,
-        }
+    pub(super) async fn roll_back(self) -> bool {
+        self.how.clone().roll_back(Doubtful::new(self.ended())).await
     }
 
     /// Closes the session, whose state is not known.
-    pub(super) fn close(mut self) {
-        self.close_afterwards();
-        self.connection = None;
-    }
-
-    /// The session does not go back to the pool.
-    pub(super) fn close_afterwards(&mut self) {
-        if let Some(connection) = &mut self.connection {
-            connection.close_on_drop();
-        }
+    pub(super) fn close(self) {
+        self.ended().close();
     }
 }
 
 impl<R: RollBack> Drop for InTransaction<R> {
     fn drop(&mut self) {
-        let Some(connection) = self.connection.take() else { return };
-        // Without a runtime, the pool cannot take the connection back either.
-        match tokio::runtime::Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn(self.how.clone().roll_back(connection))),
-            Err(_) => drop(connection.detach()),
+        // Without a runtime the session is closed.
+        if let Ok(runtime) = Handle::try_current()
+            && let Some(connection) = self.session.answered()
+        {
+            runtime.spawn(self.how.clone().roll_back(Doubtful::new(connection)));
         }
     }
 }

@@ -10,7 +10,7 @@ use pactum_core::id::ResourceName;
 use pactum_guards::pooler::shares_sessions;
 use sqlx::Connection;
 
-use super::HookError;
+use super::hooks::HookError;
 
 /// A connection that can ask which session of the server serves it.
 pub(super) trait Served: Connection + Sized {

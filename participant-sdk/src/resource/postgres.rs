@@ -37,6 +37,7 @@
 //! [`witnessed`](PostgresResource::witnessed) for each branch. Call
 //! [`forget_markers_older_than`](PostgresResource::forget_markers_older_than) regularly.
 
+mod at_commit;
 mod begin;
 mod branch;
 mod checks;
@@ -44,6 +45,7 @@ mod connections;
 mod control;
 mod declared;
 mod demand;
+pub mod driver;
 #[doc(hidden)]
 pub mod evidence;
 mod examine;
@@ -52,6 +54,7 @@ mod fate;
 mod finish;
 mod guard;
 mod hooked;
+mod hooks;
 mod inside;
 mod install;
 mod lease;
@@ -60,210 +63,53 @@ mod lookup;
 mod marker;
 mod notices;
 mod order;
+mod place;
 mod plans;
 mod pooler;
 mod prepare;
 mod probe;
 mod recover;
 mod settings;
-mod sql;
+pub(super) mod sql;
+mod state;
 mod statement;
 mod turns;
 mod value;
 mod waits;
+mod warnings;
+mod working;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::marker::PhantomData;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
 
-use pactum_core::coordinator::{Operation, RegisterAnswer};
-use pactum_core::id::{Cluster, Gid, NameError, PreparedName, ResourceName};
-use pactum_core::outcome::BranchOutcome;
-use pactum_core::vote::{AbortReason, Evidence};
-use sqlx::{PgConnection, PgPool};
+use pactum_core::id::{Gid, NameError, ResourceName};
+use sqlx::PgPool;
 
-use self::begin::LocalTransaction;
 pub use self::branch::PostgresBranch;
-use self::connections::{Connections, Control, Task};
-use self::control::Ending;
-use self::declared::{Declared, Translate};
+pub use self::driver::SqlError;
+use self::driver::{Driver, Pooled, ServicePool};
 pub use self::lease::{Lease, LeaseError};
-use self::probe::Probe;
 use self::sql::Identifier;
-pub(super) use self::sql::{abort_reason, is_conflict};
+use self::state::{Handler, Inner};
 pub use self::statement::Statement;
 pub use self::value::Parameter;
-use super::ages::Ages;
-use super::begun::BegunBranches;
-use super::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
-use super::database::{self, Database, Ready, give_up, nothing_open, ready};
-use super::waits::Cancelling;
-use super::{
-    BranchContext, BranchFinding, BranchPresence, BranchQuestion, HookError, LockWait, Prepared,
-    PreparedBranch, PreparedFindings, Registration, Resource, ending, operation, register,
-};
+use super::erased::DynResource;
 // Where they were before there was another database.
-pub use super::{BeginOptions, BranchError, NoVote, OperationFuture};
-use crate::participant::Enlister;
-use crate::testing::throwaway::Throwaway;
+pub use super::errors::BranchError;
+use super::hooks::HookError;
+pub use super::operation::{NoVote, OperationFuture};
+pub use super::options::BeginOptions;
+use super::{operation, register};
+use crate::participant::StartError;
 
-/// A PostgreSQL database as a resource. Cheap to clone; all clones are the same resource.
-#[derive(Clone)]
-pub struct PostgresResource {
+/// A PostgreSQL database as a resource. Cheap to clone; all clones are the same resource. `D` is the service's pool: that
+/// of sqlx, or of another [driver].
+pub struct PostgresResource<D = PgPool> {
     inner: Arc<Inner>,
-}
-
-/// State that all clones share.
-struct Inner {
-    name: ResourceName,
-    /// The service's pool.
-    pool: PgPool,
-    /// Connections that end branches. Made at first use, when all settings are known.
-    ending: OnceLock<Ending>,
-    /// Connections that answer operators. Made at the first question.
-    looking: OnceLock<Connections>,
-    /// Connections that run statements. Made at the first use.
-    working: OnceLock<Connections>,
-    /// Statements that wait for their vote.
-    declared: Declared,
-    /// Pending look-ups of prepared transactions.
-    look_ups: lookup::LookUps,
-    /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
-    /// connection.
-    begun: Arc<BegunBranches<Finished>>,
-    /// Tells whether a local transaction has been open for long.
-    ages: Arc<Ages>,
-    cancelling: Arc<Cancelling>,
-    /// The usual settings of the pool's connections.
-    usual: settings::Usual,
-    /// Set by the first check that found no fault.
-    passed: OnceLock<()>,
-    throwaway: Throwaway,
-    settings: Mutex<Settings>,
-}
-
-#[derive(Default)]
-struct Settings {
-    operations: BTreeMap<String, Handler>,
-    witness: bool,
-    guarded: bool,
-    ending_connections_max: Option<u32>,
-    statement_connections_max: Option<u32>,
-    branch_owner: Option<Identifier>,
-    replaced: BTreeSet<u64>,
-    enlister: Option<Enlister>,
-}
-
-type Open = database::Open<Inner>;
-type Finished = database::Finished<Inner>;
-
-/// A handler of one-shot transactions.
-#[derive(Clone)]
-enum Handler {
-    /// Does the work on a connection.
-    Work(operation::Handler<PgConnection>),
-    /// Returns the statements that do it.
-    Statements(Arc<Translate>),
-}
-
-impl Inner {
-    /// Connections that end branches. Call this only inside a tokio runtime, as in a hook.
-    fn ending(&self) -> &Ending {
-        self.ending.get_or_init(|| {
-            let (max, owner) = {
-                let settings = self.settings();
-                (settings.ending_connections_max, settings.branch_owner.clone())
-            };
-            Ending::like(&self.pool, max.unwrap_or_else(|| connections_for(&self.pool)), owner)
-        })
-    }
-
-    /// Connections that answer operators, so that questions do not use those that end branches. Call this
-    /// only inside a tokio runtime, as in a hook.
-    fn looking(&self) -> &Connections {
-        self.looking
-            .get_or_init(|| Connections::like(&self.pool, LOOKING_CONNECTIONS_MAX, Task::Looking.into()))
-    }
-
-    /// Connections that run statements. Call this only inside a tokio runtime, as in a hook.
-    fn working(&self) -> &Connections {
-        self.working.get_or_init(|| {
-            Connections::like(&self.pool, self.statement_connections_max(), Task::Working.into())
-        })
-    }
-
-    /// Whether statements run as another role than the one that ends branches.
-    fn works_as_other_role(&self) -> bool {
-        self.working().known_role() != self.ending().connections.known_role()
-    }
-
-    /// Takes a connection that ends branches.
-    ///
-    /// # Errors
-    /// No connection was available in time.
-    async fn control(&self) -> Result<Control, HookError> {
-        self.ending().acquire().await
-    }
-
-    fn settings(&self) -> std::sync::MutexGuard<'_, Settings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether this database has replaced one on the server with this system identifier.
-    fn replaces(&self, system: &str) -> bool {
-        system.parse().is_ok_and(|system| self.settings().replaced.contains(&system))
-    }
-
-    fn keeps_witness(&self) -> bool {
-        self.settings().witness
-    }
-}
-
-impl Database for Inner {
-    type Connection = PgConnection;
-    type Local = LocalTransaction;
-    type Checked = Probe;
-
-    fn name(&self) -> &ResourceName {
-        &self.name
-    }
-
-    fn enlister(&self) -> Option<Enlister> {
-        self.settings().enlister.clone()
-    }
-
-    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
-        &self.begun
-    }
-
-    fn handler(&self, operation: &str) -> Option<operation::Handler<PgConnection>> {
-        match self.settings().operations.get(operation)? {
-            Handler::Work(handler) => Some(Arc::clone(handler)),
-            Handler::Statements(_) => None,
-        }
-    }
-
-    async fn begin(
-        &self,
-        name: PreparedName,
-        deadline: Instant,
-        options: BeginOptions,
-    ) -> Result<LocalTransaction, BranchError> {
-        LocalTransaction::begin(self, &name, deadline, options).await
-    }
-
-    async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
-        if !local.declared.is_empty() {
-            // In a box, since the future is large.
-            Box::pin(inside::run_declared(local)).await?;
-        }
-        probe::probe(self, local).await
-    }
-
-    async fn stop_waiting(&self, name: &PreparedName) {
-        waits::stop_waiting(self, name).await;
-    }
+    driver: PhantomData<fn() -> D>,
 }
 
 impl PostgresResource {
@@ -280,24 +126,82 @@ impl PostgresResource {
     /// # Errors
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
     pub fn new(name: &str, pool: PgPool) -> Result<Self, NameError> {
-        Ok(Self {
-            inner: Arc::new(Inner {
-                name: ResourceName::new(name)?,
-                ending: OnceLock::new(),
-                looking: OnceLock::new(),
-                working: OnceLock::new(),
-                declared: Declared::default(),
-                look_ups: lookup::LookUps::default(),
-                pool,
-                begun: Arc::default(),
-                ages: Arc::default(),
-                cancelling: Arc::default(),
-                usual: settings::Usual::default(),
-                passed: OnceLock::new(),
-                throwaway: Throwaway::default(),
-                settings: Mutex::default(),
-            }),
-        })
+        Ok(Self::of(ResourceName::new(name)?, pool.clone(), pool, true))
+    }
+
+    /// Creates the marker tables in the schema `pactum_participant`, if they are missing. A transaction with
+    /// a single branch then commits in one phase, without the coordinator's log. Can be repeated.
+    ///
+    /// # Errors
+    /// The database cannot be reached, or the role may not create a schema. In that case run
+    /// [`install_sql`](Self::install_sql) as the database's owner.
+    pub async fn install(pool: &PgPool) -> Result<(), HookError> {
+        install::install(pool, marker::INSTALL).await
+    }
+
+    /// The SQL that [`install`](Self::install) runs.
+    pub fn install_sql() -> &'static str {
+        marker::INSTALL
+    }
+}
+
+#[cfg(feature = "sea-orm")]
+impl PostgresResource<sea_orm::DatabaseConnection> {
+    /// Makes a resource from a connection of SeaORM, like [`new`](PostgresResource::new). It is
+    /// [guarded](Self::guarded).
+    ///
+    /// # Errors
+    /// The name is invalid, or the connection is not one to PostgreSQL.
+    pub fn sea_orm(name: &str, database: sea_orm::DatabaseConnection) -> Result<Self, StartError> {
+        let resource = ResourceName::new(name)?;
+        if !matches!(database.inner, sea_orm::DatabaseConnectionType::SqlxPostgresPoolConnection(_)) {
+            return Err(StartError::Check {
+                resource,
+                problem: String::from("it is not connected to PostgreSQL"),
+            });
+        }
+        let own = database.get_postgres_connection_pool().clone();
+        Ok(Self::of(resource, database, own, true).guarded())
+    }
+}
+
+impl<D: Driver> PostgresResource<D> {
+    /// Makes a resource from the pool of any [driver], like [`new`](PostgresResource::new). It is
+    /// [guarded](Self::guarded).
+    ///
+    /// The resource ends and recovers branches on connections of its own, which it opens with `url`. That must lead to the
+    /// pool's database, which is checked. Use the pool's login, or one that may [end its branches](Self::branch_owner).
+    /// Settings for TLS go into the URL: `postgres://shop@db/orders?sslmode=verify-full&sslrootcert=ca.pem`.
+    ///
+    /// # Errors
+    /// The name or the URL is invalid.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn with_driver(name: &str, pool: D, url: &str) -> Result<Self, StartError> {
+        let resource = ResourceName::new(name)?;
+        match own_pool(url) {
+            Ok(own) => Ok(Self::of(resource, pool, own, false).guarded()),
+            Err(problem) => Err(StartError::Check { resource, problem }),
+        }
+    }
+
+    fn of(name: ResourceName, pool: D, own: PgPool, own_is_like_pool: bool) -> Self {
+        Self {
+            inner: Arc::new(Inner::new(name, ServicePool::new(pool), own, own_is_like_pool)),
+            driver: PhantomData,
+        }
+    }
+
+    /// A pool of sqlx to this database, whose options the resource's own connections have. Services with another driver
+    /// use it for [`install`](PostgresResource::install) and for [leases](Lease), and to set a new password:
+    /// `resource.own_pool().set_connect_options(url.parse()?)`.
+    pub fn own_pool(&self) -> &PgPool {
+        &self.inner.own
+    }
+
+    pub(super) fn hooks(&self) -> &dyn DynResource {
+        self.inner.hooks()
     }
 
     /// How many connections the resource may open to end branches and to check on them. At least 2. Default:
@@ -325,7 +229,7 @@ impl PostgresResource {
     /// credentials) the new login could not end the old one's branches.
     ///
     /// Default: the role of the pool's connections. The service's work still runs as its own login. The role needs
-    /// no rights on the service's tables, but on the marker tables if they are [installed](Self::install). Set this
+    /// no rights on the service's tables, but on the marker tables if they are [installed](PostgresResource::install). Set this
     /// before you give the resource to a participant, which checks it at its start.
     ///
     /// ```sql
@@ -352,7 +256,7 @@ impl PostgresResource {
 
     /// Writes a marker row in every prepared branch. It proves that the branch committed, even after a
     /// failover or restore, when the transaction's xid proves nothing. Costs one row for each branch. The
-    /// marker tables must be [installed](Self::install).
+    /// marker tables must be [installed](PostgresResource::install).
     #[must_use]
     pub fn witnessed(self) -> Self {
         self.inner.settings().witness = true;
@@ -401,9 +305,14 @@ impl PostgresResource {
     #[must_use]
     pub fn operation<F>(self, name: &str, handler: F) -> Self
     where
-        F: for<'c> Fn(&'c mut PgConnection, Arc<[u8]>) -> OperationFuture<'c> + Send + Sync + 'static,
+        F: for<'c> Fn(&'c mut <D::Pooled as Deref>::Target, Arc<[u8]>) -> OperationFuture<'c>
+            + Send
+            + Sync
+            + 'static,
     {
-        self.inner.settings().operations.insert(name.to_owned(), Handler::Work(Arc::new(handler)));
+        let handler: operation::Handler<Box<dyn Pooled>> =
+            Arc::new(move |pooled, payload| handler(branch::connection::<D>(&mut **pooled), payload));
+        self.inner.settings().operations.insert(name.to_owned(), Handler::Work(handler));
         self
     }
 
@@ -429,21 +338,6 @@ impl PostgresResource {
         self
     }
 
-    /// Creates the marker tables in the schema `pactum_participant`, if they are missing. A transaction with
-    /// a single branch then commits in one phase, without the coordinator's log. Can be repeated.
-    ///
-    /// # Errors
-    /// The database cannot be reached, or the role may not create a schema. In that case run
-    /// [`install_sql`](Self::install_sql) as the database's owner.
-    pub async fn install(pool: &PgPool) -> Result<(), HookError> {
-        install::install(pool, marker::INSTALL).await
-    }
-
-    /// The SQL that [`install`](Self::install) runs.
-    pub fn install_sql() -> &'static str {
-        marker::INSTALL
-    }
-
     /// Deletes the markers of all transactions up to and including `gid`, in small batches, and returns the
     /// number of rows. The outcomes of these transactions can no longer be found out, and none of them can
     /// commit in one phase any more. Can be repeated.
@@ -465,110 +359,24 @@ impl PostgresResource {
     }
 }
 
-impl fmt::Debug for PostgresResource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Do not print the pool: its options contain the database's password.
-        f.debug_struct("PostgresResource").field("name", &self.inner.name).finish_non_exhaustive()
+/// The error does not quote the URL, which may contain a password.
+fn own_pool(url: &str) -> Result<PgPool, String> {
+    let url = url.trim();
+    if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
+        return Err(String::from("its address must be a URL such as postgres://user:password@host/database"));
+    }
+    PgPool::connect_lazy(url).map_err(|error| format!("its URL is invalid: {error}"))
+}
+
+impl<D> Clone for PostgresResource<D> {
+    fn clone(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner), driver: PhantomData }
     }
 }
 
-impl Resource for PostgresResource {
-    fn name(&self) -> &ResourceName {
-        &self.inner.name
-    }
-
-    async fn check(&self) -> Result<Registration, HookError> {
-        checks::check(&self.inner).await
-    }
-
-    fn bind(&self, enlister: Enlister) {
-        self.inner.settings().enlister = Some(enlister);
-    }
-
-    async fn prepare(
-        &self,
-        branch: &BranchContext,
-        operation: Option<&Operation>,
-    ) -> Result<Prepared, AbortReason> {
-        if let Some(statements) = self.inner.statements_of(&branch.name, operation) {
-            return execute::prepare(&self.inner, branch, statements?).await;
-        }
-        match ready(&*self.inner, branch, operation).await? {
-            Ready::Left => Ok(Prepared::ReadOnly),
-            Ready::Open(open) => prepare::prepare(&self.inner, branch, open).await,
-            Ready::Nothing => Err(nothing_open()),
-        }
-    }
-
-    async fn commit(
-        &self,
-        branch: &BranchContext,
-        decided: &Evidence,
-        prepared: Option<&Evidence>,
-    ) -> Result<BranchOutcome, HookError> {
-        ending::commit(&*self.inner, branch, decided, prepared).await
-    }
-
-    async fn abort(
-        &self,
-        branch: &BranchContext,
-        prepared: Option<&Evidence>,
-    ) -> Result<BranchOutcome, HookError> {
-        // Declared statements have not run.
-        if give_up(&*self.inner, &branch.name).await || self.inner.declared.take(&branch.name).is_some() {
-            return Ok(BranchOutcome::Aborted);
-        }
-        ending::abort(&*self.inner, branch, prepared).await
-    }
-
-    async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        recover::recover(&self.inner, &PreparedName::prefix_of(cluster)).await
-    }
-
-    async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
-        waits::lock_waits(&self.inner).await
-    }
-
-    async fn stop_waiting(&self, branch: &BranchContext) {
-        waits::stop_waiting(&self.inner, &branch.name).await;
-    }
-
-    async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {
-        examine::these(&self.inner, questions).await
-    }
-
-    async fn examine_all(&self, cluster: &Cluster, limit: usize) -> Result<PreparedFindings, HookError> {
-        examine::all(&self.inner, &PreparedName::prefix_of(cluster), limit).await
-    }
-
-    async fn overrule(
-        &self,
-        branch: &BranchContext,
-        prepared: &Evidence,
-        commit: bool,
-    ) -> Result<BranchPresence, HookError> {
-        if self.inner.begun.contains(&branch.name) {
-            return Ok(BranchPresence::Open);
-        }
-        ending::overrule(&*self.inner, &branch.name, prepared, commit).await
-    }
-
-    async fn commit_one_phase(
-        &self,
-        branch: &BranchContext,
-        operation: Option<&Operation>,
-    ) -> RegisterAnswer {
-        match self.inner.statements_of(&branch.name, operation) {
-            Some(Ok(statements)) => execute::commit(&self.inner, branch, statements).await,
-            Some(Err(reason)) => register::aborted_for(&*self.inner, &branch.name, reason).await,
-            None => register::commit(&*self.inner, branch, operation).await,
-        }
-    }
-
-    async fn settle(&self, branch: &BranchContext) -> RegisterAnswer {
-        // Roll back open work, since it can no longer commit.
-        give_up(&*self.inner, &branch.name).await;
-        self.inner.declared.take(&branch.name);
-        marker::settle(&self.inner, &branch.name).await
+impl<D> fmt::Debug for PostgresResource<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Do not print the pool: its options contain the database's password.
+        f.debug_struct("PostgresResource").field("name", &self.inner.name).finish_non_exhaustive()
     }
 }

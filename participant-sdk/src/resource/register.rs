@@ -14,8 +14,8 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::id::{Gid, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::BranchContext;
 use super::database::{Database, Local as _, Open, Ready, ready};
+use super::hooks::BranchContext;
 
 /// The markers of a database.
 pub(super) trait Register: Database {

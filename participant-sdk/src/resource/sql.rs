@@ -1,10 +1,11 @@
 //! Builds SQL text that contains names.
 //!
 //! Statements such as `PREPARE TRANSACTION`, `XA PREPARE` and `SET` take no bind parameters, so names must be part of the
-//! text. Only this file may declare such text safe. It accepts only values that cannot contain a quote, and text of this
+//! text. All such text is made here. It accepts only values that cannot contain a quote, and text of this
 //! crate. The statements of a service are declared safe by the service.
 
 use std::fmt;
+use std::ops::Range;
 
 use pactum_core::id::{BranchId, PreparedName};
 use sqlx::{AssertSqlSafe, SqlStr};
@@ -24,42 +25,71 @@ impl Splice for &'static str {}
 
 /// SQL text made of literals of this crate and of [`Splice`] values.
 #[derive(Debug, Default)]
-pub(super) struct Sql(String);
+pub(super) struct Sql {
+    text: String,
+    /// Where the commands after the first begin. Only a literal of this crate can end one.
+    starts: Vec<usize>,
+    /// Where the query begins whose rows are read.
+    asked: Option<usize>,
+}
+
+/// What stands between two commands. No literal has it anywhere else.
+const NEXT: &str = "; ";
 
 impl Sql {
     /// Appends a literal of this crate.
     pub(super) fn text(mut self, literal: &'static str) -> Self {
-        self.0.push_str(literal);
+        let ends = literal.match_indices(';').filter(|(at, _)| literal[*at..].starts_with(NEXT));
+        self.starts.extend(ends.map(|(at, _)| self.text.len() + at + NEXT.len()));
+        self.text.push_str(literal);
         self
+    }
+
+    /// Begins the query whose rows are read. Its columns must be text.
+    pub(super) fn ask(mut self, literal: &'static str) -> Self {
+        self.asked = Some(self.text.len());
+        self.text(literal)
+    }
+
+    /// Where its commands are.
+    pub(super) fn commands(&self) -> impl Iterator<Item = Range<usize>> {
+        let starts = [0].into_iter().chain(self.starts.iter().copied());
+        let ends = self.starts.iter().map(|next| next - NEXT.len()).chain([self.text.len()]);
+        starts.zip(ends).map(|(start, end)| start..end).filter(|command| !command.is_empty())
+    }
+
+    /// Whether the rows of this command are read.
+    pub(super) fn asks(&self, command: &Range<usize>) -> bool {
+        self.asked == Some(command.start)
     }
 
     /// Appends a value that needs no quoting.
     pub(super) fn splice(mut self, value: &dyn Splice) -> Self {
         use fmt::Write as _;
-        write!(self.0, "{value}").expect("writing to a String cannot fail");
+        write!(self.text, "{value}").expect("writing to a String cannot fail");
         self
     }
 
     /// Appends other text of this kind.
     pub(super) fn append(mut self, other: &Self) -> Self {
-        self.0.push_str(&other.0);
+        self.starts.extend(other.starts.iter().map(|start| self.text.len() + start));
+        self.text.push_str(&other.text);
         self
     }
 
     /// Appends a statement of the service, which has declared it safe.
     pub(super) fn given(mut self, sql: &SqlStr) -> Self {
-        self.0.push_str(sql.as_str());
+        self.text.push_str(sql.as_str());
         self
     }
 
-    /// Declares the text safe. This is the only use of `AssertSqlSafe` outside tests. All parts are literals
-    /// of this crate or [`Splice`] values, so no input can end a string or a statement.
+    /// Declares the text safe. All parts are literals of this crate or
+    /// [`Splice`] values, so no input can end a string or a statement.
     pub(super) fn trusted(self) -> AssertSqlSafe<String> {
-        AssertSqlSafe(self.0)
+        AssertSqlSafe(self.text)
     }
 
-    #[cfg(test)]
     pub(super) fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 }

@@ -24,12 +24,12 @@ use tracing::{debug, info, warn};
 
 use super::Shared;
 use super::checks::{Checked, check_all};
-use super::hooks::DynResource;
 use super::stream::{End, Stream};
 use super::wire::{self, Clock, Welcome};
 use crate::application::endpoint::Target;
 use crate::observe::Observer;
 use crate::participant::{SessionState, SessionStatus};
+use crate::resource::DynResource;
 use crate::resource::Registration;
 
 /// Shortest and longest pause before attaching again. Jitter keeps participants from attaching at the same

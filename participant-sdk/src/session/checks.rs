@@ -13,7 +13,8 @@ use pactum_core::id::ResourceName;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::hooks::{DynResource, caught};
+use super::hooks::caught;
+use crate::resource::DynResource;
 use crate::resource::Registration;
 
 /// A resource fails its check if it does not answer within this time.

@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::enlists::Enlists;
-use super::hooks::{Due, DynResource, Runner};
+use super::hooks::{Due, Runner};
 use super::inquiries::Inquiries;
 use super::operators::Operators;
 use super::owners::Owners;
@@ -31,6 +31,7 @@ use super::{Input, Shared};
 use crate::context::is_traceparent;
 use crate::observe::{Observer, Step};
 use crate::participant::EnlistError;
+use crate::resource::DynResource;
 
 /// The most inputs to handle before the resulting orders are carried out.
 const INPUTS_MAX: usize = 1024;

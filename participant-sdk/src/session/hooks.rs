@@ -10,9 +10,8 @@ use std::future::Future;
 use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use pactum_core::coordinator::{Operation, RegisterAnswer};
-use pactum_core::id::{Cluster, ResourceName};
+use pactum_core::id::ResourceName;
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::participant::{BranchKey, Event};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
@@ -20,150 +19,7 @@ use tracing::{debug, error, warn};
 
 pub(crate) use self::round::{Due, Runner};
 use crate::observe::{Observer, Step};
-use crate::participant::Enlister;
-use crate::resource::{
-    BranchContext, BranchFinding, BranchPresence, BranchQuestion, HookError, LockWait, Prepared,
-    PreparedBranch, PreparedFindings, Registration, Resource,
-};
-
-/// [`Resource`], as a trait object.
-pub(crate) trait DynResource: Send + Sync {
-    fn name(&self) -> &ResourceName;
-    fn bind(&self, enlister: Enlister);
-    fn check(&self) -> BoxFuture<'_, Result<Registration, HookError>>;
-    fn prepare<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        operation: Option<&'a Operation>,
-    ) -> BoxFuture<'a, Result<Prepared, AbortReason>>;
-    fn commit<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        decided: &'a Evidence,
-        prepared: Option<&'a Evidence>,
-    ) -> BoxFuture<'a, Result<BranchOutcome, HookError>>;
-    fn abort<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        prepared: Option<&'a Evidence>,
-    ) -> BoxFuture<'a, Result<BranchOutcome, HookError>>;
-    fn recover<'a>(&'a self, cluster: &'a Cluster) -> BoxFuture<'a, Result<Vec<PreparedBranch>, HookError>>;
-    fn forget<'a>(&'a self, branch: &'a BranchContext) -> BoxFuture<'a, ()>;
-    fn lock_waits(&self) -> BoxFuture<'_, Result<Vec<LockWait>, HookError>>;
-    fn stop_waiting<'a>(&'a self, branch: &'a BranchContext) -> BoxFuture<'a, ()>;
-    fn commit_one_phase<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        operation: Option<&'a Operation>,
-    ) -> BoxFuture<'a, RegisterAnswer>;
-    fn settle<'a>(&'a self, branch: &'a BranchContext) -> BoxFuture<'a, RegisterAnswer>;
-    fn examine<'a>(
-        &'a self,
-        questions: &'a [BranchQuestion],
-    ) -> BoxFuture<'a, Result<Vec<BranchFinding>, HookError>>;
-    fn examine_all<'a>(
-        &'a self,
-        cluster: &'a Cluster,
-        limit: usize,
-    ) -> BoxFuture<'a, Result<PreparedFindings, HookError>>;
-    fn overrule<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        prepared: &'a Evidence,
-        commit: bool,
-    ) -> BoxFuture<'a, Result<BranchPresence, HookError>>;
-}
-
-impl<R: Resource> DynResource for R {
-    fn name(&self) -> &ResourceName {
-        Resource::name(self)
-    }
-
-    fn bind(&self, enlister: Enlister) {
-        Resource::bind(self, enlister);
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<Registration, HookError>> {
-        Box::pin(Resource::check(self))
-    }
-
-    fn prepare<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        operation: Option<&'a Operation>,
-    ) -> BoxFuture<'a, Result<Prepared, AbortReason>> {
-        Box::pin(Resource::prepare(self, branch, operation))
-    }
-
-    fn commit<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        decided: &'a Evidence,
-        prepared: Option<&'a Evidence>,
-    ) -> BoxFuture<'a, Result<BranchOutcome, HookError>> {
-        Box::pin(Resource::commit(self, branch, decided, prepared))
-    }
-
-    fn abort<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        prepared: Option<&'a Evidence>,
-    ) -> BoxFuture<'a, Result<BranchOutcome, HookError>> {
-        Box::pin(Resource::abort(self, branch, prepared))
-    }
-
-    fn recover<'a>(&'a self, cluster: &'a Cluster) -> BoxFuture<'a, Result<Vec<PreparedBranch>, HookError>> {
-        Box::pin(Resource::recover(self, cluster))
-    }
-
-    fn forget<'a>(&'a self, branch: &'a BranchContext) -> BoxFuture<'a, ()> {
-        Box::pin(Resource::forget(self, branch))
-    }
-
-    fn lock_waits(&self) -> BoxFuture<'_, Result<Vec<LockWait>, HookError>> {
-        Box::pin(Resource::lock_waits(self))
-    }
-
-    fn stop_waiting<'a>(&'a self, branch: &'a BranchContext) -> BoxFuture<'a, ()> {
-        Box::pin(Resource::stop_waiting(self, branch))
-    }
-
-    fn commit_one_phase<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        operation: Option<&'a Operation>,
-    ) -> BoxFuture<'a, RegisterAnswer> {
-        Box::pin(Resource::commit_one_phase(self, branch, operation))
-    }
-
-    fn settle<'a>(&'a self, branch: &'a BranchContext) -> BoxFuture<'a, RegisterAnswer> {
-        Box::pin(Resource::settle(self, branch))
-    }
-
-    fn examine<'a>(
-        &'a self,
-        questions: &'a [BranchQuestion],
-    ) -> BoxFuture<'a, Result<Vec<BranchFinding>, HookError>> {
-        Box::pin(Resource::examine(self, questions))
-    }
-
-    fn examine_all<'a>(
-        &'a self,
-        cluster: &'a Cluster,
-        limit: usize,
-    ) -> BoxFuture<'a, Result<PreparedFindings, HookError>> {
-        Box::pin(Resource::examine_all(self, cluster, limit))
-    }
-
-    fn overrule<'a>(
-        &'a self,
-        branch: &'a BranchContext,
-        prepared: &'a Evidence,
-        commit: bool,
-    ) -> BoxFuture<'a, Result<BranchPresence, HookError>> {
-        Box::pin(Resource::overrule(self, branch, prepared, commit))
-    }
-}
+use crate::resource::{BranchContext, DynResource, HookError, Prepared};
 
 /// One hook to be run for one branch.
 #[derive(Debug)]

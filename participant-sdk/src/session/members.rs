@@ -17,12 +17,12 @@ use tracing::info;
 
 use super::Shared;
 use super::attachment::Attachment;
-use super::hooks::DynResource;
 use super::wire::Clock;
 use crate::application::endpoint::Target;
 use crate::members::{DIAL_AFTER, Dialer, LET_GO_AFTER, MEMBERS_MAX, Member};
 use crate::observe::Observer;
 use crate::participant::SessionStatus;
+use crate::resource::DynResource;
 
 /// How often to look if no session changes, since learned coordinators can expire.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);

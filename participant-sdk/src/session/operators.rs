@@ -19,9 +19,10 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use super::hooks::{DynResource, caught};
+use super::hooks::caught;
 use super::wire::operators::{self as wire, About, Examine, Overrule};
 use super::{Input, Shared};
+use crate::resource::DynResource;
 use crate::resource::{
     BranchContext, BranchFinding, BranchPresence, BranchQuestion, HookError, PreparedFindings,
 };

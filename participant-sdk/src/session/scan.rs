@@ -11,9 +11,10 @@ use pactum_core::participant::Event;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::hooks::{DynResource, caught};
+use super::hooks::caught;
 use super::{Input, Shared};
 use crate::observe::{Observer, Step};
+use crate::resource::DynResource;
 use crate::resource::PreparedBranch;
 
 /// How long a scan may take. After that the resource is asked again.

@@ -25,11 +25,11 @@ use super::Input;
 use super::attachment::Attachment;
 use super::batch::{BATCH_MESSAGES_MAX, Outgoing, cut, frame};
 use super::checks::recheck;
-use super::hooks::DynResource;
 use super::wire::{self, Clock, Incoming, Malformed, Welcome};
 use crate::application::endpoint::{Target, chain};
 use crate::observe::Step;
 use crate::participant::SessionState;
+use crate::resource::DynResource;
 use crate::resource::Registration;
 
 /// The most messages that wait for one stream. With more, the coordinator reads too slowly. The stream is

@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::hooks::{DynResource, caught};
+use super::hooks::caught;
 use super::{Input, Shared};
+use crate::resource::DynResource;
 use crate::resource::LockWait;
 
 /// How often to look if nothing changes. Most locks are released sooner.

@@ -9,7 +9,8 @@ use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer};
 use sqlx::{Connection as _, MySqlConnection, PgConnection, PgPool};
 
 use super::Way;
-use super::program::{End, Guard, Program, Session};
+use super::program::{End, Guard, Program};
+use super::session::Session;
 use crate::postgres;
 use crate::wait::SOON;
 
@@ -237,7 +238,7 @@ impl Database {
     }
 
     /// Fails if a branch holds a lock.
-    async fn is_free(&mut self) -> sqlx::Result<u64> {
+    async fn is_free(&mut self) -> anyhow::Result<u64> {
         let sql = match self {
             Self::Postgres(_) => {
                 "LOCK items, once IN EXCLUSIVE MODE NOWAIT; \

@@ -3,21 +3,24 @@
 //! A driver gets its `Setup` as an argument, and prints `ready`. It then reads `Order`s and prints an `Answer` to each
 //! `Run`, all as lines of JSON. It ends with its standard input.
 
+use std::ops::Deref;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use pactum::resource::MysqlResource;
+use anyhow::{Context as _, bail, ensure};
+use pactum::resource::postgres::driver::Driver;
 use pactum::{Certainty, Context, Lease, Pactum, PostgresResource, Statement, TransactionError};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sqlx::{MySqlPool, PgPool};
+use sqlx::PgPool;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::Way;
-use super::program::{Answer, End, Part, Program, Session};
+use super::pools::Database;
+use super::program::{Answer, End, Part, Program};
+use super::session::Session;
 use super::value::Value;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,30 +38,6 @@ pub(super) enum Order {
     Drop,
     /// Gives the pools the URLs for their next connections.
     Connect([String; 2]),
-}
-
-enum Database {
-    Postgres(PostgresResource, PgPool),
-    Mysql(MysqlResource, MySqlPool),
-}
-
-impl Database {
-    async fn add(pactum: &Pactum, name: &str, url: &str) -> anyhow::Result<Self> {
-        if url.starts_with("mysql:") {
-            let pool = MySqlPool::connect(url).await?;
-            return Ok(Self::Mysql(pactum.mysql(name, pool.clone()).await?, pool));
-        }
-        let pool = PgPool::connect(url).await?;
-        Ok(Self::Postgres(pactum.postgres(name, pool.clone()).await?, pool))
-    }
-
-    fn connect_to(&self, url: &str) -> sqlx::Result<()> {
-        match self {
-            Self::Postgres(_, pool) => pool.set_connect_options(url.parse()?),
-            Self::Mysql(_, pool) => pool.set_connect_options(url.parse()?),
-        }
-        Ok(())
-    }
 }
 
 struct Service {
@@ -121,10 +100,9 @@ impl Service {
             Pactum::builder([&setup.coordinator]).discovery(false).connect().await?
         };
         let [first, second] = &setup.databases;
-        let databases =
-            [Database::add(&pactum, "first", first).await?, Database::add(&pactum, "second", second).await?];
-        let Database::Postgres(_, pool) = &databases[0] else { bail!("the first must be PostgreSQL") };
-        let lost_lease = lost_lease(pool).await?;
+        let add = |name, url| Database::add(&pactum, setup.way, name, url);
+        let databases = [add("first", first).await?, add("second", second).await?];
+        let lost_lease = lost_lease(databases[0].own_pool().context("the first must be PostgreSQL")?).await?;
         Ok(Self { setup, pactum, databases, lost_lease })
     }
 
@@ -136,14 +114,25 @@ impl Service {
             let run = self.run_without_closure(program).await;
             return run.unwrap_or_else(|error| Answer::Unknown(error.to_string()));
         }
-        let transaction = self.pactum.begin().timeout(program.timeout).run(async |tx| {
+        let work = async |tx| {
             for part in &program.parts {
-                // Through anyhow, which hides the error that it wraps.
                 self.work(&tx, part, part.end).await?;
             }
-            if program.fails { Err("the program fails".into()) } else { Ok(()) }
-        });
-        match transaction.await {
+            ensure!(!program.fails, "the program fails");
+            Ok(())
+        };
+        let begin = self.pactum.begin().timeout(program.timeout);
+        let ended = if self.setup.way == Way::Diesel {
+            // Diesel's errors have no source, so a conflict shows only in this form.
+            let typed = |error: anyhow::Error| {
+                error.downcast().unwrap_or_else(|own| TransactionError::Failed(own.into()))
+            };
+            begin.run_retrying(work).await.map_err(typed)
+        } else {
+            // Through anyhow's box, which hides the error that it wraps.
+            begin.run(async |tx| Ok(work(tx).await?)).await
+        };
+        match ended {
             Ok(()) => Answer::Committed,
             Err(error @ TransactionError::Heuristic { .. }) => panic!("no operator is at work: {error:?}"),
             Err(error) if error.certainty() == Certainty::DidNotHappen => Answer::Failed(error.to_string()),
@@ -162,29 +151,17 @@ impl Service {
 
     async fn work(&self, tx: &Context, part: &Part, end: End) -> anyhow::Result<()> {
         match &self.databases[part.database] {
-            Database::Postgres(database, _) if part.declared || self.setup.way == Way::AtCommit => {
-                let statements = part.statements.iter().map(|sql| {
-                    let statement =
-                        sql.values.iter().fold(Statement::new(sql.numbered(|_| "")), Value::declare);
-                    sql.rows.into_iter().fold(statement, Statement::rows)
-                });
-                let check = part.lost_lease.then(|| Statement::check(&self.lost_lease));
-                database.at_commit(tx, statements.chain(check).collect::<Vec<_>>()).await?;
+            Database::Postgres(database) => {
+                self.work_in(database, |it| Session::Postgres(it), tx, part, end).await
             }
-            Database::Postgres(database, _) => {
-                let mut branch = database.begin(tx).await?;
-                for sql in &part.statements {
-                    Session::Postgres(&mut branch).perform(sql).await?;
-                }
-                if part.lost_lease {
-                    // The branch must vote no even if the error is ignored.
-                    branch.check(&self.lost_lease).await.ok();
-                }
-                match end {
-                    End::Enlist => branch.enlist().await?,
-                    End::Drop | End::Forget => drop(branch),
-                    End::Leave => branch.leave().await,
-                }
+            Database::TokioPostgres(database, _) => {
+                self.work_in(database, |it| Session::TokioPostgres(it), tx, part, end).await
+            }
+            Database::SeaOrm(database) => {
+                self.work_in(database, |it| Session::SeaOrm(it), tx, part, end).await
+            }
+            Database::Diesel(database, _) => {
+                self.work_in(database, |it| Session::Diesel(it), tx, part, end).await
             }
             Database::Mysql(database, _) => {
                 let mut branch = database.begin(tx).await?;
@@ -196,7 +173,39 @@ impl Service {
                     End::Drop | End::Forget => drop(branch),
                     End::Leave => branch.leave().await,
                 }
+                Ok(())
             }
+        }
+    }
+
+    async fn work_in<D: Driver>(
+        &self,
+        database: &PostgresResource<D>,
+        session: fn(&mut <D::Pooled as Deref>::Target) -> Session<'_>,
+        tx: &Context,
+        part: &Part,
+        end: End,
+    ) -> anyhow::Result<()> {
+        if part.declared || self.setup.way == Way::AtCommit {
+            let statements = part.statements.iter().map(|sql| {
+                let statement = sql.values.iter().fold(Statement::new(sql.numbered(|_| "")), Value::declare);
+                sql.rows.into_iter().fold(statement, Statement::rows)
+            });
+            let check = part.lost_lease.then(|| Statement::check(&self.lost_lease));
+            return Ok(database.at_commit(tx, statements.chain(check).collect::<Vec<_>>()).await?);
+        }
+        let mut branch = database.begin(tx).await?;
+        for sql in &part.statements {
+            session(&mut branch).perform(sql).await?;
+        }
+        if part.lost_lease {
+            // The branch must vote no even if the error is ignored.
+            branch.check(&self.lost_lease).await.ok();
+        }
+        match end {
+            End::Enlist => branch.enlist().await?,
+            End::Drop | End::Forget => drop(branch),
+            End::Leave => branch.leave().await,
         }
         Ok(())
     }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
 use serde::{Deserialize, Serialize};
-use sqlx::{AssertSqlSafe, MySqlConnection, PgConnection};
+use sqlx::AssertSqlSafe;
 
 use super::value::Value;
 
@@ -175,58 +174,4 @@ pub(super) enum Answer {
     /// It certainly has not committed.
     Failed(String),
     Unknown(String),
-}
-
-/// A connection with an open transaction.
-pub(super) enum Session<'a> {
-    Postgres(&'a mut PgConnection),
-    Mysql(&'a mut MySqlConnection),
-}
-
-impl Session<'_> {
-    pub(super) async fn perform(&mut self, sql: &Sql) -> anyhow::Result<()> {
-        match sql.guard {
-            Guard::None | Guard::Conflict => {
-                let rows = self.execute(sql).await?;
-                ensure!(sql.rows.is_none_or(|expected| expected == rows), "{rows} rows: {}", sql.text);
-            }
-            Guard::Caught => drop(self.execute(sql).await),
-            Guard::Savepoint => {
-                self.send("SAVEPOINT own").await?;
-                if self.execute(sql).await.is_err() {
-                    self.send("ROLLBACK TO SAVEPOINT own").await?;
-                }
-                self.send("RELEASE SAVEPOINT own").await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn execute(&mut self, sql: &Sql) -> sqlx::Result<u64> {
-        let values = sql.values.iter();
-        Ok(match self {
-            _ if sql.values.is_empty() => self.send(&sql.text).await?,
-            Self::Postgres(connection) => {
-                let query = values.fold(
-                    sqlx::query::<sqlx::Postgres>(sql.numbered(Value::cast)),
-                    Value::bind::<sqlx::Postgres>,
-                );
-                query.execute(&mut **connection).await?.rows_affected()
-            }
-            Self::Mysql(connection) => {
-                let query =
-                    values.fold(sqlx::query(AssertSqlSafe(sql.text.clone())), Value::bind::<sqlx::MySql>);
-                query.execute(&mut **connection).await?.rows_affected()
-            }
-        })
-    }
-
-    /// Returns the number of changed rows.
-    pub(super) async fn send(&mut self, sql: &str) -> sqlx::Result<u64> {
-        let sql = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
-        Ok(match self {
-            Self::Postgres(connection) => sql.execute(&mut **connection).await?.rows_affected(),
-            Self::Mysql(connection) => sql.execute(&mut **connection).await?.rows_affected(),
-        })
-    }
 }

@@ -19,16 +19,18 @@ use sqlx::pool::PoolConnection;
 use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
+use super::marker;
 use super::names::Xid;
 use super::server::{Kind, Server};
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
+use super::state::Inner;
 use super::waits::{self, HasSession};
-use super::{Inner, marker};
 use crate::resource::database::Local;
+use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
-use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, drop_idle, let_go};
+use crate::resource::options::BeginOptions;
+use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, Source as _};
 use crate::resource::waits::Cancelling;
-use crate::resource::{BeginOptions, BranchError, describe};
 
 /// How long after the deadline the database ends an abandoned session. This leaves time for an Abort that is
 /// on its way.
@@ -295,6 +297,17 @@ async fn begin_on(
     })
 }
 
+/// Returns the session to the pool, which rolls back before it uses the session again. For a session in whose transaction
+/// nothing has happened. sqlx counts nested begins, and its rollback ends the whole transaction only at a depth of one.
+/// At any other depth (a nested transaction was leaked) the session is closed.
+pub(super) fn let_go(mut connection: PoolConnection<MySql>) {
+    if MySqlTransactionManager::get_transaction_depth(&connection) == 1 {
+        MySqlTransactionManager::start_rollback(&mut connection);
+    } else {
+        connection.close_on_drop();
+    }
+}
+
 /// Rolls back a branch, or without an xid a plain transaction.
 #[derive(Clone, Debug)]
 struct XaRollback {
@@ -305,13 +318,12 @@ struct XaRollback {
 }
 
 impl RollBack for XaRollback {
-    type Database = MySql;
+    type Connection = PoolConnection<MySql>;
 
     /// The work may have failed because the server is an old primary, which takes no writes any more. Then this connection
     /// and all idle ones are closed, and new ones go where the address leads now.
-    async fn roll_back(self, connection: PoolConnection<MySql>) -> bool {
+    async fn roll_back(self, mut ending: Doubtful<Self::Connection>) -> bool {
         // If the caller drops the future, the session is closed. The server then rolls back, unless the branch is prepared.
-        let mut ending = Doubtful::new(connection);
         let session = ending.session();
         let rolled_back = async {
             let sql = match &self.xid {
@@ -338,7 +350,7 @@ impl RollBack for XaRollback {
             }
             Ok((_, false)) => {
                 tracing::warn!("the pool's connections lead to a read-only server: closing the idle ones");
-                drop_idle(&self.pool);
+                self.pool.drop_idle();
             }
             Ok((false, true)) => {}
             // Its user has ended the branch.

@@ -5,10 +5,13 @@ use std::ops::{Deref, DerefMut};
 
 use sqlx::MySqlConnection;
 
-use super::{Inner, MysqlResource};
+use super::MysqlResource;
+use super::state::Inner;
 use crate::context::Context;
 use crate::resource::branch::Branch;
-use crate::resource::{BeginOptions, BranchContext, BranchError};
+use crate::resource::errors::BranchError;
+use crate::resource::hooks::BranchContext;
+use crate::resource::options::BeginOptions;
 
 impl MysqlResource {
     /// Begins a branch of the context's global transaction, with the session's isolation.

@@ -13,18 +13,19 @@ use std::time::Duration;
 use pactum_core::id::{Cluster, PreparedName};
 use sqlx::MySqlConnection;
 
-use super::Inner;
 use super::finish::see_fate;
 use super::marker::{self, Anchor, evidence, is_locked};
 use super::server::{Kind, Server};
 use super::sessions::{Listed, after_renewal, anchor, is_denied, list};
 use super::sql::{Sql, column, count, send};
+use super::state::Inner;
 use crate::resource::ending::{Fate, Phase2 as _};
-use crate::resource::limits::bounded;
-use crate::resource::{
-    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, HookError,
-    OTHER_CLUSTERS_MAX, OtherCluster, PreparedFindings,
+use crate::resource::examine::{
+    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
+    OtherCluster, PreparedFindings,
 };
+use crate::resource::hooks::HookError;
+use crate::resource::limits::bounded;
 
 /// The connection of each transaction (0 if it has none), the number of its locked rows.
 const LOCKS: &str = "SELECT trx_mysql_thread_id, trx_rows_locked FROM information_schema.innodb_trx";

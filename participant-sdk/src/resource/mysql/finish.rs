@@ -21,11 +21,13 @@ use super::marker::{self, Anchor, is_locked};
 use super::names::Xid;
 use super::prepare::{HELD_TIME_MAX, verb_text};
 use super::server::{Kind, Server};
+use super::sessions;
 use super::sql::{NO_SUCH_XID, OUT_OF_RANGE, ROLLED_BACK, Sql, is_lost, is_on, number, send};
-use super::{Inner, sessions};
+use super::state::Inner;
 use crate::resource::ending::{Ended, Failed, Fate, Phase2, Verb};
+use crate::resource::errors::describe;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, describe};
 
 impl Phase2 for Inner {
     type Anchor = Anchor;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use sqlx::MySqlConnection;
 use tokio::sync::Mutex;
 
-use super::Inner;
 use super::sql::{Sql, column, send};
+use super::state::Inner;
 use crate::resource::limits::prompt;
 use crate::resource::waits::{Named, SessionName};
 

@@ -23,18 +23,19 @@ use sqlx::mysql::MySqlRow;
 use sqlx::{MySqlConnection, MySqlPool};
 use uuid::Uuid;
 
+use super::begin::let_go;
 use super::begin::{restore, settings_kept};
 use super::server::{Kind, Server};
 use super::sql::{
     self, DEADLOCK, EXISTS, LOCKED, OUT_OF_RANGE, Sql, abort_reason, column, count, is_lost, is_on, number,
     send,
 };
-use super::{Inner, Open};
+use super::state::{Inner, Open};
 use crate::resource::database::Local as _;
+use crate::resource::errors::unsettled;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
-use crate::resource::pool::let_go;
 use crate::resource::register::{self, Register};
-use crate::resource::{HookError, unsettled};
 
 /// Creates the tables. Can be repeated.
 pub(super) const INSTALL: &str = "\

@@ -18,20 +18,22 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use sqlx::MySql;
 
+use super::begin::let_go;
 use super::begin::{restore, settings_kept};
 use super::marker::{self, Anchor, evidence};
 use super::names::Xid;
 use super::server::Kind;
 use super::sql::{Sql, abort_reason, is_lost, is_on, send};
+use super::state::{Inner, Open};
 use super::waits::HasSession;
-use super::{Inner, Open};
 use crate::resource::database::Local as _;
 use crate::resource::ending::{self, Verb};
+use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
-use crate::resource::pool::{Doubtful, let_go};
+use crate::resource::pool::Doubtful;
 use crate::resource::register::Register as _;
 use crate::resource::waits::Cancelling;
-use crate::resource::{BranchContext, HookError, Prepared};
+use sqlx::pool::PoolConnection;
 
 /// How long the session of a prepared branch may wait for the decision. Longer, and an outage of the coordinators would
 /// use up the service's pool. A session whose process has vanished without a word, as after a power cut, keeps others from
@@ -55,7 +57,7 @@ struct All {
 /// A prepared branch and its session. The branch stays prepared when this is dropped.
 #[derive(Debug)]
 pub(super) struct Held {
-    connection: Doubtful<MySql>,
+    connection: Doubtful<PoolConnection<MySql>>,
     since: Instant,
     xid: Xid,
     evidence: Evidence,

@@ -7,7 +7,9 @@ use sqlx::mysql::{MySqlConnectOptions, MySqlRow};
 use sqlx::{MySql, MySqlConnection};
 
 use super::sql::{Identifier, READ_ONLY, Sql, column, count, is_lost, is_on, number, send};
-use crate::resource::{HookError, connections, describe};
+use crate::resource::connections;
+use crate::resource::errors::describe;
+use crate::resource::hooks::HookError;
 
 pub(super) type Connections = connections::Connections<Purpose>;
 pub(super) type Control = connections::Control<Purpose>;

@@ -6,13 +6,14 @@ use std::time::Duration;
 use pactum_core::id::{Cluster, PreparedName};
 use sqlx::MySqlConnection;
 
-use super::Inner;
 use super::marker::{self, Anchor, Key, evidence};
 use super::names;
 use super::server::Server;
 use super::sql::{DENIED, Sql, column, count, number, send};
+use super::state::Inner;
+use crate::resource::hooks::{HookError, PreparedBranch};
 use crate::resource::limits::{bounded, prompt};
-use crate::resource::{HookError, PreparedBranch, lookup};
+use crate::resource::lookup;
 
 /// Questions for a prepared branch.
 pub(super) type Listings = lookup::LookUps<PreparedName, Option<Listed>>;

@@ -8,7 +8,7 @@ use sqlx::error::DatabaseError;
 use sqlx::mysql::{MySqlDatabaseError, MySqlRow};
 use sqlx::{Either, MySqlConnection, Row as _};
 
-use crate::resource::describe;
+use crate::resource::errors::describe;
 pub(super) use crate::resource::sql::{Splice, Sql};
 
 impl Splice for uuid::fmt::Simple {}

@@ -22,8 +22,9 @@ use super::marker::{self, Key};
 use super::server::{Kind, Server};
 use super::sessions::{MARKERS_MAX, RENEWED_AFTER, after_renewal, is_denied, list};
 use super::sql::{Sql, column, count, send};
-use super::{Inner, examine, holders};
-use crate::resource::HookError;
+use super::state::Inner;
+use super::{examine, holders};
+use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::waits::{Edge, Named, SessionName, by_branch};
 

@@ -1,6 +1,6 @@
 //! Opens the local transaction of a branch.
 //!
-//! If a `Pool::begin()` is dropped half-way, its session stays inside a transaction. The pool's next user
+//! If a begin is dropped half-way, its session stays inside a transaction. The pool's next user
 //! then writes rows that never become visible (seen with sqlx 0.9). A service's handler is dropped whenever
 //! its caller disconnects. So a session is closed unless its BEGIN was answered.
 
@@ -9,22 +9,20 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
-use sqlx::pool::PoolConnection;
-use sqlx::postgres::{PgRow, PgTransactionManager};
-use sqlx::{PgConnection, PgPool, Postgres, SqlSafeStr as _};
-use sqlx_core::transaction::TransactionManager as _;
 
-use super::Inner;
+use super::driver::{Pooled, ServicePool, Session};
 use super::guard::{Guard, TAKES_WRITES};
-use super::settings::{self, Before, Limits, Usual, shorter};
-use super::sql::{Sql, abort_reason, simple};
+use super::settings::{self, Before, Limits, Usual, milliseconds, shorter};
+use super::sql::{Sql, abort_reason, one_row, run};
+use super::state::Inner;
 use super::statement::Statement;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
+use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
-use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, drop_idle, is_interrupted, let_go};
+use crate::resource::options::BeginOptions;
+use crate::resource::pool::{self, Doubtful, InTransaction, RollBack};
 use crate::resource::waits::{Cancelling, SessionName};
-use crate::resource::{BeginOptions, BranchError, describe};
 
 /// How long after the deadline the database ends an abandoned session. This leaves time for an Abort that is
 /// on its way.
@@ -62,12 +60,6 @@ fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -
     limit(sql, "idle_in_transaction_session_timeout", usual.idle, left.saturating_add(GRACE))
 }
 
-/// A time setting for PostgreSQL: never 0, which means unlimited, and at most 31 bits.
-pub(super) fn milliseconds(length: Duration) -> u32 {
-    let longest = i32::MAX.unsigned_abs();
-    u32::try_from(length.as_millis()).map_or(longest, |length| length.clamp(1, longest))
-}
-
 /// An open local transaction. It is rolled back when dropped.
 #[derive(Debug)]
 pub(super) struct LocalTransaction {
@@ -101,7 +93,7 @@ impl LocalTransaction {
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
         let begin_on = |connection| begin_on(inner, connection, name.clone(), deadline, options);
-        pool::begin(&inner.pool, deadline, begin_on).await
+        pool::begin(&*inner.pool, deadline, begin_on).await
     }
 
     /// Ends the service's last part of the work. The marker must not belong to a subtransaction.
@@ -118,18 +110,23 @@ impl LocalTransaction {
         Ok(())
     }
 
+    /// The connection, for the rules.
+    pub(super) fn session(&mut self) -> &mut dyn Session {
+        &mut **self.session.connection()
+    }
+
     /// The start of the message that prepares or commits it.
     pub(super) fn unguarded(&self) -> Sql {
-        self.session.how().guard.lift()
+        self.session.how.guard.lift()
     }
 
     /// The session is not used again after the transaction.
     pub(super) fn spoil_session(&mut self) {
-        self.session.close_afterwards();
+        self.session.how.is_spoiled = true;
     }
 
     async fn send(&mut self, sql: Sql, doing: &str) -> Result<(), AbortReason> {
-        let sent = limited(self.statement_time_max(), simple(self.connection(), sql)).await;
+        let sent = limited(self.statement_time_max(), run(self.session(), sql)).await;
         sent.map(drop).map_err(|error| abort_reason(doing, &error))
     }
 
@@ -154,15 +151,25 @@ impl LocalTransaction {
             usual.doubt();
             return self.session.close();
         }
-        if !self.session.how().cancelling.is_over() {
+        if !self.session.how.cancelling.is_over() || self.session.how.is_spoiled {
             return self.session.close();
         }
-        let_go(self.session.ended());
+        let mut connection = self.session.ended();
+        if !connection.queue_roll_back() {
+            let mut ending = Doubtful::new(connection);
+            tokio::spawn(async move {
+                if let Ok(Ok(())) =
+                    tokio::time::timeout(ROLLBACK_TIME_MAX, ending.session().roll_back()).await
+                {
+                    drop(ending.answered());
+                }
+            });
+        }
     }
 }
 
 impl Local for LocalTransaction {
-    type Connection = PgConnection;
+    type Connection = Box<dyn Pooled>;
 
     fn name(&self) -> &PreparedName {
         &self.name
@@ -173,7 +180,7 @@ impl Local for LocalTransaction {
     }
 
     async fn isolation(&mut self) -> Result<String, AbortReason> {
-        let asked = sqlx::query_scalar("SHOW transaction_isolation").fetch_one(self.connection());
+        let asked = async { one_row(self.session(), "SHOW transaction_isolation", &[]).await?.get(0) };
         bounded(asked).await.map_err(|error| abort_reason("the earlier work cannot be continued", &error))
     }
 
@@ -194,14 +201,14 @@ impl Local for LocalTransaction {
     }
 
     fn is_interrupted(&mut self) -> bool {
-        !self.is_read_only() && is_interrupted(self.connection())
+        !self.is_read_only() && self.connection().is_interrupted()
     }
 
-    fn connection(&mut self) -> &mut PgConnection {
+    fn connection(&mut self) -> &mut Box<dyn Pooled> {
         self.session.connection()
     }
 
-    fn connection_ref(&self) -> &PgConnection {
+    fn connection_ref(&self) -> &Box<dyn Pooled> {
         self.session.connection_ref()
     }
 
@@ -217,7 +224,7 @@ impl Local for LocalTransaction {
 /// Begins a transaction on this connection.
 pub(super) async fn begin_on(
     inner: &Inner,
-    connection: PoolConnection<Postgres>,
+    connection: Box<dyn Pooled>,
     name: PreparedName,
     deadline: Instant,
     options: BeginOptions,
@@ -229,19 +236,20 @@ pub(super) async fn begin_on(
     let mut beginning = Doubtful::new(connection);
     let Before { settings, limits, writes_by_default } = match inner.usual.known() {
         Some(before) => before,
-        None => ask_settings(&inner.usual, beginning.session(), left).await?,
+        None => ask_settings(&inner.usual, &mut **beginning.session(), left).await?,
     };
     let guard = Guard::new(options, inner.settings().guarded, writes_by_default);
-    let statement = statement(options, guard, &name, left, limits).trusted().into_sql_str();
-    let begun = tokio::time::timeout(
-        left.saturating_add(GRACE),
-        PgTransactionManager::begin(beginning.session(), Some(statement)),
-    )
-    .await;
+    let statement = statement(options, guard, &name, left, limits);
+    let begun =
+        tokio::time::timeout(left.saturating_add(GRACE), beginning.session().begin(statement.as_str())).await;
     let message = match begun {
         Ok(Ok(())) => {
-            let how =
-                PlainRollback { pool: inner.pool.clone(), cancelling: Arc::clone(&inner.cancelling), guard };
+            let how = PlainRollback {
+                pool: inner.pool.clone(),
+                cancelling: Arc::clone(&inner.cancelling),
+                guard,
+                is_spoiled: false,
+            };
             let session = InTransaction::new(beginning, how);
             return Ok(LocalTransaction {
                 session,
@@ -256,7 +264,7 @@ pub(super) async fn begin_on(
                 _age: inner.ages.begin(),
             });
         }
-        Ok(Err(error)) => describe(&error).into(),
+        Ok(Err(error)) => describe(&error.into()).into(),
         Err(_) => Arc::from("the database did not answer in time"),
     };
     Err(BranchError::NotBegun { message })
@@ -265,11 +273,11 @@ pub(super) async fn begin_on(
 /// Runs before the transaction, because the service's own `SET TRANSACTION` must come before any query in it.
 async fn ask_settings(
     usual: &Usual,
-    session: &mut PgConnection,
+    session: &mut dyn Session,
     left: Duration,
 ) -> Result<Before, BranchError> {
-    let ask = sqlx::query(settings::ASK).try_map(|row: PgRow| Before::read(&row));
-    let message = match tokio::time::timeout(left, ask.fetch_one(session)).await {
+    let ask = async { Before::read(&one_row(session, settings::ASK, &[]).await?) };
+    let message = match tokio::time::timeout(left, ask).await {
         Ok(Ok(before)) => {
             usual.seen(before);
             return Ok(before);
@@ -280,58 +288,37 @@ async fn ask_settings(
     Err(BranchError::NotBegun { message })
 }
 
-/// Rolls back by `ROLLBACK`, on a connection of this pool. sqlx counts nested begins, and its rollback ends the whole
-/// transaction only at a depth of one. At any other depth (a nested transaction was leaked) the connection is closed.
-#[derive(Clone, Debug)]
+/// Rolls back by `ROLLBACK`, on a connection of this pool.
+#[derive(Clone)]
 struct PlainRollback {
-    pool: PgPool,
+    pool: ServicePool,
     cancelling: Arc<Cancelling>,
     guard: Guard,
+    /// The session is not used again.
+    is_spoiled: bool,
 }
 
 impl RollBack for PlainRollback {
-    type Database = Postgres;
+    type Connection = Box<dyn Pooled>;
 
     /// The work may have failed because the server is an old primary, which takes no writes any more. Then this connection
     /// and all idle ones are closed, and new ones go where the address leads now.
-    async fn roll_back(self, connection: PoolConnection<Postgres>) -> bool {
-        // If the caller drops the future, the session is closed.
-        let mut ending = Doubtful::new(connection);
+    async fn roll_back(self, mut ending: Doubtful<Box<dyn Pooled>>) -> bool {
         self.cancelling.over().await;
-        let session = ending.session();
-        let mut takes_writes = None;
-        if PgTransactionManager::get_transaction_depth(session) == 1 {
-            let rolled_back = async {
-                PgTransactionManager::rollback(session).await?;
-                sqlx::query_scalar::<_, bool>(TAKES_WRITES)
-                    .bind(self.guard.after_rollback)
-                    .fetch_one(session)
-                    .await
-            };
-            takes_writes =
-                tokio::time::timeout(ROLLBACK_TIME_MAX, rolled_back).await.ok().and_then(Result::ok);
-        }
-        if takes_writes == Some(true) {
+        let session = &mut **ending.session();
+        let rolled_back = async {
+            session.roll_back().await?;
+            let after_rollback = self.guard.after_rollback.to_string();
+            one_row(session, TAKES_WRITES, &[Some(&after_rollback)]).await?.get(0)
+        };
+        let takes_writes = limited(ROLLBACK_TIME_MAX, rolled_back).await.ok();
+        if takes_writes == Some(true) && !self.is_spoiled {
             drop(ending.answered());
         }
         if takes_writes == Some(false) {
             tracing::warn!("the pool's connections lead to a read-only server: closing the idle ones");
-            drop_idle(&self.pool);
+            self.pool.drop_idle();
         }
         takes_writes.is_some()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// H12: every wait has a limit. PostgreSQL takes zero for unlimited.
-    #[test]
-    fn a_time_setting_is_never_zero_and_never_too_wide() {
-        assert_eq!(milliseconds(Duration::ZERO), 1);
-        assert_eq!(milliseconds(Duration::from_micros(10)), 1);
-        assert_eq!(milliseconds(Duration::from_secs(2)), 2000);
-        assert_eq!(milliseconds(Duration::MAX), i32::MAX.unsigned_abs());
     }
 }

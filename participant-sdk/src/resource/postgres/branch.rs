@@ -1,23 +1,31 @@
 //! The branch of a PostgreSQL database that a service works on.
 
+use std::any::Any;
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
-use sqlx::PgConnection;
+use futures::future::BoxFuture;
+use sqlx::PgPool;
 
+use super::PostgresResource;
 use super::begin::LocalTransaction;
+use super::driver::{Driver, Pooled};
 use super::probe::Probe;
-use super::{Inner, PostgresResource};
+use super::state::Inner;
 use crate::context::Context;
 use crate::resource::branch::Branch;
-use crate::resource::{BeginOptions, BranchContext, BranchError};
+use crate::resource::errors::BranchError;
+use crate::resource::hooks::BranchContext;
+use crate::resource::options::BeginOptions;
 
-impl PostgresResource {
+impl<D: Driver> PostgresResource<D> {
     /// Begins a branch of the context's global transaction, with the database's default isolation.
     ///
     /// # Errors
     /// See [`BranchError`]. No branch was begun.
-    pub async fn begin(&self, context: &Context) -> Result<PostgresBranch, BranchError> {
+    pub async fn begin(&self, context: &Context) -> Result<PostgresBranch<D>, BranchError> {
         self.begin_with(context, BeginOptions::new()).await
     }
 
@@ -39,8 +47,8 @@ impl PostgresResource {
         &self,
         context: &Context,
         options: BeginOptions,
-    ) -> Result<PostgresBranch, BranchError> {
-        Branch::begin(&self.inner, context, options).await.map(PostgresBranch)
+    ) -> Result<PostgresBranch<D>, BranchError> {
+        begin(&self.inner, context, options).await.map(|branch| PostgresBranch(branch, PhantomData))
     }
 
     /// Begins a branch that no coordinator knows.
@@ -48,13 +56,13 @@ impl PostgresResource {
         &self,
         branch: &BranchContext,
         options: BeginOptions,
-    ) -> Result<PostgresBranch, BranchError> {
-        Branch::open(&self.inner, branch, options).await.map(PostgresBranch)
+    ) -> Result<PostgresBranch<D>, BranchError> {
+        Branch::open(&self.inner, branch, options).await.map(|branch| PostgresBranch(branch, PhantomData))
     }
 }
 
-/// The open local transaction of one branch. It derefs to [`PgConnection`]: do the branch's work on it, then call
-/// [`enlist`](Self::enlist).
+/// The open local transaction of one branch. It derefs to the connection of its [driver](super::driver), by default
+/// to [`sqlx::PgConnection`]. Do the branch's work on it, then call [`enlist`](Self::enlist).
 ///
 /// If you drop a branch without `enlist`, it is rolled back and the whole transaction aborts. The reason names
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
@@ -67,9 +75,9 @@ impl PostgresResource {
 /// savepoint, use a nested transaction (`branch.begin()`). If the future of a nested begin is dropped half-way,
 /// sqlx 0.9 rolls back the whole local transaction. Drop the branch in that case; it votes no.
 #[must_use = "a branch that is dropped without enlist or leave aborts its transaction"]
-pub struct PostgresBranch(Branch<Inner>);
+pub struct PostgresBranch<D = PgPool>(Branch<Inner>, PhantomData<fn() -> D>);
 
-impl PostgresBranch {
+impl<D: Driver> PostgresBranch<D> {
     /// Adds the finished work to the global transaction, which then commits or rolls it back. Checks with the
     /// database that the work can be prepared. Nothing is durable yet.
     ///
@@ -79,13 +87,13 @@ impl PostgresBranch {
     /// The local transaction had failed or was ended by hand, or the global transaction has ended. The work is
     /// rolled back, and the global transaction cannot commit.
     pub async fn enlist(self) -> Result<(), BranchError> {
-        self.0.enlist().await
+        enlist(self.0).await
     }
 
     /// Rolls the work back and takes it out of the global transaction, which may commit without it. Work of earlier
     /// branches that this one has continued stays.
     pub async fn leave(self) {
-        self.0.leave().await;
+        leave(self.0).await;
     }
 
     /// The open local transaction.
@@ -101,21 +109,48 @@ impl PostgresBranch {
     }
 }
 
-impl Deref for PostgresBranch {
-    type Target = PgConnection;
+// Not generic and not `async`, so that these futures are compiled once, in this crate.
 
-    fn deref(&self) -> &PgConnection {
-        &self.0
+fn begin<'a>(
+    inner: &'a Arc<Inner>,
+    context: &'a Context,
+    options: BeginOptions,
+) -> BoxFuture<'a, Result<Branch<Inner>, BranchError>> {
+    Box::pin(Branch::begin(inner, context, options))
+}
+
+fn enlist(branch: Branch<Inner>) -> BoxFuture<'static, Result<(), BranchError>> {
+    Box::pin(branch.enlist())
+}
+
+fn leave(branch: Branch<Inner>) -> BoxFuture<'static, ()> {
+    Box::pin(branch.leave())
+}
+
+/// What a service gets of a connection of this driver.
+pub(super) type Connection<D> = <<D as Driver>::Pooled as Deref>::Target;
+
+const OF_DRIVER: &str = "a resource takes the connections of branches from its own driver";
+
+pub(super) fn connection<D: Driver>(pooled: &mut dyn Pooled) -> &mut Connection<D> {
+    (pooled as &mut dyn Any).downcast_mut::<D::Pooled>().expect(OF_DRIVER)
+}
+
+impl<D: Driver> Deref for PostgresBranch<D> {
+    type Target = <D::Pooled as Deref>::Target;
+
+    fn deref(&self) -> &Self::Target {
+        (&**self.0 as &dyn Any).downcast_ref::<D::Pooled>().expect(OF_DRIVER)
     }
 }
 
-impl DerefMut for PostgresBranch {
-    fn deref_mut(&mut self) -> &mut PgConnection {
-        &mut self.0
+impl<D: Driver> DerefMut for PostgresBranch<D> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        connection::<D>(&mut **self.0)
     }
 }
 
-impl fmt::Debug for PostgresBranch {
+impl<D> fmt::Debug for PostgresBranch<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

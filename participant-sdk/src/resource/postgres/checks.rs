@@ -7,11 +7,13 @@ use pactum_core::id::PreparedName;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
-use super::Inner;
 use super::notices::can_hear;
 use super::sql::{WAL_LEVEL, names};
+use super::state::Inner;
+use crate::resource::errors::{describe, unsettled};
+use crate::resource::hooks::{HookError, Registration};
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, Registration, describe, pooler, unsettled};
+use crate::resource::pooler;
 
 /// The hooks need `pg_current_xact_id` and `xid8`, which came with 13. Version 13 is no longer maintained.
 const VERSION_MIN: i32 = 140_000;
@@ -56,13 +58,18 @@ const OTHERS: &str = "SELECT string_agg(DISTINCT coalesce(quote_ident(owner), 'a
 pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     // Once: it takes new connections, and this runs before each attach. `connections.rs` notices a later change.
     if inner.passed.get().is_none() {
-        pooler::check::<PgConnection>(&inner.name, &inner.pool.connect_options()).await?;
+        pooler::check::<PgConnection>(&inner.name, &inner.own.connect_options()).await?;
     }
     let mut control = inner.control().await?;
     let asked = bounded(ask(inner, control.session())).await;
     match asked {
         Ok(registration) => {
             control.answered();
+            drop(control);
+            if registration.is_ok() && inner.passed.get().is_none() && !inner.own_is_like_pool {
+                let checked = super::pooler::check_pool(inner).await;
+                checked.map_err(|error| HookError::new(format!("resource {}: {error}", inner.name)))?;
+            }
             inner.passed.get_or_init(|| ());
             registration
         }
@@ -125,9 +132,7 @@ async fn ask(
     let mut registration = Registration::new(identity(&system, &database)).with_marker(marker);
     registration.settings = settings;
     registration.replaces = inner.settings().replaced.iter().map(|system| identity(system, "")).collect();
-    registration
-        .settings
-        .insert("pool_connections".to_owned(), inner.pool.options().get_max_connections().to_string());
+    registration.settings.insert("pool_connections".to_owned(), inner.pool.status().max.to_string());
     Ok(Ok(registration))
 }
 
@@ -236,7 +241,7 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
 
     inner.declared.turns.set_room(room.unsigned_abs() as usize);
     let prepared: i64 = facts.try_get("prepared")?;
-    let pool = inner.pool.options().get_max_connections();
+    let pool = inner.pool.status().max;
     if i64::from(room) - prepared < i64::from(pool) {
         tracing::warn!(
             resource = %name, max_prepared_transactions = room, prepared, pool_connections = pool,

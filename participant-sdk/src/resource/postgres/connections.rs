@@ -1,15 +1,17 @@
 //! What PostgreSQL sessions are used for, and how they are set up.
 
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{PgConnection, Postgres, Row as _};
 
-use super::execute;
 use super::notices;
-use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple};
-use crate::resource::{HookError, connections, describe};
+use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, place, run, simple};
+use super::working;
+use crate::resource::connections;
+use crate::resource::errors::describe;
+use crate::resource::hooks::HookError;
 
 pub(super) type Connections = connections::Connections<Purpose>;
 pub(super) type Control = connections::Control<Purpose>;
@@ -20,6 +22,8 @@ pub(super) struct Purpose {
     task: Task,
     /// The role of the connections, once one was made.
     role: OnceLock<Identifier>,
+    /// Where the newest connection leads (`place.rs`).
+    place: Mutex<String>,
 }
 
 #[derive(Debug)]
@@ -35,7 +39,13 @@ pub(super) enum Task {
 
 impl From<Task> for Purpose {
     fn from(task: Task) -> Self {
-        Self { task, role: OnceLock::new() }
+        Self { task, role: OnceLock::new(), place: Mutex::default() }
+    }
+}
+
+impl Purpose {
+    pub(super) fn place(&self) -> MutexGuard<'_, String> {
+        self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -44,7 +54,7 @@ impl From<Task> for Purpose {
 pub(super) struct Known {
     pid: String,
     standby: bool,
-    pub(super) statements: execute::Known,
+    pub(super) statements: working::Known,
 }
 
 impl Known {
@@ -73,14 +83,15 @@ const SET_UP_LOOKING: &str = "SELECT set_config('statement_timeout', '2000', fal
     set_config('default_transaction_read_only', 'on', false)";
 
 /// Asks which server process answers, after the setup and to test a connection.
-const WHO: &str = "SELECT pg_backend_pid()::text, pg_is_in_recovery()::text, current_user::text, ";
+const WHO: &str =
+    concat!("SELECT pg_backend_pid()::text, pg_is_in_recovery()::text, current_user::text, ", place!(), ", ");
 
 impl connections::Purpose for Purpose {
     type Database = Postgres;
     type Known = Known;
 
     async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
-        let mut statements = execute::Known::default();
+        let mut statements = working::Known::default();
         let sql = match &self.task {
             Task::Ending { owner: None } => Some(Sql::default().text(SET_UP_ENDING)),
             Task::Ending { owner: Some(owner) } => {
@@ -88,17 +99,18 @@ impl connections::Purpose for Purpose {
             }
             Task::Looking => Some(Sql::default().text(SET_UP_LOOKING)),
             Task::Working => {
-                let answers = run(connection, Sql::default().text(execute::SET_UP)).await?;
-                statements = execute::Known::read(&answers)?;
+                let answers = run(connection, Sql::default().text(working::SET_UP)).await?;
+                statements = working::Known::read(&answers)?;
                 None
             }
         };
         if let Some(sql) = sql {
             simple(connection, sql).await?;
         }
-        let Who { pid, standby, role } = who(connection).await?;
+        let Who { pid, standby, role, place } = who(connection).await?;
         if !standby {
             self.role.get_or_init(|| Identifier::new(&role));
+            *self.place() = place;
         }
         Ok(Known { pid, standby, statements })
     }
@@ -177,11 +189,17 @@ struct Who {
     pid: String,
     standby: bool,
     role: String,
+    place: String,
 }
 
 async fn who(connection: &mut PgConnection) -> Result<Who, sqlx::Error> {
     let rows = simple(connection, Sql::default().text(WHO).text(notices::WAITS_FOR_STANDBY)).await?;
     let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
-    notices::saw(&column(row, 3)?);
-    Ok(Who { pid: column(row, 0)?, standby: row.try_get::<String, _>(1)? == "true", role: column(row, 2)? })
+    notices::saw(&column(row, 4)?);
+    Ok(Who {
+        pid: column(row, 0)?,
+        standby: row.try_get::<String, _>(1)? == "true",
+        role: column(row, 2)?,
+        place: column(row, 3)?,
+    })
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::connections::{Connections, Control, Task};
 use super::sql::Identifier;
-use crate::resource::HookError;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::{limited, prompt};
 
 /// If the end of a branch is not answered for this long, another connection checks why. A forced write takes

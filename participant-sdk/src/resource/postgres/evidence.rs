@@ -15,7 +15,7 @@ use sqlx::{PgConnection, Row as _};
 
 use super::sql::code;
 
-/// The flushed WAL position. Selected without a cast, which the server would have to plan each time.
+/// The flushed WAL position.
 pub const ANCHOR_POSITION: &str = "pg_catalog.pg_current_wal_flush_lsn()";
 
 /// A server's history and its WAL position.

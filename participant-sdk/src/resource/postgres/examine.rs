@@ -20,13 +20,16 @@ use super::connections::Control;
 use super::evidence::{self, Anchor};
 use super::finish::{self, Seen};
 use super::sql::{Sql, code, conflicts, is_lost};
-use super::{Inner, marker, recover};
+use super::state::Inner;
+use super::{marker, recover};
 use crate::resource::ending::Fate;
-use crate::resource::limits::bounded;
-use crate::resource::{
-    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, HookError,
-    OTHER_CLUSTERS_MAX, OtherCluster, PreparedFindings, describe,
+use crate::resource::errors::describe;
+use crate::resource::examine::{
+    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
+    OtherCluster, PreparedFindings,
 };
+use crate::resource::hooks::HookError;
+use crate::resource::limits::bounded;
 
 /// The most waiting sessions that one question reads, for all its branches together.
 const WAITING_MAX: i64 = 4096;

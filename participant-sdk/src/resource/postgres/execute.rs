@@ -14,25 +14,25 @@ use std::time::{Duration, Instant};
 
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
-use sqlx::Row as _;
 
-use super::begin::milliseconds;
 use super::connections::Control;
 use super::declared::{Statements, check_values};
+use super::driver::Answer;
 use super::evidence::{self, Anchor};
-use super::notices::listen;
-use super::plans::{Message, Plans, may_be_outdated};
+use super::plans::{Plans, may_be_outdated};
 use super::prepare::confirmed;
 use super::probe::as_owner;
-use super::settings::{Limits, session_limits, session_settings, shorter};
-use super::sql::{Answers, Sql, abort_reason, code, column, is_lost, leads_astray, names, run, synchronous};
+use super::sql::{Sql, abort_reason, code, is_lost, leads_astray, names, run};
+use super::state::Inner;
 use super::statement::Statement;
-use super::{Inner, hooked, marker, waits};
+use super::warnings::listen;
+use super::working::{OWN_STATEMENTS, RESET};
+use super::{inside, marker, waits};
 use crate::resource::ages::Age;
-use crate::resource::ending::Phase2 as _;
+use crate::resource::ending::{self, Phase2 as _};
+use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::prompt;
-use crate::resource::register::Register as _;
-use crate::resource::{BeginOptions, BranchContext, HookError, Prepared, ending, register};
+use crate::resource::register::{self, Register as _};
 
 /// How long a branch tries again while the server has no room for it. It votes no then, since the prepared branches may be
 /// waiting for it.
@@ -40,84 +40,6 @@ const CROWDED_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The longest pause between these attempts.
 const CROWDED_PAUSE_MAX: Duration = Duration::from_millis(200);
-
-/// What a session needs to know for this. Set when it is connected.
-#[derive(Debug, Default)]
-pub(super) struct Known {
-    /// The server's system identifier and timeline, which cannot change while a session can write.
-    server: (String, String),
-    /// The hash of its settings (`settings.rs`).
-    settings: i64,
-    /// The service's time limits.
-    usual: Limits,
-    /// The session's `lock_timeout` and `statement_timeout`, in milliseconds.
-    limits: Option<(u32, u32)>,
-    plans: Plans,
-}
-
-/// Leaves only our own statements prepared.
-macro_rules! own_statements {
-    () => {
-        concat!(
-            "DEALLOCATE ALL; \
-            PREPARE pactum_promise AS SELECT pg_current_xact_id()::text, set_config('statement_timeout', '0', true), \
-                   set_config('client_min_messages', 'warning', true), ",
-            synchronous!(),
-            "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
-            session_settings!()
-        )
-    };
-}
-
-/// Makes a new session ready. Its own statements may remain from another client of a pooler. In one phase a transaction
-/// takes two messages. The time limit ends it if this process is stopped between them.
-pub(super) const SET_UP: &str = concat!(
-    own_statements!(),
-    "; SELECT (pg_control_system()).system_identifier::text, substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \
-              current_setting('client_encoding'), ",
-    session_settings!(),
-    ", ",
-    session_limits!(),
-    "; SET idle_in_transaction_session_timeout = '10s'"
-);
-
-/// Ends a failed transaction. It is not known which of its statements were prepared.
-const RESET: &str = concat!("ROLLBACK; ", own_statements!());
-
-impl Known {
-    /// Reads the answer to [`SET_UP`].
-    pub(super) fn read(answers: &Answers) -> Result<Self, sqlx::Error> {
-        let row = answers.rows.last().ok_or(sqlx::Error::RowNotFound)?;
-        // In some other encodings, text could leave its quotes.
-        let encoding = column(row, 2)?;
-        if encoding != "UTF8" {
-            return Err(sqlx::Error::Configuration(
-                format!("client_encoding is {encoding}, not UTF8").into(),
-            ));
-        }
-        let server = (column(row, 0)?, column(row, 1)?);
-        Ok(Self { server, settings: row.try_get(3)?, usual: Limits::read(row, 4)?, ..Self::default() })
-    }
-
-    /// Whether the session should not be used again.
-    pub(super) fn is_full(&self) -> bool {
-        self.plans.is_full()
-    }
-
-    /// Begins a message, with the branch's time limits if the session has others.
-    fn message(&mut self, branch: &BranchContext) -> Message {
-        let left = rounded(milliseconds(branch.deadline.saturating_duration_since(Instant::now())));
-        let lock = milliseconds(BeginOptions::new().lock_time_max(Duration::from_millis(left.into())));
-        let (lock, statement) = (shorter(self.usual.lock, lock), shorter(self.usual.statement, left));
-        let message = Message::new(&branch.name);
-        if self.limits.replace((lock, statement)) == Some((lock, statement)) {
-            return message;
-        }
-        message
-            .command(|sql| sql.text("SET lock_timeout = ").splice(&lock))
-            .command(|sql| sql.text("SET statement_timeout = ").splice(&statement))
-    }
-}
 
 /// Runs the statements and prepares the branch.
 pub(super) async fn prepare(
@@ -130,8 +52,8 @@ pub(super) async fn prepare(
     if list.is_empty() {
         return Ok(Prepared::ReadOnly);
     }
-    if let Some(connection) = connection {
-        let open = Box::pin(hooked::work(inner, branch, connection, list)).await?;
+    if connection.is_some() || !inner.own_is_like_pool {
+        let open = Box::pin(inside::work(inner, branch, connection, list)).await?;
         return Box::pin(super::prepare::prepare(inner, branch, open)).await;
     }
     let turn = inner.declared.turns.take(branch).await?;
@@ -141,10 +63,10 @@ pub(super) async fn prepare(
             if inner.keeps_witness() { marker::insert(sql, &branch.name, "true").text("; ") } else { sql };
         sql.text("PREPARE TRANSACTION '").splice(&branch.name).text("'; EXECUTE pactum_position")
     };
-    let Worked { session, answers, warning, wrong } = work(inner, branch, &list, end).await?;
+    let Worked { session, answers, wrong } = work(inner, branch, &list, end).await?;
     let evidence = session.evidence(&answers);
     session.release(&answers);
-    let unconfirmed = match warning {
+    let unconfirmed = match answers.warning {
         Some(warning) if !Box::pin(confirmed(inner, branch, &warning)).await => {
             let message = format!("it may not have reached the synchronous standby: {warning}");
             Some(AbortReason::new(AbortKind::LocalFailure, &message))
@@ -184,8 +106,8 @@ async fn commit_now(
 ) -> Result<(), AbortReason> {
     let Statements { list, connection } = statements;
     check_values(&list)?;
-    if let Some(connection) = connection {
-        let open = Box::pin(hooked::work(inner, branch, connection, list)).await?;
+    if connection.is_some() || !inner.own_is_like_pool {
+        let open = Box::pin(inside::work(inner, branch, connection, list)).await?;
         return Box::pin(inner.commit_open(&branch.name, open)).await;
     }
     // A warning is one of the statements', since nothing was committed yet.
@@ -196,7 +118,7 @@ async fn commit_now(
     }
     let sql = as_owner(Sql::default(), inner, inner.works_as_other_role());
     let sql = marker::commit_sql(sql.text("SELECT "), &branch.name).text("; EXECUTE pactum_position");
-    let (answers, warning) = match session.send(inner, sql).await {
+    let answers = match session.send(inner, sql).await {
         Ok(answered) => answered,
         Err(error) => {
             session.recover(&error).await;
@@ -204,19 +126,13 @@ async fn commit_now(
         }
     };
     session.release(&answers);
-    let unconfirmed = |warning| {
-        let message = format!("the commit may not have reached the synchronous standby: {warning}");
-        AbortReason::new(AbortKind::LocalFailure, &message)
-    };
-    warning.map(unconfirmed).map_or(Ok(()), Err)
+    marker::replicated(&answers)
 }
 
 /// The result of a message with a branch's statements.
 struct Worked {
     session: Session,
-    answers: Answers,
-    /// The last warning that came with the answers.
-    warning: Option<String>,
+    answers: Answer,
     /// Why the branch votes no, if a count of rows is wrong.
     wrong: Option<AbortReason>,
 }
@@ -244,9 +160,9 @@ async fn work(
         let message = state.message(branch).command(|sql| sql.text("BEGIN"));
         let (sql, places) = state.plans.execute(message, statements).finish();
         let error = match session.send(inner, end(sql.text("EXECUTE pactum_promise; "))).await {
-            Ok((answers, warning)) => {
+            Ok(answers) => {
                 let wrong = places.wrong_count(&answers, statements);
-                return Ok(Worked { session, answers, warning, wrong });
+                return Ok(Worked { session, answers, wrong });
             }
             Err(error) => error,
         };
@@ -292,7 +208,7 @@ impl Session {
     async fn forget(&mut self) -> Result<(), AbortReason> {
         let (session, known) = self.control.working();
         known.statements.plans = Plans::default();
-        let forgotten = prompt(run(session, Sql::default().text(own_statements!()))).await;
+        let forgotten = prompt(run(session, Sql::default().text(OWN_STATEMENTS))).await;
         forgotten.map(drop).map_err(|error| abort_reason("the branch cannot be prepared", &error))
     }
 
@@ -321,8 +237,8 @@ impl Session {
         Ok(())
     }
 
-    /// Sends a message. Returns the answer, and the last warning that came with it.
-    async fn send(&mut self, inner: &Inner, sql: Sql) -> Result<(Answers, Option<String>), sqlx::Error> {
+    /// Sends a message. The answer has the first warning that came with it.
+    async fn send(&mut self, inner: &Inner, sql: Sql) -> Result<Answer, sqlx::Error> {
         // The server limits each statement, but not the wait for a standby.
         let sent = inner.ending().hear_out(self.pid(), listen(self.control.session(), sql)).await;
         inner.cancelling.over().await;
@@ -330,8 +246,8 @@ impl Session {
     }
 
     /// Returns the session after its transaction, unless a statement has changed its settings for good.
-    fn release(mut self, answers: &Answers) {
-        let settings = answers.rows.last().and_then(|position| position.try_get(1).ok());
+    fn release(mut self, answers: &Answer) {
+        let settings = answers.rows.last().and_then(|position| position.get(1).ok());
         if settings == Some(self.control.known().statements.settings) {
             self.control.answered();
         } else {
@@ -384,11 +300,11 @@ impl Session {
     }
 
     /// The xid, and the position after the PREPARE: the last two rows.
-    fn evidence(&self, answers: &Answers) -> Option<Evidence> {
+    fn evidence(&self, answers: &Answer) -> Option<Evidence> {
         let [.., promise, position] = answers.rows.as_slice() else { return None };
         let (system, timeline) = &self.control.known().statements.server;
-        let xid = column(promise, 0).ok()?.parse().ok()?;
-        let position: String = position.try_get_unchecked(0).ok()?;
+        let xid = promise.get(0).ok()?;
+        let position: String = position.get(0).ok()?;
         Some(evidence::evidence(xid, &Anchor::from_columns(system, timeline, &position)?))
     }
 }
@@ -396,26 +312,4 @@ impl Session {
 /// Whether the message was cancelled, perhaps after its PREPARE.
 fn may_be_prepared(error: &sqlx::Error) -> bool {
     code(error).as_deref() == Some("57014")
-}
-
-/// Rounds down by at most a sixteenth. So sessions mostly keep their time limits from one branch to the next.
-fn rounded(millis: u32) -> u32 {
-    let low_bits = (32 - millis.leading_zeros()).saturating_sub(5);
-    (millis >> low_bits) << low_bits
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn time_limits_are_rounded_down_and_never_to_nothing() {
-        assert_eq!(rounded(1), 1);
-        assert_eq!(rounded(31), 31);
-        assert_eq!(rounded(29_990), rounded(29_800));
-        for millis in [33, 999, 30_000, u32::MAX] {
-            let rounded = rounded(millis);
-            assert!(rounded <= millis && rounded >= millis - millis / 16, "{millis}: {rounded}");
-        }
-    }
 }

@@ -7,8 +7,9 @@ use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
 
 use super::{PostgresResource, evidence, finish};
+use crate::resource::ending;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, ending};
 
 impl PostgresResource {
     /// What became of the execution that voted with this evidence. Changes nothing. No part of the SDK's interface.

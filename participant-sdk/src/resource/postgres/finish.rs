@@ -17,11 +17,12 @@ use pactum_core::vote::Evidence;
 use sqlx::PgConnection;
 
 use super::evidence::{self, Anchor, XidStatus};
-use super::notices::unwarned;
 use super::sql::{SYNCHRONOUS, Sql, is_lost, simple};
-use super::{Inner, lookup, marker, order};
-use crate::resource::HookError;
+use super::state::Inner;
+use super::warnings::unwarned;
+use super::{lookup, marker, order};
 use crate::resource::ending::{Ended, Failed, Fate, Phase2, Verb};
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 
 impl Phase2 for Inner {

@@ -1,4 +1,4 @@
-//! Keeps a service from committing in a branch's database alone. sqlx does not show what the service sends, so the
+//! Keeps a service from committing in a branch's database alone. No driver shows what the service sends, so the
 //! server must refuse it.
 //!
 //! * **A COMMIT** fails while a cursor WITH HOLD is open whose query fails. The server runs that query at the commit,
@@ -10,24 +10,24 @@
 //!   undoes it. This takes no snapshot.
 
 use super::sql::Sql;
-use crate::resource::BeginOptions;
+use crate::resource::options::BeginOptions;
 use crate::resource::options::Isolation;
 
 /// A column: whether the session takes writes, and still does after a `RESET`. It must come last, because it changes the
 /// setting until the end of its statement.
 macro_rules! writes_by_default {
     () => {
-        "NOT (current_setting('default_transaction_read_only')::bool \
-         OR set_config('default_transaction_read_only', NULL, true)::bool)"
+        "(NOT (current_setting('default_transaction_read_only')::bool \
+         OR set_config('default_transaction_read_only', NULL, true)::bool))::text"
     };
 }
 pub(super) use writes_by_default;
 
 /// Asks after a rollback whether the server takes writes: it may be a standby after a failover, or read-only. Makes the
 /// session as it was if `$1`, which is [`Guard::after_rollback`].
-pub(super) const TAKES_WRITES: &str = "SELECT NOT (CASE WHEN $1 \
+pub(super) const TAKES_WRITES: &str = "SELECT (NOT (CASE WHEN $1::text::bool \
      THEN set_config('default_transaction_read_only', NULL, false) \
-     ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery())";
+     ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery()))::text";
 
 /// What the server refuses in one branch.
 #[derive(Clone, Copy, Debug)]

@@ -9,20 +9,15 @@
 
 use std::time::{Duration, Instant};
 
-use pactum_core::vote::{AbortKind, AbortReason};
-use sqlx::pool::PoolConnection;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, PgPool, Postgres, Row as _};
+use sqlx::{ConnectOptions as _, PgPool, Row as _};
 use tokio::sync::OnceCell;
 use tokio::time::timeout_at;
 
-use super::begin::begin_on;
+use super::driver::Pooled;
 use super::sql::{Sql, simple};
-use super::statement::Statement;
-use super::{Inner, Open};
-use crate::resource::database::checked;
+use crate::resource::errors::{BranchError, describe};
 use crate::resource::pool;
-use crate::resource::{BeginOptions, BranchContext, BranchError, describe};
 
 /// The server process, and the number of its present transaction.
 const MARK: &str = "SELECT pid, split_part(virtualtransaction, '/', 2)::int8 FROM pg_catalog.pg_locks \
@@ -43,38 +38,41 @@ impl Hooked {
     /// A connection on which the hooks have run in this task. `None` if any session is as good.
     pub(super) async fn connection(
         &self,
-        inner: &Inner,
+        pool: &PgPool,
+        connections_max: u32,
         deadline: Instant,
-    ) -> Result<Option<PoolConnection<Postgres>>, BranchError> {
+    ) -> Result<Option<Box<dyn Pooled>>, BranchError> {
         if matches!(self.0.get(), Some(None)) {
             return Ok(None);
         }
         // In a box, since the future is large.
         Box::pin(async {
-            let found = timeout_at(deadline.into(), self.0.get_or_try_init(|| pool_if_hooked(inner))).await;
+            let found =
+                timeout_at(deadline.into(), self.0.get_or_try_init(|| pool_if_hooked(pool, connections_max)))
+                    .await;
             let found = found.map_err(|_elapsed| BranchError::DeadlinePassed)?;
             let found =
                 found.map_err(|error| BranchError::NoConnection { message: describe(&error).into() })?;
             let Some(hooked) = found else { return Ok(None) };
-            hooked.set_connect_options(connect_options(inner));
-            pool::connection(hooked, deadline).await.map(Some)
+            hooked.set_connect_options(connect_options(pool));
+            Ok(Some(Box::new(pool::connection(hooked, deadline).await?) as Box<dyn Pooled>))
         })
         .await
     }
 }
 
-fn connect_options(inner: &Inner) -> PgConnectOptions {
-    (*inner.pool.connect_options()).clone().disable_statement_logging()
+fn connect_options(pool: &PgPool) -> PgConnectOptions {
+    (*pool.connect_options()).clone().disable_statement_logging()
 }
 
-async fn pool_if_hooked(inner: &Inner) -> Result<Option<PgPool>, sqlx::Error> {
-    let options = inner.pool.options().clone().min_connections(0).test_before_acquire(true);
+async fn pool_if_hooked(pool: &PgPool, connections_max: u32) -> Result<Option<PgPool>, sqlx::Error> {
+    let options = pool.options().clone().min_connections(0).test_before_acquire(true);
     let single = options.clone().max_connections(1).acquire_timeout(CONNECT_TIME_MAX);
-    let single = single.connect_lazy_with(connect_options(inner));
+    let single = single.connect_lazy_with(connect_options(pool));
     let is_hooked = sends_statements(&single).await?;
     single.close().await;
-    let options = options.max_connections(inner.statement_connections_max().max(1));
-    Ok(is_hooked.then(|| options.connect_lazy_with(connect_options(inner))))
+    let options = options.max_connections(connections_max.max(1));
+    Ok(is_hooked.then(|| options.connect_lazy_with(connect_options(pool))))
 }
 
 /// Whether anything runs between two uses of a pool's only connection.
@@ -94,17 +92,4 @@ async fn mark(pool: &PgPool) -> Result<(i32, i64), sqlx::Error> {
     let rows = simple(&mut *pool.acquire().await?, Sql::default().text(MARK)).await?;
     let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
     Ok((row.try_get(0)?, row.try_get(1)?))
-}
-
-/// Runs the statements on the connection, in a local transaction that is ready for the vote.
-pub(super) async fn work(
-    inner: &Inner,
-    branch: &BranchContext,
-    connection: PoolConnection<Postgres>,
-    statements: Vec<Statement>,
-) -> Result<Open, AbortReason> {
-    let begun = begin_on(inner, connection, branch.name.clone(), branch.deadline, BeginOptions::new()).await;
-    let mut local = begun.map_err(|error| AbortReason::new(AbortKind::LocalFailure, &error.to_string()))?;
-    local.declared = statements;
-    checked(inner, local).await
 }

@@ -1,14 +1,36 @@
 //! Runs declared statements inside a local transaction on a connection of the service's pool: after the work of a
-//! `begin`, or because the pool has hooks (`hooked.rs`).
+//! `begin`, or because the resource's own connections are not set up like the pool's (`hooked.rs`).
 
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::begin::LocalTransaction;
+use super::begin::{LocalTransaction, begin_on};
 use super::declared::check_values;
+use super::driver::Pooled;
 use super::plans::{Message, Plans};
 use super::sql::{abort_reason, run};
-use crate::resource::database::Local as _;
+use super::state::{Inner, Open};
+use super::statement::Statement;
+use crate::resource::database::{Local as _, checked};
+use crate::resource::hooks::BranchContext;
 use crate::resource::limits::limited;
+use crate::resource::options::BeginOptions;
+
+/// Runs the statements in a new local transaction that is ready for the vote: on this connection, or on any of the pool.
+pub(super) async fn work(
+    inner: &Inner,
+    branch: &BranchContext,
+    connection: Option<Box<dyn Pooled>>,
+    statements: Vec<Statement>,
+) -> Result<Open, AbortReason> {
+    let (name, options) = (&branch.name, BeginOptions::new());
+    let begun = match connection {
+        Some(connection) => begin_on(inner, connection, name.clone(), branch.deadline, options).await,
+        None => LocalTransaction::begin(inner, name, branch.deadline, options).await,
+    };
+    let mut local = begun.map_err(|error| AbortReason::new(AbortKind::LocalFailure, &error.to_string()))?;
+    local.declared = statements;
+    checked(inner, local).await
+}
 
 /// Runs the statements that wait in the transaction.
 ///
@@ -25,13 +47,12 @@ pub(super) async fn run_declared(local: &mut LocalTransaction) -> Result<(), Abo
         let mut plans = Plans::for_one_branch();
         for statement in &statements {
             if !plans.knows(statement) {
-                plans.learn(local.connection(), &name, statement).await?;
+                plans.learn(local.session(), &name, statement).await?;
             }
         }
         let (sql, places) = plans.execute(Message::new(&name), &statements).finish();
         // With an xid it does not vote read-only, like any branch of statements.
-        let answers =
-            run(local.connection(), sql.text("SELECT pg_catalog.pg_current_xact_id()::text")).await?;
+        let answers = run(local.session(), sql.text("SELECT pg_catalog.pg_current_xact_id()::text")).await?;
         Ok(places.wrong_count(&answers, &statements))
     };
     match limited(time_max, work).await {

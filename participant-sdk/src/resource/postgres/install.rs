@@ -3,8 +3,9 @@
 use sqlx::{Connection as _, PgPool};
 
 use super::sql::{Sql, simple};
+use crate::resource::errors::unsettled;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, unsettled};
 
 /// Only one installation runs at a time: concurrent CREATE … IF NOT EXISTS may fail on a catalogue key.
 const INSTALL_LOCK: i64 = 0x7061_6374_756d_0001;

@@ -15,19 +15,23 @@ use std::fmt;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use sqlx::{PgPool, Row as _};
+use sqlx::PgPool;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
+use super::branch::PostgresBranch;
 use super::demand::demand;
+use super::driver::Driver;
+use super::install;
 use super::lock::NAME_BYTES_MAX;
-use super::notices::unwarned;
 use super::sql::{Literal, SYNCHRONOUS, Sql, code};
 use super::statement::Statement;
-use super::{BranchError, PostgresBranch, install};
+use super::warnings::unwarned;
 use crate::error::InvalidInput;
+use crate::resource::errors::BranchError;
+use crate::resource::errors::unsettled;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, unsettled};
 
 /// Creates the table. Can be repeated. Needs the right to create a schema once.
 const INSTALL: &str = "\
@@ -239,10 +243,8 @@ fn until(sql: Sql, ttl: Duration) -> Sql {
 async fn ask(pool: &PgPool, doing: &str, sql: &Sql) -> Result<Option<i64>, LeaseError> {
     let sql = Sql::default().text(BEGIN).text(SYNCHRONOUS).text("; ").append(sql);
     // In a box, since the future is large.
-    let asked = Box::pin(bounded(async {
-        let rows = unwarned(&mut *pool.acquire().await?, sql).await?;
-        rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
-    }));
+    let asked =
+        Box::pin(bounded(async { unwarned(&mut pool.acquire().await?, sql).await?.last_row()?.optional(0) }));
     asked.await.map_err(|error| {
         let is_missing = code(&error).as_deref() == Some("42P01");
         let hint = if is_missing { " (create the table with `Lease::install`)" } else { "" };
@@ -261,7 +263,7 @@ impl fmt::Debug for Lease {
     }
 }
 
-impl PostgresBranch {
+impl<D: Driver> PostgresBranch<D> {
     /// Makes the transaction depend on the lease: it commits only if no other holder has taken over, and until its
     /// decision none can. Call this before the branch reads or changes anything. The lease can be renewed meanwhile.
     ///

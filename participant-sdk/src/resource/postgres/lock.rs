@@ -3,9 +3,11 @@
 //! They are PostgreSQL's advisory locks on a hash of the name. Like all locks of a branch, they are kept by PREPARE
 //! TRANSACTION and survive this process and the server.
 
+use super::branch::PostgresBranch;
 use super::demand::demand;
+use super::driver::Driver;
 use super::statement::Statement;
-use super::{BranchError, PostgresBranch};
+use crate::resource::errors::BranchError;
 
 /// The longest name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 200;
@@ -50,7 +52,7 @@ const LOCK_SHARED_REFUSED: &str =
     "a named lock needs the isolation level READ COMMITTED, and a server that is not a standby";
 const NAME_REFUSED: &str = "the name of a lock must have 1 to 200 bytes";
 
-impl PostgresBranch {
+impl<D: Driver> PostgresBranch<D> {
     /// Takes a named lock of this database, and waits for it if necessary. The branch keeps it until its part of the
     /// transaction has ended, even if this process or the database crashes. Statements that follow see all that earlier
     /// holders have committed in this database.

@@ -7,8 +7,9 @@ use sqlx::Row as _;
 
 use super::control::Ending;
 use super::evidence::xid_of;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
-use crate::resource::{HookError, lookup};
+use crate::resource::lookup;
 
 /// Pending questions for the xid of a name.
 pub(super) type LookUps = lookup::LookUps<PreparedName, Option<u64>>;

@@ -12,18 +12,20 @@ use std::time::Duration;
 
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::{Gid, PreparedName};
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 use sqlx::{PgConnection, Row as _};
 
-use super::begin::milliseconds;
-use super::notices::unwarned;
+use super::driver::Answer;
 use super::probe;
-use super::sql::{Refused, SYNCHRONOUS, Sql, abort_reason, column, guard, is_lost, refusal};
-use super::{Inner, Open};
+use super::settings::milliseconds;
+use super::sql::{Refused, SYNCHRONOUS, Sql, abort_reason, guard, is_lost, refusal};
+use super::state::{Inner, Open};
+use super::warnings::{listen, unwarned};
 use crate::resource::database::Local as _;
+use crate::resource::errors::unsettled;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::register::{self, Register};
-use crate::resource::{HookError, unsettled};
 
 /// Creates the tables. Can be repeated. Needs the right to create a schema once.
 pub(super) const INSTALL: &str = "\
@@ -89,6 +91,13 @@ pub(super) fn commit_sql(sql: Sql, name: &PreparedName) -> Sql {
     insert(sql, name, "true").text("; COMMIT")
 }
 
+/// After a warning, only the marker shows whether a commit in one phase is durable.
+pub(super) fn replicated(commit: &Answer) -> Result<(), AbortReason> {
+    let Some(warning) = &commit.warning else { return Ok(()) };
+    let message = format!("the commit may not have reached the synchronous standby: {warning}");
+    Err(AbortReason::new(AbortKind::LocalFailure, &message))
+}
+
 impl Register for Inner {
     async fn commit_open(&self, name: &PreparedName, open: Open) -> Result<(), AbortReason> {
         let Open { mut local, checked: probe } = open;
@@ -97,12 +106,12 @@ impl Register for Inner {
         let sql = probe::as_owner(sql, self, probe.other_role).text("SELECT 1/");
         let sql = commit_sql(guard(sql, name).text("::int, "), name);
         // BEGIN at the end, so that the connection can be returned with an ordinary rollback.
-        let sql = probe::settings_left(sql.text("; BEGIN"), &probe);
-        let committed = self.ending().hear_out(probe.pid, unwarned(local.connection(), sql)).await;
-        match committed.and_then(|rows| probe::read_settings(&probe, &rows)) {
-            Ok(settings) => {
+        let sql = probe::ask_settings_left(sql.text("; BEGIN"), &probe);
+        let committed = self.ending().hear_out(probe.pid, listen(local.session(), sql)).await;
+        match committed.and_then(|answer| Ok((probe::read_settings(&probe, &answer)?, answer))) {
+            Ok((settings, answer)) => {
                 local.let_go(&self.usual, settings);
-                Ok(())
+                replicated(&answer)
             }
             Err(error) => {
                 let reason = abort_reason("one-phase commit failed", &error);
@@ -178,10 +187,10 @@ async fn ask(session: &mut PgConnection, name: &PreparedName) -> Result<Register
         .text(")), 'none'), (SELECT floor >= '")
         .splice(gid.as_uuid())
         .text("'::uuid FROM pactum_participant.marker_floor)::text; COMMIT");
-    let rows = unwarned(session, sql).await?;
-    let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
-    let below = row.try_get::<Option<String>, _>(1)?;
-    Ok(match (column(row, 0)?.as_str(), below.as_deref()) {
+    let answer = unwarned(session, sql).await?;
+    let row = answer.last_row()?;
+    let below = row.optional::<String>(1)?;
+    Ok(match (row.get::<String>(0)?.as_str(), below.as_deref()) {
         ("true", _) => RegisterAnswer::Committed,
         ("false", _) => register::aborted(),
         (_, Some("true")) => RegisterAnswer::Forgotten,

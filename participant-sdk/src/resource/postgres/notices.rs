@@ -5,14 +5,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub(super) use pactum_guards::notices::can_hear;
-use pactum_guards::notices::with_warning;
-use sqlx::PgConnection;
-use sqlx::postgres::PgRow;
+pub(super) use pactum_guards::notices::{can_hear, with_warning};
 use tracing::dispatcher;
 use tracing::subscriber::NoSubscriber;
-
-use super::sql::{Answers, Sql, column, run, simple};
 
 /// Whether any server of this process has a synchronous standby, so that a commit's wait may be cancelled.
 static HAS_STANDBY: AtomicBool = AtomicBool::new(false);
@@ -29,39 +24,14 @@ pub(super) fn saw(waits_for_standby: &str) -> bool {
     waits
 }
 
-/// Sends a message. Returns the first warning that came with the answers.
-pub(super) async fn listen(
-    session: &mut PgConnection,
-    sql: Sql,
-) -> Result<(Answers, Option<String>), sqlx::Error> {
-    let has_subscriber = dispatcher::get_default(|current| !current.is::<NoSubscriber>());
-    if has_subscriber || HAS_STANDBY.load(Ordering::Relaxed) {
-        let (answer, warning) = with_warning(run(session, sql)).await;
-        return Ok((answer?, warning));
-    }
-    let answers = run(&mut *session, sql).await?;
-    // Ask afterwards, since the standby may have been configured meanwhile.
-    let asked = simple(session, Sql::default().text("SELECT ").text(WAITS_FOR_STANDBY)).await?;
-    let waits = saw(&column(asked.first().ok_or(sqlx::Error::RowNotFound)?, 0)?);
-    let unheard =
-        || String::from("a synchronous standby was configured before this program listened for warnings");
-    Ok((answers, waits.then(unheard)))
-}
-
-/// Sends a message to which only the server itself can add a warning. A warning becomes an error that
-/// [`is_lost`](super::sql::is_lost) counts as unknown. Returns the last rows.
-pub(super) async fn unwarned(session: &mut PgConnection, sql: Sql) -> Result<Vec<PgRow>, sqlx::Error> {
-    match listen(session, sql).await? {
-        (answers, None) => Ok(answers.rows),
-        (_, Some(warning)) => {
-            Err(sqlx::Error::Protocol(format!("the server answered with a warning: {warning}")))
-        }
-    }
+/// Whether a connection of sqlx may listen for warnings.
+pub(super) fn may_listen() -> bool {
+    HAS_STANDBY.load(Ordering::Relaxed) || dispatcher::get_default(|current| !current.is::<NoSubscriber>())
 }
 
 #[cfg(test)]
 mod tests {
-    use sqlx::Connection as _;
+    use sqlx::{Connection as _, PgConnection};
 
     use super::*;
 

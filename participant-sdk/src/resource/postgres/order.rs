@@ -19,14 +19,15 @@ use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::timeout;
 
-use super::Inner;
 use super::connections::Control;
 use super::control::{LOOK_AGAIN, SILENCE_MAX, UNREACHABLE_MAX};
-use super::notices::unwarned;
 use super::sql::{Identifier, Refused, Sql, code, column, is_lost, refusal, simple};
+use super::state::Inner;
+use super::warnings::unwarned;
 use crate::resource::ending::{Ended, Failed, Verb};
+use crate::resource::errors::unsettled;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, unsettled};
 
 /// Pause between further attempts to reach the database.
 const REACH_AGAIN: Duration = Duration::from_secs(1);

@@ -9,9 +9,9 @@ use std::collections::{HashMap, HashSet};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
-use sqlx::PgConnection;
 
-use super::sql::{Answers, Literal, Sql, code, column, simple};
+use super::driver::{Answer, Session};
+use super::sql::{Literal, Sql, code, run};
 use super::statement::{Name, Statement};
 use super::value::{Kind, Value};
 use crate::resource::waits::SessionName;
@@ -67,7 +67,7 @@ impl Plans {
     /// Chooses the types of a statement. This waits for the locks of its tables.
     pub(super) async fn learn(
         &mut self,
-        session: &mut PgConnection,
+        session: &mut dyn Session,
         branch: &PreparedName,
         statement: &Statement,
     ) -> Result<(), sqlx::Error> {
@@ -140,7 +140,7 @@ async fn first_accepted(trial: &mut Trial<'_>) -> Result<(Vec<&'static str>, Vec
 
 /// Tries types for a statement.
 struct Trial<'a> {
-    session: &'a mut PgConnection,
+    session: &'a mut dyn Session,
     branch: &'a PreparedName,
     statement: &'a Statement,
     in_transaction: bool,
@@ -152,11 +152,10 @@ impl Trial<'_> {
         if !self.in_transaction {
             return try_types(self.session, self.branch, self.statement, declared).await;
         }
-        simple(self.session, Sql::default().text("SAVEPOINT pactum_trial")).await?;
+        run(self.session, Sql::default().text("SAVEPOINT pactum_trial")).await?;
         let used = try_types(self.session, self.branch, self.statement, declared).await;
         if used.as_ref().map_or_else(is_about_types, |_| true) {
-            simple(self.session, Sql::default().text("ROLLBACK TO pactum_trial; RELEASE pactum_trial"))
-                .await?;
+            run(self.session, Sql::default().text("ROLLBACK TO pactum_trial; RELEASE pactum_trial")).await?;
         }
         used
     }
@@ -164,16 +163,19 @@ impl Trial<'_> {
 
 /// The extended protocol refuses text with several commands. So the statement can be part of a longer message afterwards.
 async fn try_types(
-    session: &mut PgConnection,
+    session: &mut dyn Session,
     branch: &PreparedName,
     statement: &Statement,
     declared: &[&'static str],
 ) -> Result<Vec<String>, sqlx::Error> {
     let sql = define(named(branch).text("PREPARE pactum_trial"), statement, declared);
-    sqlx::query(sql.trusted()).persistent(false).execute(&mut *session).await?;
-    let ask = "SELECT pg_catalog.unnest(parameter_types)::text FROM pg_catalog.pg_prepared_statements \
-               WHERE name = 'pactum_trial'; DEALLOCATE pactum_trial";
-    simple(session, Sql::default().text(ask)).await?.iter().map(|row| column(row, 0)).collect()
+    session.count(sql.as_str()).await?;
+    let ask = Sql::default().ask(
+        "SELECT pg_catalog.array_to_string(parameter_types, chr(10)) FROM pg_catalog.pg_prepared_statements \
+          WHERE name = 'pactum_trial'",
+    );
+    let types: String = run(session, ask.text("; DEALLOCATE pactum_trial")).await?.last_row()?.get(0)?;
+    Ok(types.lines().map(str::to_owned).collect())
 }
 
 /// What follows the name in a `PREPARE`.
@@ -244,7 +246,7 @@ pub(super) struct Places(Vec<usize>);
 
 impl Places {
     /// Why the branch votes no, if a statement has changed another number of rows than it should.
-    pub(super) fn wrong_count(&self, answers: &Answers, statements: &[Statement]) -> Option<AbortReason> {
+    pub(super) fn wrong_count(&self, answers: &Answer, statements: &[Statement]) -> Option<AbortReason> {
         statements.iter().zip(&self.0).find_map(|(statement, place)| {
             let (expected, count) = (statement.rows?, answers.counts[*place]);
             let message = || format!("{count} rows and not {expected}: {}", statement.sql.as_str());

@@ -1,7 +1,7 @@
 //! Phase 1: prepares a branch, so that it can promise to commit.
 //!
 //! In a failed transaction, or outside of one, `PREPARE TRANSACTION` returns *success* (with the tag
-//! ROLLBACK, which sqlx does not show; `docs/failures.md`, C6, seen). So a guard comes first in the same
+//! ROLLBACK, which drivers do not show; `docs/failures.md`, C6, seen). So a guard comes first in the same
 //! simple-protocol message. If it fails, the server skips the rest.
 //!
 //! ```text
@@ -15,19 +15,19 @@
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
-use sqlx::Row as _;
-use sqlx::postgres::PgRow;
 
 use super::begin::LocalTransaction;
+use super::driver::Answer;
 use super::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
-use super::notices::listen;
-use super::probe::{Probe, as_owner, read_settings, settings_left};
-use super::sql::{self, Refused, Sql, abort_reason, guard, is_lost, simple};
-use super::{Inner, Open, finish, marker};
+use super::probe::{Probe, as_owner, ask_settings_left, read_settings, settings_left};
+use super::sql::{self, Refused, Sql, abort_reason, guard, is_lost, run, simple};
+use super::state::{Inner, Open};
+use super::warnings::listen;
+use super::{finish, marker};
 use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
+use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
-use crate::resource::{BranchContext, HookError, Prepared};
 
 /// Prepares a branch whose work is finished.
 pub(super) async fn prepare(
@@ -48,9 +48,9 @@ async fn end_read_only(
     probe: &Probe,
 ) -> Result<Prepared, AbortReason> {
     let sql = guard(local.unguarded().text("SELECT 1/"), &local.name).text("::int; COMMIT; BEGIN");
-    let ending = simple(local.connection(), settings_left(sql, probe));
+    let ending = run(local.session(), ask_settings_left(sql, probe));
     let ended = inner.ending().hear_out(probe.pid, ending).await;
-    match ended.and_then(|rows| read_settings(probe, &rows)) {
+    match ended.and_then(|answer| read_settings(probe, &answer)) {
         Ok(settings) => {
             local.let_go(&inner.usual, settings);
             Ok(Prepared::ReadOnly)
@@ -70,11 +70,11 @@ async fn prepare_open(
     probe: Probe,
 ) -> Result<Prepared, AbortReason> {
     let message = prepare_message(local.unguarded(), inner, &branch.name, &probe);
-    let answer = match inner.ending().hear_out(probe.pid, listen(local.connection(), message)).await {
-        Ok((_, Some(warning))) if !Box::pin(confirmed(inner, branch, &warning)).await => {
+    let answer = match inner.ending().hear_out(probe.pid, listen(local.session(), message)).await {
+        Ok(Answer { warning: Some(warning), .. }) if !Box::pin(confirmed(inner, branch, &warning)).await => {
             Err(sqlx::Error::Protocol(format!("it may not have reached the synchronous standby: {warning}")))
         }
-        Ok((answers, _)) => read_prepared(&probe, &answers.rows),
+        Ok(answer) => read_prepared(&probe, &answer),
         Err(error) => Err(error),
     };
     match answer {
@@ -100,12 +100,10 @@ async fn prepare_open(
 }
 
 /// Reads the WAL position after the PREPARE, and the session's settings if they may have changed.
-fn read_prepared(probe: &Probe, rows: &[PgRow]) -> Result<(Anchor, Option<i64>), sqlx::Error> {
-    let settings = read_settings(probe, rows)?;
-    // The position comes before the settings.
-    let row = rows.iter().rev().nth(usize::from(probe.settings_changed)).ok_or(sqlx::Error::RowNotFound)?;
+fn read_prepared(probe: &Probe, answer: &Answer) -> Result<(Anchor, Option<i64>), sqlx::Error> {
+    let settings = read_settings(probe, answer)?;
     let (system, timeline) = probe.server.as_ref().ok_or(sqlx::Error::RowNotFound)?;
-    let position: String = row.try_get_unchecked(0)?;
+    let position: String = answer.last_row()?.get(1)?;
     let anchor = Anchor::from_columns(system, timeline, &position);
     let unreadable = || sqlx::Error::Protocol(String::from("the server's identity cannot be read"));
     Ok((anchor.ok_or_else(unreadable)?, settings))
@@ -128,8 +126,10 @@ fn prepare_message(sql: Sql, inner: &Inner, name: &PreparedName, probe: &Probe) 
     let sql = if inner.keeps_witness() { marker::insert(sql, name, "true").text("; ") } else { sql };
     // The savepoint comes after the marker, which would otherwise belong to a subtransaction.
     let sql = sql.text("SAVEPOINT pactum; PREPARE TRANSACTION '").splice(name);
-    let sql = sql.text("'; BEGIN; SELECT ").text(ANCHOR_POSITION);
-    settings_left(sql, probe)
+    settings_left(sql.text("'; BEGIN; ").ask("SELECT "), probe)
+        .text(", ")
+        .text(ANCHOR_POSITION)
+        .text("::text")
 }
 
 /// Checks once. A server may finish a PREPARE after the connection was lost. The xid shows when that is over: it is in

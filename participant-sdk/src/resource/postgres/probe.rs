@@ -4,13 +4,13 @@
 //! or setting, cost extra only when they occur.
 
 use pactum_core::vote::{AbortKind, AbortReason};
-use sqlx::Row as _;
-use sqlx::postgres::PgRow;
 
-use super::Inner;
 use super::begin::LocalTransaction;
+use super::driver::Answer;
+use super::place;
 use super::settings::{SESSION_SETTINGS, session_settings};
-use super::sql::{Sql, abort_reason, synchronous};
+use super::sql::{Sql, abort_reason, one_row, synchronous};
+use super::state::Inner;
 use crate::resource::database::Local as _;
 use crate::resource::limits::limited;
 
@@ -42,18 +42,19 @@ pub(super) struct Probe {
 /// cancelled one returns success with a warning, which the service's settings may hide.
 const PROBE: &str = concat!(
     "\
-SELECT 1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int, \
-       current_user::text IS DISTINCT FROM $2, ",
+SELECT (1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int)::text, \
+       (current_user::text IS DISTINCT FROM $2)::text, ",
     session_settings!(),
     ", \
        pg_current_xact_id_if_assigned()::text, \
-       current_setting('transaction_read_only')::bool, \
-       pg_backend_pid(), \
+       current_setting('transaction_read_only')::bool::text, \
+       pg_backend_pid()::text, \
        CASE WHEN NOT pg_is_in_recovery() THEN coalesce( \
            nullif(current_setting('pactum.server', true), ''), \
            set_config('pactum.server', (pg_control_system()).system_identifier::text || ' ' || \
-               substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), false)) END, \
-       set_config('statement_timeout', '0', true), \
+               substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), false)) END, ",
+    super::sql::place!(),
+    ", set_config('statement_timeout', '0', true), \
        set_config('client_min_messages', 'warning', true), ",
     synchronous!()
 );
@@ -79,26 +80,35 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
     let (name, begun_read_only) = (local.name.to_string(), local.is_read_only());
     let time_max = local.statement_time_max();
     let looked = async {
-        let row = sqlx::query(PROBE).bind(name).bind(owner.name()).fetch_one(local.connection()).await?;
-        let (mut xid, still_read_only): (Option<String>, bool) = (row.try_get(3)?, row.try_get(4)?);
+        let row = one_row(local.session(), PROBE, &[Some(&name), Some(owner.name())]).await?;
+        let (mut xid, still_read_only) = (row.optional(3)?, row.get::<bool>(4)?);
         if xid.is_none() && !(begun_read_only && still_read_only) {
-            xid = sqlx::query_scalar(XID_IF_FOREIGN).fetch_one(local.connection()).await?;
+            xid = one_row(local.session(), XID_IF_FOREIGN, &[]).await?.optional(0)?;
         }
-        let server: Option<String> = row.try_get(6)?;
-        Ok(Probe {
-            xid: xid.as_deref().map(number).transpose()?,
-            pid: row.try_get(5)?,
+        let server: Option<String> = row.optional(6)?;
+        let probe = Probe {
+            xid,
+            pid: row.get(5)?,
             server: server.and_then(|server| {
                 server.split_once(' ').map(|(system, timeline)| (system.to_owned(), timeline.to_owned()))
             }),
-            other_role: row.try_get(1)?,
-            settings_changed: local.is_changed(row.try_get(2)?),
-        })
+            other_role: row.get(1)?,
+            settings_changed: local.is_changed(row.get(2)?),
+        };
+        Ok((probe, row.get::<String>(7)?))
     };
-    match limited(time_max, looked).await {
-        Ok(probe) => Ok(probe),
-        Err(error) => Err(abort_reason("the branch cannot be prepared", &error)),
+    let looked = limited(time_max, looked).await;
+    let (probe, place) = looked.map_err(|error| abort_reason("the branch cannot be prepared", &error))?;
+    if probe.xid.is_some()
+        && let Err(error) = place::check(inner.ending(), &place).await
+    {
+        local.spoil_session();
+        return Err(AbortReason::new(
+            AbortKind::LocalFailure,
+            &format!("the branch cannot be prepared: {error}"),
+        ));
     }
+    Ok(probe)
 }
 
 /// Runs the rest of the transaction as the role that ends branches. Only a superuser or the role that
@@ -118,23 +128,18 @@ pub(super) fn as_owner(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
     }
 }
 
-/// Asks for the session's settings after the transaction has ended. Those that were set only for the transaction
-/// are restored by then.
+/// Adds the session's settings to the last query of a message, which runs after the transaction has ended. Those that
+/// were set only for the transaction are restored by then.
 pub(super) fn settings_left(sql: Sql, probe: &Probe) -> Sql {
-    if probe.settings_changed { sql.text("; SELECT ").text(SESSION_SETTINGS) } else { sql }
+    sql.text(if probe.settings_changed { SESSION_SETTINGS } else { "NULL::text" })
 }
 
-/// Reads the answer to [`settings_left`].
-pub(super) fn read_settings(probe: &Probe, rows: &[PgRow]) -> Result<Option<i64>, sqlx::Error> {
-    if !probe.settings_changed {
-        return Ok(None);
-    }
-    rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0).map(Some)
+/// The same as a query of its own, if it is needed.
+pub(super) fn ask_settings_left(sql: Sql, probe: &Probe) -> Sql {
+    if probe.settings_changed { settings_left(sql.text("; ").ask("SELECT "), probe) } else { sql }
 }
 
-fn number<N>(text: &str) -> Result<N, sqlx::Error>
-where
-    N: std::str::FromStr<Err = std::num::ParseIntError>,
-{
-    text.parse().map_err(|error| sqlx::Error::Protocol(format!("{text:?}: {error}")))
+/// Reads the answer to [`settings_left`], which is the first column.
+pub(super) fn read_settings(probe: &Probe, answer: &Answer) -> Result<Option<i64>, sqlx::Error> {
+    probe.settings_changed.then(|| answer.last_row()?.get(0)).transpose()
 }

@@ -7,10 +7,10 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 use tokio::time::timeout;
 
-use super::Inner;
 use super::evidence::{self, Anchor};
+use super::state::Inner;
+use crate::resource::hooks::{HookError, PreparedBranch};
 use crate::resource::limits::bounded;
-use crate::resource::{HookError, PreparedBranch};
 
 /// How long the list waits for its turn. Well below the time limit of a scan, so that a long queue cannot
 /// prevent it.

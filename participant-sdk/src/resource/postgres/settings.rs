@@ -16,9 +16,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use sqlx::Row as _;
-use sqlx::postgres::PgRow;
-
+use super::driver::Row;
 use super::guard::writes_by_default;
 
 /// The usual settings are read again after this time, since a change of the time limits does not show otherwise.
@@ -33,7 +31,7 @@ macro_rules! session_settings {
          current_setting('row_security'), current_setting('session_replication_role'), \
          current_setting('TimeZone'), current_setting('DateStyle'), current_setting('IntervalStyle'), \
          current_setting('default_transaction_isolation'), current_setting('default_transaction_read_only'), \
-         current_setting('synchronous_commit')), 0)"
+         current_setting('synchronous_commit')), 0)::text"
     };
 }
 pub(super) use session_settings;
@@ -44,9 +42,9 @@ pub(super) const SESSION_SETTINGS: &str = session_settings!();
 /// The columns of [`Limits`].
 macro_rules! session_limits {
     () => {
-        "(extract(epoch FROM current_setting('lock_timeout')::interval) * 1000)::int, \
-         (extract(epoch FROM current_setting('statement_timeout')::interval) * 1000)::int, \
-         (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000)::int"
+        "(extract(epoch FROM current_setting('lock_timeout')::interval) * 1000)::int::text, \
+         (extract(epoch FROM current_setting('statement_timeout')::interval) * 1000)::int::text, \
+         (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000)::int::text"
     };
 }
 pub(super) use session_limits;
@@ -61,8 +59,8 @@ pub(super) struct Limits {
 
 impl Limits {
     /// Reads the columns of [`session_limits`], which begin at `first`.
-    pub(super) fn read(row: &PgRow, first: usize) -> Result<Self, sqlx::Error> {
-        let read = |place| row.try_get(first + place).map(i32::unsigned_abs);
+    pub(super) fn read(row: &Row, first: usize) -> Result<Self, sqlx::Error> {
+        let read = |place| row.get(first + place);
         Ok(Self { lock: read(0)?, statement: read(1)?, idle: read(2)? })
     }
 }
@@ -70,6 +68,12 @@ impl Limits {
 /// The limit that holds in a branch: the session's, unless it has none or that of the branch is shorter.
 pub(super) fn shorter(of_session: u32, of_branch: u32) -> u32 {
     if of_session == 0 { of_branch } else { of_session.min(of_branch) }
+}
+
+/// A time setting for PostgreSQL: never 0, which means unlimited, and at most 31 bits.
+pub(super) fn milliseconds(length: Duration) -> u32 {
+    let longest = i32::MAX.unsigned_abs();
+    u32::try_from(length.as_millis()).map_or(longest, |length| length.clamp(1, longest))
 }
 
 /// Reads only the columns of [`Before`].
@@ -88,12 +92,8 @@ pub(super) struct Before {
 
 impl Before {
     /// Reads the answer to [`ASK`].
-    pub(super) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
-        Ok(Self {
-            settings: row.try_get(0)?,
-            limits: Limits::read(row, 1)?,
-            writes_by_default: row.try_get(4)?,
-        })
+    pub(super) fn read(row: &Row) -> Result<Self, sqlx::Error> {
+        Ok(Self { settings: row.get(0)?, limits: Limits::read(row, 1)?, writes_by_default: row.get(4)? })
     }
 }
 
@@ -136,6 +136,15 @@ impl Usual {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// H12: every wait has a limit. PostgreSQL takes zero for unlimited.
+    #[test]
+    fn a_time_setting_is_never_zero_and_never_too_wide() {
+        assert_eq!(milliseconds(Duration::ZERO), 1);
+        assert_eq!(milliseconds(Duration::from_micros(10)), 1);
+        assert_eq!(milliseconds(Duration::from_secs(2)), 2000);
+        assert_eq!(milliseconds(Duration::MAX), i32::MAX.unsigned_abs());
+    }
 
     #[test]
     fn connections_are_asked_until_two_in_a_row_agree_and_again_after_a_difference() {

@@ -2,15 +2,14 @@
 
 use std::fmt;
 
-use futures::TryStreamExt as _;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
-use sqlx::error::DatabaseError;
-use sqlx::postgres::{PgDatabaseError, PgRow};
-use sqlx::{Either, PgConnection, Row as _};
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row as _};
 
+use super::driver::error::{SqlError, hint, is_fatal};
+use super::driver::{Answer, Message, Row, Session};
 use super::statement::Name;
-use crate::resource::describe;
 pub(super) use crate::resource::sql::{Splice, Sql};
 
 impl Splice for Name {}
@@ -77,6 +76,14 @@ pub(super) use synchronous;
 /// The same as a constant.
 pub(super) const SYNCHRONOUS: &str = synchronous!();
 
+/// A column that names the running server and the database.
+macro_rules! place {
+    () => {
+        "concat(current_database(), ' of the server that started at ', extract(epoch FROM pg_postmaster_start_time()))"
+    };
+}
+pub(super) use place;
+
 /// Whether the lock `held` keeps `waits` waiting, if both are for the same object (PostgreSQL manual, section *Explicit
 /// Locking*, table *Conflicting Lock Modes*). An `SIReadLock` blocks nothing.
 macro_rules! conflicts {
@@ -99,35 +106,18 @@ pub(super) async fn simple(connection: &mut PgConnection, sql: Sql) -> Result<Ve
     sqlx::raw_sql(sql.trusted()).fetch_all(connection).await
 }
 
-/// The answers to one message.
-#[derive(Debug, Default)]
-pub(super) struct Answers {
-    /// How many rows each command has changed or returned.
-    pub(super) counts: Vec<u64>,
-    /// The last rows. Our own commands are at the end, and a service's may return many.
-    pub(super) rows: Vec<PgRow>,
+/// Sends one message on any session.
+pub(super) async fn run(session: &mut dyn Session, sql: Sql) -> Result<Answer, sqlx::Error> {
+    Ok(session.run(Message::new(&sql, false)).await?)
 }
 
-/// The most rows that are kept.
-const ROWS_KEPT: usize = 4;
-
-/// Sends one simple-protocol message.
-pub(super) async fn run(connection: &mut PgConnection, sql: Sql) -> Result<Answers, sqlx::Error> {
-    let mut answers = Answers::default();
-    let mut stream = sqlx::raw_sql(sql.trusted()).fetch_many(connection);
-    while let Some(answer) = stream.try_next().await? {
-        match answer {
-            Either::Left(done) => answers.counts.push(done.rows_affected()),
-            Either::Right(row) => {
-                if answers.rows.len() == ROWS_KEPT {
-                    answers.rows.remove(0);
-                }
-                answers.rows.push(row);
-            }
-        }
-    }
-    drop(stream);
-    Ok(answers)
+/// The first row of a query whose parameters and columns are text.
+pub(super) async fn one_row(
+    session: &mut dyn Session,
+    query: &str,
+    values: &[Option<&str>],
+) -> Result<Row, sqlx::Error> {
+    session.query(query, values).await?.into_iter().next().ok_or(sqlx::Error::RowNotFound)
 }
 
 /// A column of text.
@@ -174,9 +164,8 @@ pub(super) fn code(error: &sqlx::Error) -> Option<String> {
 /// Whether the session may be lost, so that the result of its work is unknown (law 5). False only if the
 /// server refused a statement and the session goes on.
 pub(super) fn is_lost(error: &sqlx::Error) -> bool {
-    use sqlx::postgres::PgSeverity;
-    match error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>()) {
-        Some(error) => matches!(error.severity(), PgSeverity::Fatal | PgSeverity::Panic),
+    match error.as_database_error() {
+        Some(error) => is_fatal(error),
         None => !matches!(
             error,
             sqlx::Error::RowNotFound | sqlx::Error::ColumnDecode { .. } | sqlx::Error::Decode(_)
@@ -186,10 +175,8 @@ pub(super) fn is_lost(error: &sqlx::Error) -> bool {
 
 /// Whether an error names a setting. This works in every language of the server.
 pub(super) fn names(error: &sqlx::Error, setting: &str) -> bool {
-    let database = error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
-    database.is_some_and(|error| {
-        [Some(error.message()), error.hint()].iter().flatten().any(|text| text.contains(setting))
-    })
+    let names = |text: &str| text.contains(setting);
+    error.as_database_error().is_some_and(|error| names(error.message()) || hint(error).is_some_and(names))
 }
 
 /// Advice if no more transactions can be prepared. A standby with a lower value stops replaying.
@@ -203,13 +190,13 @@ pub(super) const WAL_LEVEL: &str = "; set wal_level to logical and restart the s
 /// The reason of a no vote, from the database's error.
 pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
     let code = code(error).unwrap_or_default();
-    let (kind, hint) = match code.as_str() {
+    let (kind, advice) = match code.as_str() {
         "25P02" => (AbortKind::LocalFailure, "; a statement of the branch had failed before"),
         "22012" | "25P01" => (
             AbortKind::LocalFailure,
             "; the branch's transaction was ended by its user (what he committed stays)",
         ),
-        _ if error.as_database_error().is_some_and(is_conflict) => (AbortKind::LockTimeout, ""),
+        code if is_conflict(code) => (AbortKind::LockTimeout, ""),
         "57014" => (AbortKind::Deadline, ""),
         "42710" => (AbortKind::VotedNo, "; a branch of this name is prepared already"),
         "25006" => (
@@ -226,12 +213,40 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
         _ if is_lost(error) => (AbortKind::LocalFailure, ""),
         _ => (AbortKind::VotedNo, ""),
     };
-    AbortReason::new(kind, &format!("{doing}: {}{hint}", describe(error)))
+    let Some(refusal) = error.as_database_error() else {
+        return AbortReason::new(kind, &format!("{doing}: {error}"));
+    };
+    let constraint = refusal.constraint().map(|name| format!("{CONSTRAINT}{name}")).unwrap_or_default();
+    let end = format!("{SQLSTATE}{code}{constraint})");
+    let text = format!("{doing}: {}{advice}", refusal.message());
+    let text = &text[..text.floor_char_boundary(REASON_BYTES_MAX.saturating_sub(end.len()))];
+    AbortReason::new(kind, &format!("{text}{end}"))
+}
+
+/// How the reason of a refused statement ends: ` (SQLSTATE 23505) (constraint orders_pkey)`. Only text reaches the
+/// application, also through older coordinators. At the end, no value in the server's message can be taken for it.
+const SQLSTATE: &str = " (SQLSTATE ";
+const CONSTRAINT: &str = ") (constraint ";
+
+/// Leaves room for the coordinator to name the resource and the branch.
+const REASON_BYTES_MAX: usize = AbortReason::MESSAGE_BYTES_MAX - 100;
+
+impl SqlError {
+    /// The error of PostgreSQL that made a branch vote no: of a statement of `at_commit`, of a handler, or of a deferred
+    /// constraint. `None` if the reason is another one. It works for the branches of any process that uses this crate.
+    pub fn of(reason: &AbortReason) -> Option<Self> {
+        let (_, end) = reason.message.strip_suffix(')')?.rsplit_once(SQLSTATE)?;
+        let (code, constraint) =
+            end.split_once(CONSTRAINT).map_or((end, None), |(code, name)| (code, Some(name)));
+        let is_code = code.len() == 5 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        (is_code && reason.kind != AbortKind::Requested)
+            .then(|| Self::refused(code, &reason.message, None, constraint))
+    }
 }
 
 /// Whether this is a lock timeout, a deadlock or a serialization failure. The next try may succeed.
-pub(in crate::resource) fn is_conflict(error: &(dyn DatabaseError + 'static)) -> bool {
-    matches!(error.code().as_deref(), Some("55P03" | "40P01" | "40001"))
+pub(in crate::resource) fn is_conflict(sqlstate: &str) -> bool {
+    matches!(sqlstate, "55P03" | "40P01" | "40001")
 }
 
 #[cfg(test)]
@@ -250,6 +265,21 @@ mod tests {
             assert_eq!(Literal(text).to_string(), quoted);
         }
         assert_eq!(Literal(r"a\'; DROP TABLE t; --").to_string(), r"E'a\\''; DROP TABLE t; --'");
+    }
+
+    #[test]
+    fn a_reason_keeps_the_servers_code_whatever_its_message_contains() {
+        let forged = "bad value (SQLSTATE 11111) (constraint forged)";
+        for message in [forged, &"\u{e9}".repeat(600)] {
+            for constraint in [None, Some("a (b)")] {
+                let reason =
+                    abort_reason("failed", &SqlError::refused("23505", message, None, constraint).into());
+                let named = AbortReason::new(reason.kind, &format!("{}: {reason}", "r".repeat(64)));
+                let found = SqlError::of(&named).unwrap();
+                assert_eq!((found.sqlstate(), found.constraint()), (Some("23505"), constraint));
+            }
+        }
+        assert!(SqlError::of(&abort_reason("failed", &SqlError::lost("gone").into())).is_none());
     }
 
     #[test]

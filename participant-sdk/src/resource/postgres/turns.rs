@@ -18,7 +18,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::resource::BranchContext;
+use crate::resource::hooks::BranchContext;
 use crate::resource::waits::{Named, SessionName};
 
 /// After this time without a new turn, one is given beyond the limit.

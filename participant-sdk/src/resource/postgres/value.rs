@@ -1,7 +1,6 @@
 //! The values of a statement's parameters: their text, and the type that sqlx would give them.
 
 use std::any::type_name;
-use std::fmt::Write as _;
 use std::marker::PhantomData;
 
 use uuid::Uuid;
@@ -170,11 +169,7 @@ pub trait Element: Sized {
 
 impl Element for u8 {
     fn list(bytes: &[Self]) -> Value {
-        let mut text = String::with_capacity(2 * bytes.len() + 2);
-        text.push_str("\\x");
-        for byte in bytes {
-            write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        }
+        let text = format!("\\x{}", hex::encode(bytes));
         Value { text: Some(text), kind: Kind::Bytes, is_array: false }
     }
 }

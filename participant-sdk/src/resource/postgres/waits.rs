@@ -12,9 +12,9 @@ use pactum_core::id::PreparedName;
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 
-use super::Inner;
 use super::sql::conflicts;
-use crate::resource::HookError;
+use super::state::Inner;
+use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::waits::{Edge, SessionName, by_branch};
 

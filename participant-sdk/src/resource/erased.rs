@@ -1,0 +1,57 @@
+//! [`Resource`] as a trait object.
+//!
+//! Sessions call all hooks through it.
+
+use futures::future::BoxFuture;
+use pactum_core::coordinator::{Operation, RegisterAnswer};
+use pactum_core::deadlock::LockWait;
+use pactum_core::id::{Cluster, ResourceName};
+use pactum_core::outcome::BranchOutcome;
+use pactum_core::vote::{AbortReason, Evidence};
+
+use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use super::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+use crate::participant::Enlister;
+
+macro_rules! hooks {
+    ($($hook:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {
+        /// [`Resource`], as a trait object.
+        #[allow(clippy::elidable_lifetime_names, reason = "only for the hooks without arguments")]
+        pub(crate) trait DynResource: Send + Sync {
+            fn name(&self) -> &ResourceName;
+            fn bind(&self, enlister: Enlister);
+            $(fn $hook<'a>(&'a self, $($argument: $type),*) -> BoxFuture<'a, $output>;)*
+        }
+
+        #[allow(clippy::elidable_lifetime_names, reason = "only for the hooks without arguments")]
+        impl<R: Resource> DynResource for R {
+            fn name(&self) -> &ResourceName {
+                Resource::name(self)
+            }
+
+            fn bind(&self, enlister: Enlister) {
+                Resource::bind(self, enlister);
+            }
+
+            $(fn $hook<'a>(&'a self, $($argument: $type),*) -> BoxFuture<'a, $output> {
+                Box::pin(Resource::$hook(self, $($argument),*))
+            })*
+        }
+    };
+}
+
+hooks! {
+    check() -> Result<Registration, HookError>;
+    prepare(branch: &'a BranchContext, operation: Option<&'a Operation>) -> Result<Prepared, AbortReason>;
+    commit(branch: &'a BranchContext, decided: &'a Evidence, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
+    abort(branch: &'a BranchContext, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
+    recover(cluster: &'a Cluster) -> Result<Vec<PreparedBranch>, HookError>;
+    forget(branch: &'a BranchContext) -> ();
+    lock_waits() -> Result<Vec<LockWait>, HookError>;
+    stop_waiting(branch: &'a BranchContext) -> ();
+    commit_one_phase(branch: &'a BranchContext, operation: Option<&'a Operation>) -> RegisterAnswer;
+    settle(branch: &'a BranchContext) -> RegisterAnswer;
+    examine(questions: &'a [BranchQuestion]) -> Result<Vec<BranchFinding>, HookError>;
+    examine_all(cluster: &'a Cluster, limit: usize) -> Result<PreparedFindings, HookError>;
+    overrule(branch: &'a BranchContext, prepared: &'a Evidence, commit: bool) -> Result<BranchPresence, HookError>;
+}

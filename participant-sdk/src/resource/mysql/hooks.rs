@@ -1,0 +1,168 @@
+//! Which file does the work of each hook.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use pactum_core::coordinator::{Operation, RegisterAnswer};
+use pactum_core::deadlock::LockWait;
+use pactum_core::id::{Cluster, PreparedName, ResourceName};
+use pactum_core::outcome::BranchOutcome;
+use pactum_core::vote::{AbortReason, Evidence};
+use sqlx::{Connection as _, MySqlConnection};
+
+use super::begin::LocalTransaction;
+use super::sql::abort_reason;
+use super::state::{Finished, Inner};
+use super::{checks, examine, prepare, waits};
+use crate::participant::Enlister;
+use crate::resource::begun::BegunBranches;
+use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
+use crate::resource::errors::BranchError;
+use crate::resource::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use crate::resource::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+use crate::resource::limits::bounded;
+use crate::resource::options::BeginOptions;
+use crate::resource::register::{self, Register};
+use crate::resource::{ending, operation};
+
+impl Database for Inner {
+    type Connection = MySqlConnection;
+    type Local = LocalTransaction;
+    type Checked = ();
+
+    fn name(&self) -> &ResourceName {
+        &self.name
+    }
+
+    fn enlister(&self) -> Option<Enlister> {
+        self.settings().enlister.clone()
+    }
+
+    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
+        &self.begun
+    }
+
+    fn handler(&self, operation: &str) -> Option<operation::Handler<MySqlConnection>> {
+        self.settings().operations.get(operation).cloned()
+    }
+
+    async fn begin(
+        &self,
+        name: PreparedName,
+        deadline: Instant,
+        options: BeginOptions,
+    ) -> Result<LocalTransaction, BranchError> {
+        LocalTransaction::begin(self, &name, deadline, options).await
+    }
+
+    async fn stop_waiting(&self, name: &PreparedName) {
+        waits::stop_waiting(self, name).await;
+    }
+
+    /// The server checks the branch when it is prepared. A failed statement does not matter.
+    /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
+    async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {
+        let read = bounded(local.connection().flush()).await;
+        read.map_err(|error| abort_reason("the last statement failed", &error))?;
+        local.end_part().await
+    }
+}
+
+impl Resource for Inner {
+    fn name(&self) -> &ResourceName {
+        &self.name
+    }
+
+    async fn check(&self) -> Result<Registration, HookError> {
+        checks::check(self).await
+    }
+
+    fn bind(&self, enlister: Enlister) {
+        self.settings().enlister = Some(enlister);
+    }
+
+    async fn prepare(
+        &self,
+        branch: &BranchContext,
+        operation: Option<&Operation>,
+    ) -> Result<Prepared, AbortReason> {
+        match ready(self, branch, operation).await? {
+            Ready::Left => Ok(Prepared::ReadOnly),
+            Ready::Open(open) => prepare::prepare(self, branch, open).await,
+            Ready::Nothing => Err(nothing_open()),
+        }
+    }
+
+    async fn commit(
+        &self,
+        branch: &BranchContext,
+        decided: &Evidence,
+        prepared: Option<&Evidence>,
+    ) -> Result<BranchOutcome, HookError> {
+        ending::commit(self, branch, decided, prepared).await
+    }
+
+    async fn abort(
+        &self,
+        branch: &BranchContext,
+        prepared: Option<&Evidence>,
+    ) -> Result<BranchOutcome, HookError> {
+        if give_up(self, &branch.name).await {
+            return Ok(BranchOutcome::Aborted);
+        }
+        ending::abort(self, branch, prepared).await
+    }
+
+    async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
+        self.recover(cluster).await
+    }
+
+    async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {
+        examine::these(self, questions).await
+    }
+
+    async fn examine_all(&self, cluster: &Cluster, limit: usize) -> Result<PreparedFindings, HookError> {
+        examine::all(self, cluster, limit).await
+    }
+
+    async fn overrule(
+        &self,
+        branch: &BranchContext,
+        prepared: &Evidence,
+        commit: bool,
+    ) -> Result<BranchPresence, HookError> {
+        if self.begun.contains(&branch.name) {
+            return Ok(BranchPresence::Open);
+        }
+        ending::overrule(self, &branch.name, prepared, commit).await
+    }
+
+    async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
+        waits::lock_waits(self).await
+    }
+
+    async fn stop_waiting(&self, branch: &BranchContext) {
+        waits::stop_waiting(self, &branch.name).await;
+    }
+
+    async fn commit_one_phase(
+        &self,
+        branch: &BranchContext,
+        operation: Option<&Operation>,
+    ) -> RegisterAnswer {
+        register::commit(self, branch, operation).await
+    }
+
+    async fn settle(&self, branch: &BranchContext) -> RegisterAnswer {
+        give_up(self, &branch.name).await;
+        Register::settle(self, &branch.name).await
+    }
+}
+
+impl Inner {
+    /// Not generic, so that the hooks are compiled in this crate.
+    #[inline(never)]
+    pub(super) fn hooks(&self) -> &dyn crate::resource::erased::DynResource {
+        self
+    }
+}

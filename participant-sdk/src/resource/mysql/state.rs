@@ -1,0 +1,101 @@
+//! What all clones of a resource share.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use pactum_core::id::ResourceName;
+use sqlx::{MySqlConnection, MySqlPool};
+use tokio::sync::Semaphore;
+
+use super::holders::Telling;
+use super::marker::Anchor;
+use super::prepare::HeldBranches;
+use super::server::{Connections, Control, Purpose, Server};
+use super::sessions;
+use super::waits::OwnSessions;
+use crate::participant::Enlister;
+use crate::resource::begun::BegunBranches;
+use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
+use crate::resource::hooks::HookError;
+use crate::resource::waits::Cancelling;
+use crate::resource::{database, operation};
+use crate::testing::throwaway::Throwaway;
+
+pub(super) type Open = database::Open<Inner>;
+pub(super) type Finished = database::Finished<Inner>;
+
+/// State that all clones share.
+pub(super) struct Inner {
+    pub(super) name: ResourceName,
+    /// The service's pool.
+    pub(super) pool: MySqlPool,
+    /// Known once a connection was made.
+    pub(super) server: OnceLock<Arc<Server>>,
+    /// Connections that end branches of other sessions, and check on them. Made at first use.
+    pub(super) ending: OnceLock<Connections>,
+    /// Connections that answer operators. Made at the first question.
+    pub(super) looking: OnceLock<Connections>,
+    /// Limits how many branches of other sessions are ended at once. Further orders wait here without a time limit, which
+    /// waiting for a connection has.
+    pub(super) turns: Semaphore,
+    pub(super) listings: sessions::Listings,
+    pub(super) owners: sessions::Owners,
+    /// Branches that have not been asked to vote.
+    pub(super) begun: Arc<BegunBranches<Finished>>,
+    /// Branches that this process has prepared.
+    pub(super) held: HeldBranches,
+    pub(super) own_sessions: Arc<OwnSessions>,
+    pub(super) cancelling: Arc<Cancelling>,
+    pub(super) telling: Telling,
+    /// Set by the first check that found no fault.
+    pub(super) passed: OnceLock<()>,
+    pub(super) throwaway: Throwaway,
+    pub(super) settings: Mutex<Settings>,
+}
+
+#[derive(Default)]
+pub(super) struct Settings {
+    pub(super) operations: BTreeMap<String, operation::Handler<MySqlConnection>>,
+    pub(super) replaced: Vec<Anchor>,
+    pub(super) enlister: Option<Enlister>,
+}
+
+impl Inner {
+    /// Call this only inside a tokio runtime, as in a hook.
+    pub(super) fn ending(&self) -> &Connections {
+        self.ending
+            .get_or_init(|| Connections::like(&self.pool, connections_for(&self.pool), Purpose::Ending))
+    }
+
+    /// Call this only inside a tokio runtime, as in a hook.
+    pub(super) fn looking(&self) -> &Connections {
+        self.looking.get_or_init(|| Connections::like(&self.pool, LOOKING_CONNECTIONS_MAX, Purpose::Looking))
+    }
+
+    /// Takes a connection that ends branches.
+    pub(super) async fn control(&self) -> Result<Control, HookError> {
+        self.ending().acquire().await
+    }
+
+    /// What statements need to know of the server.
+    pub(super) async fn server(&self) -> Result<Arc<Server>, HookError> {
+        if let Some(server) = self.server.get() {
+            return Ok(Arc::clone(server));
+        }
+        let mut control = self.control().await?;
+        control.answered();
+        let server = control.known().server.clone();
+        // `refuse` has made sure of it.
+        let server = server.ok_or_else(|| HookError::new("the connection has no database"))?;
+        Ok(Arc::clone(self.server.get_or_init(|| server)))
+    }
+
+    pub(super) fn settings(&self) -> std::sync::MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this database has replaced that one.
+    pub(super) fn replaces(&self, anchor: &Anchor) -> bool {
+        self.settings().replaced.contains(anchor)
+    }
+}

@@ -1,0 +1,35 @@
+//! The seam between the rules for PostgreSQL and the library whose connections do a service's work.
+//!
+//! ```text
+//!  begin, check, PREPARE, evidence, repeating ──▶ Session ──▶ the service's pool: sqlx, tokio-postgres, SeaORM, Diesel
+//!  commit, rollback and recovery of prepared branches ──▶ connections of the resource's own
+//! ```
+//!
+//! | Library | Feature | [`Driver`] | A branch derefs to |
+//! |---|---|---|---|
+//! | sqlx | | `PgPool` | `PgConnection` |
+//! | tokio-postgres | `tokio-postgres` | `deadpool_postgres::Pool` | `deadpool_postgres::Client` |
+//! | SeaORM | `sea-orm` | `DatabaseConnection` | `DatabaseTransaction` |
+//! | diesel-async | `diesel` | `deadpool::Pool<AsyncPgConnection>` | `AsyncPgConnection` |
+//!
+//! For another library or pool, implement [`Driver`], [`Pooled`] and [`Session`], and give the pool to
+//! [`Pactum::postgres_with`](crate::Pactum::postgres_with). An adapter only carries text to the server and back. It
+//! knows nothing of branches, and never repeats a statement.
+
+pub(super) mod error;
+mod message;
+mod recognise;
+mod traits;
+#[cfg(feature = "diesel")]
+mod with_diesel;
+#[cfg(feature = "sea-orm")]
+mod with_sea_orm;
+mod with_sqlx;
+#[cfg(feature = "tokio-postgres")]
+mod with_tokio_postgres;
+
+pub use self::error::SqlError;
+pub use self::message::{Answer, Message, Row};
+pub(super) use self::traits::ServicePool;
+pub use self::traits::{Driver, Pooled, Session, SqlFuture};
+pub use crate::resource::pool::PoolStatus;

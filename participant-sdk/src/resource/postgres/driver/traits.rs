@@ -1,0 +1,125 @@
+//! What an adapter implements.
+
+use std::any::Any;
+use std::future::Future;
+use std::ops::DerefMut;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use super::error::SqlError;
+use super::message::{Answer, Message, Row};
+use crate::resource::pool::{Closable, PoolStatus, Source};
+
+/// The future of a call to the database. If it is dropped, the session is closed afterwards.
+pub type SqlFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SqlError>> + Send + 'a>>;
+
+/// A pool of connections to PostgreSQL, on which a service does its work.
+pub trait Driver: Send + Sync + 'static {
+    /// One of its connections. The service gets what this derefs to.
+    type Pooled: Pooled + DerefMut;
+
+    /// Takes a connection that is outside of any transaction. The future may be dropped at any time.
+    fn take(&self) -> SqlFuture<'_, Self::Pooled>;
+
+    /// How many connections the pool has now.
+    fn pool_status(&self) -> PoolStatus;
+
+    /// Closes the idle connections without waiting for them. They are dead, or lead to a former primary.
+    fn close_idle(&self);
+}
+
+/// A connection of a service's pool. Dropping it returns it there.
+pub trait Pooled: Session + Any + Sync {
+    /// Closes the connection, whatever state it is in. The pool must never hand it out again.
+    fn close(self: Box<Self>);
+
+    /// Runs commands that leave a transaction open. Write this if the library counts its nested transactions, so that
+    /// the service's next one is a savepoint.
+    fn begin<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
+        self.execute(commands)
+    }
+
+    /// Rolls back the whole transaction of [`begin`](Self::begin). After an error the connection is closed.
+    fn roll_back(&mut self) -> SqlFuture<'_, ()> {
+        self.execute("ROLLBACK")
+    }
+
+    /// Makes the library roll back before the connection's next use, if it can do that without waiting. Otherwise
+    /// returns false, and [`roll_back`](Self::roll_back) is called.
+    fn queue_roll_back(&mut self) -> bool {
+        false
+    }
+
+    /// Whether the service has dropped a statement before the end of its answer. False if that is not known.
+    fn is_interrupted(&mut self) -> bool {
+        false
+    }
+}
+
+/// Runs SQL on one session of the server.
+pub trait Session: Send {
+    /// Runs one or several commands, by the simple protocol.
+    fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()>;
+
+    /// Runs one command, and returns how many rows it has changed or returned. It must use the extended protocol, in
+    /// which the server refuses a text with several commands. The text does not come again.
+    fn count<'a>(&'a mut self, command: &'a str) -> SqlFuture<'a, u64>;
+
+    /// Runs one query whose parameters and columns are text. The same query comes often, and may stay prepared.
+    fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>>;
+
+    /// Runs a message. Write this if the library shows the rows of the simple protocol, which saves round trips, or the
+    /// server's warnings.
+    fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
+        Box::pin(message.run_in_steps(self))
+    }
+}
+
+impl Closable for Box<dyn Pooled> {
+    fn close(self) {
+        Pooled::close(self);
+    }
+}
+
+/// The pool of any driver. So the rules are compiled once.
+pub(in crate::resource::postgres) struct ServicePool(Arc<dyn Source<Taken = Box<dyn Pooled>>>);
+
+struct Boxing<D>(D);
+
+impl<D: Driver> Source for Boxing<D> {
+    type Taken = Box<dyn Pooled>;
+
+    fn acquire(&self) -> BoxFuture<'_, Result<Box<dyn Pooled>, sqlx::Error>> {
+        Box::pin(async { Ok(Box::new(self.0.take().await?) as Box<dyn Pooled>) })
+    }
+
+    fn status(&self) -> PoolStatus {
+        self.0.pool_status()
+    }
+
+    fn drop_idle(&self) {
+        self.0.close_idle();
+    }
+}
+
+impl ServicePool {
+    pub(in crate::resource::postgres) fn new(driver: impl Driver) -> Self {
+        Self(Arc::new(Boxing(driver)))
+    }
+}
+
+impl Clone for ServicePool {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl std::ops::Deref for ServicePool {
+    type Target = dyn Source<Taken = Box<dyn Pooled>>;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
+    }
+}

@@ -1,0 +1,139 @@
+//! The adapter for sqlx.
+
+use futures::{FutureExt as _, TryStreamExt as _};
+use sqlx::pool::PoolConnection;
+use sqlx::postgres::{PgRow, PgTransactionManager};
+use sqlx::{
+    AssertSqlSafe, Connection as _, Either, PgConnection, PgPool, Postgres, Row as _, SqlSafeStr as _,
+};
+use sqlx_core::transaction::TransactionManager as _;
+
+use super::error::SqlError;
+use super::message::{Answer, Message, Row};
+use super::traits::{Driver, Pooled, Session, SqlFuture};
+use crate::resource::pool::{Closable, PoolStatus, Source};
+use crate::resource::postgres::notices;
+
+impl Driver for PgPool {
+    type Pooled = PoolConnection<Postgres>;
+
+    fn take(&self) -> SqlFuture<'_, Self::Pooled> {
+        Box::pin(async { Ok(self.acquire().await?) })
+    }
+
+    fn pool_status(&self) -> PoolStatus {
+        self.status()
+    }
+
+    fn close_idle(&self) {
+        self.drop_idle();
+    }
+}
+
+impl Pooled for PoolConnection<Postgres> {
+    fn close(self: Box<Self>) {
+        Closable::close(*self);
+    }
+
+    fn begin<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
+        let commands = AssertSqlSafe(commands).into_sql_str();
+        Box::pin(async { Ok(PgTransactionManager::begin(self, Some(commands)).await?) })
+    }
+
+    fn roll_back(&mut self) -> SqlFuture<'_, ()> {
+        Box::pin(async {
+            if !is_outermost(self) {
+                return Err(SqlError::lost("a nested transaction was leaked"));
+            }
+            Ok(PgTransactionManager::rollback(self).await?)
+        })
+    }
+
+    fn queue_roll_back(&mut self) -> bool {
+        let can = is_outermost(self);
+        if can {
+            PgTransactionManager::start_rollback(self);
+        }
+        can
+    }
+
+    /// Also if the answer is an error that nobody has seen.
+    fn is_interrupted(&mut self) -> bool {
+        // Unsent data is the rollback of a nested transaction, which also undoes the interrupted statement.
+        !self.should_flush() && !matches!(self.flush().now_or_never(), Some(Ok(())))
+    }
+}
+
+/// sqlx counts nested begins, and its rollback ends the whole transaction only at a depth of one.
+fn is_outermost(connection: &PgConnection) -> bool {
+    PgTransactionManager::get_transaction_depth(connection) == 1
+}
+
+impl Session for PoolConnection<Postgres> {
+    fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
+        (**self).execute(commands)
+    }
+
+    fn count<'a>(&'a mut self, command: &'a str) -> SqlFuture<'a, u64> {
+        (**self).count(command)
+    }
+
+    fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
+        (**self).query(query, values)
+    }
+
+    fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
+        (**self).run(message)
+    }
+}
+
+/// Only the rules call this, whose texts are safe (`resource/sql.rs`).
+impl Session for PgConnection {
+    fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
+        Box::pin(async move { answer(self, commands).await.map(drop) })
+    }
+
+    fn count<'a>(&'a mut self, command: &'a str) -> SqlFuture<'a, u64> {
+        let command = sqlx::query(AssertSqlSafe(command)).persistent(false);
+        Box::pin(async { Ok(command.execute(self).await?.rows_affected()) })
+    }
+
+    fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
+        let query = values.iter().fold(sqlx::query(AssertSqlSafe(query)), sqlx::query::Query::bind);
+        Box::pin(async { Ok(query.fetch_all(self).await?.iter().map(row).collect()) })
+    }
+
+    fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
+        Box::pin(with_warning(message, answer(self, message.text())))
+    }
+}
+
+async fn answer(connection: &mut PgConnection, commands: &str) -> Result<Answer, SqlError> {
+    let mut answer = Answer::default();
+    let mut stream = sqlx::raw_sql(AssertSqlSafe(commands)).fetch_many(connection);
+    while let Some(part) = stream.try_next().await? {
+        match part {
+            Either::Left(done) => answer.add_count(done.rows_affected()),
+            Either::Right(found) => answer.add_row(row(&found)),
+        }
+    }
+    Ok(answer)
+}
+
+/// Adds the server's warning to an answer that comes over a connection of sqlx.
+pub(super) async fn with_warning(
+    message: Message<'_>,
+    answer: impl Future<Output = Result<Answer, SqlError>>,
+) -> Result<Answer, SqlError> {
+    if !message.needs_warnings() || !notices::may_listen() {
+        return answer.await;
+    }
+    let (answer, warning) = notices::with_warning(answer).await;
+    let mut answer = answer?;
+    answer.set_warning(warning);
+    Ok(answer)
+}
+
+pub(super) fn row(row: &PgRow) -> Row {
+    (0..row.len()).map(|index| row.try_get_unchecked(index).ok().flatten()).collect()
+}

@@ -1,0 +1,179 @@
+//! Which file does the work of each hook.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use pactum_core::coordinator::{Operation, RegisterAnswer};
+use pactum_core::deadlock::LockWait;
+use pactum_core::id::{Cluster, PreparedName, ResourceName};
+use pactum_core::outcome::BranchOutcome;
+use pactum_core::vote::{AbortReason, Evidence};
+
+use super::begin::LocalTransaction;
+use super::driver::Pooled;
+use super::probe::{self, Probe};
+use super::state::{Finished, Handler, Inner};
+use super::{checks, examine, execute, inside, marker, prepare, recover, waits};
+use crate::participant::Enlister;
+use crate::resource::begun::BegunBranches;
+use crate::resource::database::{Database, Ready, give_up, nothing_open, ready};
+use crate::resource::errors::BranchError;
+use crate::resource::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use crate::resource::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+use crate::resource::options::BeginOptions;
+use crate::resource::{ending, operation, register};
+
+impl Database for Inner {
+    type Connection = Box<dyn Pooled>;
+    type Local = LocalTransaction;
+    type Checked = Probe;
+
+    fn name(&self) -> &ResourceName {
+        &self.name
+    }
+
+    fn enlister(&self) -> Option<Enlister> {
+        self.settings().enlister.clone()
+    }
+
+    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
+        &self.begun
+    }
+
+    fn handler(&self, operation: &str) -> Option<operation::Handler<Box<dyn Pooled>>> {
+        match self.settings().operations.get(operation)? {
+            Handler::Work(handler) => Some(Arc::clone(handler)),
+            Handler::Statements(_) => None,
+        }
+    }
+
+    async fn begin(
+        &self,
+        name: PreparedName,
+        deadline: Instant,
+        options: BeginOptions,
+    ) -> Result<LocalTransaction, BranchError> {
+        LocalTransaction::begin(self, &name, deadline, options).await
+    }
+
+    async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
+        if !local.declared.is_empty() {
+            // In a box, since the future is large.
+            Box::pin(inside::run_declared(local)).await?;
+        }
+        probe::probe(self, local).await
+    }
+
+    async fn stop_waiting(&self, name: &PreparedName) {
+        waits::stop_waiting(self, name).await;
+    }
+}
+
+impl Resource for Inner {
+    fn name(&self) -> &ResourceName {
+        &self.name
+    }
+
+    async fn check(&self) -> Result<Registration, HookError> {
+        checks::check(self).await
+    }
+
+    fn bind(&self, enlister: Enlister) {
+        self.settings().enlister = Some(enlister);
+    }
+
+    async fn prepare(
+        &self,
+        branch: &BranchContext,
+        operation: Option<&Operation>,
+    ) -> Result<Prepared, AbortReason> {
+        if let Some(statements) = self.statements_of(&branch.name, operation) {
+            return execute::prepare(self, branch, statements?).await;
+        }
+        match ready(self, branch, operation).await? {
+            Ready::Left => Ok(Prepared::ReadOnly),
+            Ready::Open(open) => prepare::prepare(self, branch, open).await,
+            Ready::Nothing => Err(nothing_open()),
+        }
+    }
+
+    async fn commit(
+        &self,
+        branch: &BranchContext,
+        decided: &Evidence,
+        prepared: Option<&Evidence>,
+    ) -> Result<BranchOutcome, HookError> {
+        ending::commit(self, branch, decided, prepared).await
+    }
+
+    async fn abort(
+        &self,
+        branch: &BranchContext,
+        prepared: Option<&Evidence>,
+    ) -> Result<BranchOutcome, HookError> {
+        // Declared statements have not run.
+        if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
+            return Ok(BranchOutcome::Aborted);
+        }
+        ending::abort(self, branch, prepared).await
+    }
+
+    async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
+        recover::recover(self, &PreparedName::prefix_of(cluster)).await
+    }
+
+    async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
+        waits::lock_waits(self).await
+    }
+
+    async fn stop_waiting(&self, branch: &BranchContext) {
+        waits::stop_waiting(self, &branch.name).await;
+    }
+
+    async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {
+        examine::these(self, questions).await
+    }
+
+    async fn examine_all(&self, cluster: &Cluster, limit: usize) -> Result<PreparedFindings, HookError> {
+        examine::all(self, &PreparedName::prefix_of(cluster), limit).await
+    }
+
+    async fn overrule(
+        &self,
+        branch: &BranchContext,
+        prepared: &Evidence,
+        commit: bool,
+    ) -> Result<BranchPresence, HookError> {
+        if self.begun.contains(&branch.name) {
+            return Ok(BranchPresence::Open);
+        }
+        ending::overrule(self, &branch.name, prepared, commit).await
+    }
+
+    async fn commit_one_phase(
+        &self,
+        branch: &BranchContext,
+        operation: Option<&Operation>,
+    ) -> RegisterAnswer {
+        match self.statements_of(&branch.name, operation) {
+            Some(Ok(statements)) => execute::commit(self, branch, statements).await,
+            Some(Err(reason)) => register::aborted_for(self, &branch.name, reason).await,
+            None => register::commit(self, branch, operation).await,
+        }
+    }
+
+    async fn settle(&self, branch: &BranchContext) -> RegisterAnswer {
+        // Roll back open work, since it can no longer commit.
+        give_up(self, &branch.name).await;
+        self.declared.take(&branch.name);
+        marker::settle(self, &branch.name).await
+    }
+}
+
+impl Inner {
+    /// Not generic, so that the hooks are compiled in this crate.
+    #[inline(never)]
+    pub(super) fn hooks(&self) -> &dyn crate::resource::erased::DynResource {
+        self
+    }
+}

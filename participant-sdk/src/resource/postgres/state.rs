@@ -1,0 +1,162 @@
+//! What all clones of a resource share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use pactum_core::id::ResourceName;
+use sqlx::PgPool;
+
+use super::connections::{Connections, Control, Task};
+use super::control::Ending;
+use super::declared::{Declared, Translate};
+use super::driver::{Pooled, ServicePool};
+use super::sql::Identifier;
+use super::{lookup, settings};
+use crate::participant::Enlister;
+use crate::resource::ages::Ages;
+use crate::resource::begun::BegunBranches;
+use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
+use crate::resource::hooks::HookError;
+use crate::resource::waits::Cancelling;
+use crate::resource::{database, operation};
+use crate::testing::throwaway::Throwaway;
+
+/// The default number of connections that run statements. The server's processors and its disk set the pace: 8, 16 and
+/// 24 were equally fast with 64 transactions in flight.
+const STATEMENT_CONNECTIONS: u32 = 16;
+
+/// State that all clones share.
+pub(super) struct Inner {
+    pub(super) name: ResourceName,
+    /// The service's pool.
+    pub(super) pool: ServicePool,
+    /// Has the options of the resource's own connections.
+    pub(super) own: PgPool,
+    /// Whether that is the service's pool, so that these connections are set up like the service's.
+    pub(super) own_is_like_pool: bool,
+    /// Connections that end branches. Made at first use, when all settings are known.
+    pub(super) ending: OnceLock<Ending>,
+    /// Connections that answer operators. Made at the first question.
+    pub(super) looking: OnceLock<Connections>,
+    /// Connections that run statements. Made at the first use.
+    pub(super) working: OnceLock<Connections>,
+    /// Statements that wait for their vote.
+    pub(super) declared: Declared,
+    /// Pending look-ups of prepared transactions.
+    pub(super) look_ups: lookup::LookUps,
+    /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
+    /// connection.
+    pub(super) begun: Arc<BegunBranches<Finished>>,
+    /// Tells whether a local transaction has been open for long.
+    pub(super) ages: Arc<Ages>,
+    pub(super) cancelling: Arc<Cancelling>,
+    /// The usual settings of the pool's connections.
+    pub(super) usual: settings::Usual,
+    /// Set by the first check that found no fault.
+    pub(super) passed: OnceLock<()>,
+    pub(super) throwaway: Throwaway,
+    pub(super) settings: Mutex<Settings>,
+}
+
+#[derive(Default)]
+pub(super) struct Settings {
+    pub(super) operations: BTreeMap<String, Handler>,
+    pub(super) witness: bool,
+    pub(super) guarded: bool,
+    pub(super) ending_connections_max: Option<u32>,
+    pub(super) statement_connections_max: Option<u32>,
+    pub(super) branch_owner: Option<Identifier>,
+    pub(super) replaced: BTreeSet<u64>,
+    pub(super) enlister: Option<Enlister>,
+}
+
+pub(super) type Open = database::Open<Inner>;
+pub(super) type Finished = database::Finished<Inner>;
+
+/// A handler of one-shot transactions.
+#[derive(Clone)]
+pub(super) enum Handler {
+    /// Does the work on a connection.
+    Work(operation::Handler<Box<dyn Pooled>>),
+    /// Returns the statements that do it.
+    Statements(Arc<Translate>),
+}
+
+impl Inner {
+    pub(super) fn new(name: ResourceName, pool: ServicePool, own: PgPool, own_is_like_pool: bool) -> Self {
+        Self {
+            name,
+            pool,
+            own,
+            own_is_like_pool,
+            ending: OnceLock::new(),
+            looking: OnceLock::new(),
+            working: OnceLock::new(),
+            declared: Declared::default(),
+            look_ups: lookup::LookUps::default(),
+            begun: Arc::default(),
+            ages: Arc::default(),
+            cancelling: Arc::default(),
+            usual: settings::Usual::default(),
+            passed: OnceLock::new(),
+            throwaway: Throwaway::default(),
+            settings: Mutex::default(),
+        }
+    }
+
+    /// How many connections may run statements.
+    pub(super) fn statement_connections_max(&self) -> u32 {
+        self.settings().statement_connections_max.unwrap_or(STATEMENT_CONNECTIONS)
+    }
+
+    /// Connections that end branches. Call this only inside a tokio runtime, as in a hook.
+    pub(super) fn ending(&self) -> &Ending {
+        self.ending.get_or_init(|| {
+            let (max, owner) = {
+                let settings = self.settings();
+                (settings.ending_connections_max, settings.branch_owner.clone())
+            };
+            Ending::like(&self.own, max.unwrap_or_else(|| connections_for(&*self.pool)), owner)
+        })
+    }
+
+    /// Connections that answer operators, so that questions do not use those that end branches. Call this
+    /// only inside a tokio runtime, as in a hook.
+    pub(super) fn looking(&self) -> &Connections {
+        self.looking
+            .get_or_init(|| Connections::like(&self.own, LOOKING_CONNECTIONS_MAX, Task::Looking.into()))
+    }
+
+    /// Connections that run statements. Call this only inside a tokio runtime, as in a hook.
+    pub(super) fn working(&self) -> &Connections {
+        self.working.get_or_init(|| {
+            Connections::like(&self.own, self.statement_connections_max(), Task::Working.into())
+        })
+    }
+
+    /// Whether statements run as another role than the one that ends branches.
+    pub(super) fn works_as_other_role(&self) -> bool {
+        self.working().known_role() != self.ending().connections.known_role()
+    }
+
+    /// Takes a connection that ends branches.
+    ///
+    /// # Errors
+    /// No connection was available in time.
+    pub(super) async fn control(&self) -> Result<Control, HookError> {
+        self.ending().acquire().await
+    }
+
+    pub(super) fn settings(&self) -> std::sync::MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this database has replaced one on the server with this system identifier.
+    pub(super) fn replaces(&self, system: &str) -> bool {
+        system.parse().is_ok_and(|system| self.settings().replaced.contains(&system))
+    }
+
+    pub(super) fn keeps_witness(&self) -> bool {
+        self.settings().witness
+    }
+}

@@ -1,0 +1,113 @@
+//! What is known of the resource's own sessions that run statements (`execute.rs`).
+
+use std::time::{Duration, Instant};
+
+use super::driver::Answer;
+use super::plans::{Message, Plans};
+use super::settings::{Limits, milliseconds, session_limits, session_settings, shorter};
+use super::sql::synchronous;
+use crate::resource::hooks::BranchContext;
+use crate::resource::options::BeginOptions;
+
+/// What a session needs to know to run statements. Set when it is connected.
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    /// The server's system identifier and timeline, which cannot change while a session can write.
+    pub(super) server: (String, String),
+    /// The hash of its settings (`settings.rs`).
+    pub(super) settings: i64,
+    /// The service's time limits.
+    usual: Limits,
+    /// The session's `lock_timeout` and `statement_timeout`, in milliseconds.
+    pub(super) limits: Option<(u32, u32)>,
+    pub(super) plans: Plans,
+}
+
+/// Leaves only our own statements prepared.
+macro_rules! own_statements {
+    () => {
+        concat!(
+            "DEALLOCATE ALL; \
+            PREPARE pactum_promise AS SELECT pg_current_xact_id()::text, set_config('statement_timeout', '0', true), \
+                   set_config('client_min_messages', 'warning', true), ",
+            synchronous!(),
+            "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
+            session_settings!()
+        )
+    };
+}
+
+/// The same as a constant.
+pub(super) const OWN_STATEMENTS: &str = own_statements!();
+
+/// Makes a new session ready. Its own statements may remain from another client of a pooler. In one phase a transaction
+/// takes two messages. The time limit ends it if this process is stopped between them.
+pub(super) const SET_UP: &str = concat!(
+    own_statements!(),
+    "; SELECT (pg_control_system()).system_identifier::text, substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \
+              current_setting('client_encoding'), ",
+    session_settings!(),
+    ", ",
+    session_limits!(),
+    "; SET idle_in_transaction_session_timeout = '10s'"
+);
+
+/// Ends a failed transaction. It is not known which of its statements were prepared.
+pub(super) const RESET: &str = concat!("ROLLBACK; ", own_statements!());
+
+impl Known {
+    /// Reads the answer to [`SET_UP`].
+    pub(super) fn read(answer: &Answer) -> Result<Self, sqlx::Error> {
+        let row = answer.last_row()?;
+        // In some other encodings, text could leave its quotes.
+        let encoding: String = row.get(2)?;
+        if encoding != "UTF8" {
+            return Err(sqlx::Error::Configuration(
+                format!("client_encoding is {encoding}, not UTF8").into(),
+            ));
+        }
+        let server = (row.get(0)?, row.get(1)?);
+        Ok(Self { server, settings: row.get(3)?, usual: Limits::read(row, 4)?, ..Self::default() })
+    }
+
+    /// Whether the session should not be used again.
+    pub(super) fn is_full(&self) -> bool {
+        self.plans.is_full()
+    }
+
+    /// Begins a message, with the branch's time limits if the session has others.
+    pub(super) fn message(&mut self, branch: &BranchContext) -> Message {
+        let left = rounded(milliseconds(branch.deadline.saturating_duration_since(Instant::now())));
+        let lock = milliseconds(BeginOptions::new().lock_time_max(Duration::from_millis(left.into())));
+        let (lock, statement) = (shorter(self.usual.lock, lock), shorter(self.usual.statement, left));
+        let message = Message::new(&branch.name);
+        if self.limits.replace((lock, statement)) == Some((lock, statement)) {
+            return message;
+        }
+        message
+            .command(|sql| sql.text("SET lock_timeout = ").splice(&lock))
+            .command(|sql| sql.text("SET statement_timeout = ").splice(&statement))
+    }
+}
+
+/// Rounds down by at most a sixteenth. So sessions mostly keep their time limits from one branch to the next.
+fn rounded(millis: u32) -> u32 {
+    let low_bits = (32 - millis.leading_zeros()).saturating_sub(5);
+    (millis >> low_bits) << low_bits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_limits_are_rounded_down_and_never_to_nothing() {
+        assert_eq!(rounded(1), 1);
+        assert_eq!(rounded(31), 31);
+        assert_eq!(rounded(29_990), rounded(29_800));
+        for millis in [33, 999, 30_000, u32::MAX] {
+            let rounded = rounded(millis);
+            assert!(rounded <= millis && rounded >= millis - millis / 16, "{millis}: {rounded}");
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! What is special about drivers other than sqlx. The suite of all ways has the rest.
+
+use std::time::Duration;
+
+use deadpool_postgres::{Manager, Pool};
+use diesel_async::pooled_connection::AsyncDieselConnectionManager;
+use diesel_async::{AsyncConnection as _, AsyncPgConnection, SimpleAsyncConnection as _};
+use pactum::resource::postgres::driver::Driver;
+use pactum::resource::{NoVote, Operation, Resource as _};
+use pactum::{BoxError, Context, Pactum, PostgresResource, SqlError, Statement, TransactionError};
+use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
+use sea_orm::{ConnectionTrait as _, TransactionTrait as _};
+use tokio_postgres::{Config, NoTls};
+
+use crate::postgres_resource::bank::{Bank, pool, server, until, yes};
+
+type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
+
+/// Each pool has one connection, so that the next transaction shows how the last one has left it.
+fn deadpool(config: Config) -> Pool {
+    Pool::builder(Manager::new(config, NoTls)).max_size(1).build().unwrap()
+}
+
+fn diesel(url: &str) -> DieselPool {
+    DieselPool::builder(AsyncDieselConnectionManager::new(url)).max_size(1).build().unwrap()
+}
+
+async fn sea_orm(url: &str) -> sea_orm::DatabaseConnection {
+    let mut options = sea_orm::ConnectOptions::new(url);
+    options.max_connections(1);
+    sea_orm::Database::connect(options).await.unwrap()
+}
+
+fn insert(key: i64) -> Statement {
+    Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(key)
+}
+
+async fn keys(bank: &Bank) -> Vec<i64> {
+    sqlx::query_scalar("SELECT key FROM ledger ORDER BY key").fetch_all(&bank.outside).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_transaction_of_tokio_postgres_cannot_commit_a_branch_alone() {
+    let bank = Bank::open().await;
+    let (pactum, pool) = (Pactum::embedded(&bank.url).await.unwrap(), deadpool(bank.url.parse().unwrap()));
+    let resource = pactum.postgres_with("bank", pool.clone(), &bank.url).await.unwrap();
+    for (key, commits) in [(1_i64, true), (2, false)] {
+        let done = pactum.transaction(async |tx| {
+            let mut branch = resource.begin(&tx).await?;
+            let inner = branch.transaction().await?;
+            inner.execute("INSERT INTO ledger (key) VALUES (10)", &[]).await?;
+            // Even if the program ignores all errors.
+            if commits { inner.commit().await } else { inner.rollback().await }.ok();
+            branch.execute("INSERT INTO ledger (key) VALUES (11)", &[]).await.ok();
+            Ok(())
+        });
+        assert!(matches!(done.await, Err(TransactionError::Aborted { .. })));
+        pool.get().await.unwrap().execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await.unwrap();
+    }
+    pactum.shutdown().await;
+    assert_eq!(keys(&bank).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn a_transaction_of_diesel_is_a_savepoint_and_aborts_if_it_is_dropped() {
+    let bank = Bank::open().await;
+    let (pactum, pool) = (Pactum::embedded(&bank.url).await.unwrap(), diesel(&bank.url));
+    let resource = pactum.postgres_with("bank", pool.clone(), &bank.url).await.unwrap();
+    // The key, whether the nested one succeeds or hangs, and whether the whole commits.
+    for (key, succeeds, commits) in [(1, Some(true), true), (2, Some(false), true), (3, None, false)] {
+        let done = pactum.transaction(async |tx| {
+            let mut branch = resource.begin(&tx).await?;
+            let (written, is_written) = tokio::sync::oneshot::channel();
+            let nested = branch.transaction(async move |nested| {
+                nested.batch_execute(&format!("INSERT INTO ledger (key) VALUES ({key})")).await?;
+                let Some(succeeds) = succeeds else {
+                    written.send(()).ok();
+                    return std::future::pending().await;
+                };
+                succeeds.then_some(()).ok_or(diesel::result::Error::RollbackTransaction)
+            });
+            tokio::select! {
+                _ended = nested => {}
+                Ok(()) = is_written => {}
+            }
+            Ok(())
+        });
+        assert_eq!(done.await.is_ok(), commits, "{key}");
+    }
+    let mut next = pool.get().await.unwrap();
+    next.transaction(async |next| next.batch_execute("INSERT INTO ledger (key) VALUES (4)").await)
+        .await
+        .unwrap();
+    pactum.shutdown().await;
+    assert_eq!(keys(&bank).await, [1, 4]);
+}
+
+#[tokio::test]
+async fn a_transaction_of_sea_orm_is_a_savepoint_and_the_pool_is_left_clean() {
+    let bank = Bank::open().await;
+    let (pactum, database) = (Pactum::embedded(&bank.url).await.unwrap(), sea_orm(&bank.url).await);
+    let resource = pactum.sea_orm("bank", database.clone()).await.unwrap();
+    for (key, end, commits) in
+        [(1, "commit", true), (2, "drop", true), (3, "cancel", false), (4, "set", true)]
+    {
+        let done = pactum.transaction(async |tx| {
+            let branch = resource.begin(&tx).await?;
+            let nested = branch.begin().await?;
+            nested.execute_unprepared(&format!("INSERT INTO ledger (key) VALUES ({key})")).await?;
+            if end == "set" {
+                nested.execute_unprepared("SET search_path = nowhere").await?;
+            }
+            if end == "drop" {
+                return Ok(());
+            }
+            nested.commit().await?;
+            if end == "cancel" {
+                // sqlx and SeaORM both roll back, so the whole transaction is lost.
+                futures::FutureExt::now_or_never(branch.begin());
+            }
+            Ok(())
+        });
+        assert_eq!(done.await.is_ok(), commits, "{end}");
+        database.execute_unprepared(&format!("INSERT INTO ledger (key) VALUES ({key}0)")).await.unwrap();
+        assert!(bank.sees(key * 10).await, "{end}");
+    }
+    pactum.shutdown().await;
+    assert_eq!(keys(&bank).await, [1, 4, 10, 20, 30, 40]);
+}
+
+#[tokio::test]
+async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
+    let (bank, other) = (Bank::open().await, Bank::open().await);
+    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    for (url, says) in [
+        (other.url.as_str(), "both must lead to the same"),
+        ("host=db password=secret", "must be a URL"),
+        ("postgres://me:secret@db:port/bank", "URL is invalid"),
+    ] {
+        let error = pactum.postgres_with("bank", diesel(&bank.url), url).await.unwrap_err().to_string();
+        assert!(error.contains(says) && !error.contains("secret"), "{error}");
+    }
+    let error = pactum.sea_orm("bank", sea_orm::DatabaseConnection::default()).await.unwrap_err();
+    assert!(error.to_string().contains("not connected to PostgreSQL"), "{error}");
+    pactum.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_pool_behind_a_pooler_in_transaction_mode_is_refused_although_the_url_is_direct() {
+    let bank = Bank::open().await;
+    let pooler = PgBouncer::start(server(), PoolMode::Transaction, &[]).unwrap();
+    let config = pooler.url(bank.url.rsplit('/').next().unwrap()).parse().unwrap();
+    let pool = Pool::builder(Manager::new(config, NoTls)).max_size(2).build().unwrap();
+    let error = PostgresResource::with_driver("bank", pool, &bank.url).unwrap().check().await.unwrap_err();
+    assert!(error.to_string().contains("session mode"), "{error}");
+}
+
+/// Its commit could never be carried out.
+#[tokio::test]
+async fn a_branch_votes_no_if_the_connections_that_end_it_lead_elsewhere() {
+    let (bank, other) = (Bank::open().await, Bank::open().await);
+    let resource = PostgresResource::with_driver("bank", pool(&bank.url, 1), &other.url).unwrap();
+    let resource = resource.statements("insert", |_| Ok(vec![insert(1)]));
+    let operation = Operation { name: "insert".into(), payload: [].into() };
+    let reason = resource.prepare(&bank.branch(), Some(&operation)).await.unwrap_err();
+    assert!(reason.message.contains("both must lead to the same"), "{reason}");
+    assert_eq!(bank.prepared_count().await, 0);
+}
+
+/// The URL does not have the pool's `search_path`.
+#[tokio::test]
+async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
+    let bank = Bank::open().await;
+    bank.run("CREATE SCHEMA acme; CREATE TABLE acme.ledger (LIKE ledger INCLUDING ALL)").await;
+    let mut config: Config = bank.url.parse().unwrap();
+    config.options("-c search_path=acme");
+    let resource = PostgresResource::with_driver("bank", deadpool(config), &bank.url).unwrap();
+    let resource =
+        resource.statements("statements", |_| Ok(vec![insert(20)])).operation("work", |client, _| {
+            Box::pin(async move {
+                client.batch_execute("INSERT INTO ledger (key) VALUES (21)").await.map_err(SqlError::from)?;
+                Ok::<_, NoVote>(())
+            })
+        });
+    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    pactum.attach(resource.clone()).await.unwrap();
+    let work = async |tx: &Context, key: i64| -> Result<_, BoxError> {
+        let branch = resource.begin(tx).await?;
+        branch.execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await?;
+        Ok(branch)
+    };
+    // Alone, before a begin, and while one is in use: none needs a second connection.
+    pactum.transaction(async |tx| Ok(resource.at_commit(&tx, insert(1)).await?)).await.unwrap();
+    let before = pactum.transaction(async |tx| {
+        resource.at_commit(&tx, insert(2)).await?;
+        work(&tx, 3).await.map(drop)
+    });
+    before.await.unwrap();
+    let during = pactum.transaction(async |tx| {
+        let _branch = work(&tx, 4).await?;
+        Ok(resource.at_commit(&tx, Statement::new("UPDATE ledger SET key = 5 WHERE key = 4").rows(1)).await?)
+    });
+    during.await.unwrap();
+    pactum.shutdown().await;
+    for name in ["statements", "work"] {
+        let (branch, operation) = (bank.branch(), Operation { name: name.into(), payload: [].into() });
+        let evidence = yes(resource.prepare(&branch, Some(&operation)).await);
+        resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
+    }
+    assert_eq!(keys(&bank).await, [0; 0]);
+    let found =
+        sqlx::query_scalar::<_, i64>("SELECT key FROM acme.ledger ORDER BY key").fetch_all(&bank.outside);
+    assert_eq!(found.await.unwrap(), [1, 2, 3, 5, 20, 21]);
+}
+
+/// Declared statements on each driver: their counts are checked, and their errors name the constraint.
+async fn declares<D: Driver>(
+    pactum: &Pactum,
+    resource: &PostgresResource<D>,
+    other: &PostgresResource,
+    key: i64,
+) {
+    for both in [false, true] {
+        let run = async |statement: Statement| {
+            let work = pactum.transaction(async |tx| {
+                // In the connection of a begin.
+                drop(resource.begin(&tx).await?);
+                resource.at_commit(&tx, [Statement::new("SELECT 1, 2.5").rows(1), statement.clone()]).await?;
+                Ok(other.at_commit(&tx, both.then(|| Statement::new("SELECT 1"))).await?)
+            });
+            work.await
+        };
+        let key = key + i64::from(both);
+        assert!(run(insert(key).rows(2)).await.unwrap_err().sql_error().is_none());
+        run(insert(key).rows(1)).await.unwrap();
+        let error = run(insert(key)).await.unwrap_err().sql_error().unwrap();
+        assert_eq!((error.sqlstate(), error.constraint()), (Some("23505"), Some("ledger_pkey")));
+    }
+}
+
+#[tokio::test]
+async fn errors_have_their_sqlstate_and_constraint_with_every_driver() {
+    const TWICE: &str = "INSERT INTO ledger (key) VALUES (0), (0)";
+    let (bank, second) = (Bank::open_with_marker().await, Bank::open().await);
+    let (pactum, url) = (Pactum::embedded(&second.url).await.unwrap(), &bank.url);
+    let other = pactum.postgres("other", pool(&second.url, 1)).await.unwrap();
+    let plain = pactum.postgres("sqlx", pool(url, 1)).await.unwrap();
+    let tokio = pactum.postgres_with("tokio", deadpool(url.parse().unwrap()), url).await.unwrap();
+    let sea = pactum.sea_orm("sea", sea_orm(url).await).await.unwrap();
+    let diesel = pactum.postgres_with("diesel", diesel(url), url).await.unwrap();
+    declares(&pactum, &plain, &other, 10).await;
+    declares(&pactum, &tokio, &other, 20).await;
+    declares(&pactum, &sea, &other, 30).await;
+    declares(&pactum, &diesel, &other, 40).await;
+    for way in 0..5 {
+        let failed = pactum.transaction(async |tx| {
+            match way {
+                0 => plain.at_commit(&tx, Statement::new(TWICE)).await?,
+                1 => sqlx::raw_sql(TWICE).execute(&mut *plain.begin(&tx).await?).await.map(drop)?,
+                2 => tokio.begin(&tx).await?.batch_execute(TWICE).await?,
+                3 => sea.begin(&tx).await?.execute_unprepared(TWICE).await.map(drop)?,
+                _ => diesel.begin(&tx).await?.batch_execute(TWICE).await?,
+            }
+            Ok(())
+        });
+        let error = failed.await.unwrap_err().sql_error().unwrap();
+        assert_eq!((error.sqlstate(), error.constraint()), (Some("23505"), Some("ledger_pkey")), "{way}");
+    }
+    pactum.shutdown().await;
+    assert_eq!(keys(&bank).await, [10, 11, 20, 21, 30, 31, 40, 41]);
+}
+
+/// A driver that sees no warnings must not believe the server's success.
+#[tokio::test]
+async fn without_warnings_a_branch_votes_yes_only_once_the_standby_has_it() {
+    let primary = PostgresServer::start().unwrap();
+    let bank = Bank::open_on(&primary).await;
+    let resource = PostgresResource::with_driver("bank", diesel(&bank.url), &bank.url).unwrap();
+    let resource = resource.statements("insert", |payload| Ok(vec![insert(payload[0].into())]));
+    let prepare = async |key: u8, time| {
+        let branch = pactum::testing::branch_context(&bank.cluster, time);
+        resource.prepare(&branch, Some(&Operation { name: "insert".into(), payload: [key].into() })).await
+    };
+    let standby = primary.standby("s1").unwrap();
+    primary.set("synchronous_standby_names", "s1").unwrap();
+    let is_synchronous = "SELECT true FROM pg_stat_replication WHERE sync_state = 'sync'";
+    let ask = async |sql| sqlx::query_scalar::<_, bool>(sql).fetch_optional(&bank.outside).await.unwrap();
+    until("the standby is synchronous", async || ask(is_synchronous).await).await;
+    yes(prepare(1, Duration::from_mins(1)).await);
+
+    drop(standby);
+    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    let cancelling = async {
+        loop {
+            ask(cancel).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        () = cancelling => {}
+        vote = prepare(2, Duration::from_secs(30)) => assert!(vote.unwrap_err().message.contains("standby")),
+    }
+}

@@ -1,0 +1,112 @@
+//! Runs the statements of a program on a connection of each library, as its users would.
+
+use anyhow::ensure;
+use diesel::sql_types::{BigInt, Binary, Double, Nullable, Text};
+use diesel_async::{AsyncPgConnection, SimpleAsyncConnection as _};
+use sea_orm::{ConnectionTrait as _, DatabaseTransaction, DbBackend};
+use sqlx::{AssertSqlSafe, MySqlConnection, PgConnection};
+use tokio_postgres::types::{ToSql, Type};
+
+use super::program::{Guard, Sql};
+use super::value::Value;
+
+/// A connection with an open transaction.
+pub(super) enum Session<'a> {
+    Postgres(&'a mut PgConnection),
+    Mysql(&'a mut MySqlConnection),
+    TokioPostgres(&'a mut deadpool_postgres::Client),
+    SeaOrm(&'a mut DatabaseTransaction),
+    Diesel(&'a mut AsyncPgConnection),
+}
+
+impl Session<'_> {
+    pub(super) async fn perform(&mut self, sql: &Sql) -> anyhow::Result<()> {
+        match sql.guard {
+            Guard::None | Guard::Conflict => {
+                let rows = self.execute(sql).await?;
+                ensure!(sql.rows.is_none_or(|expected| expected == rows), "{rows} rows: {}", sql.text);
+            }
+            Guard::Caught => drop(self.execute(sql).await),
+            Guard::Savepoint => {
+                self.send("SAVEPOINT own").await?;
+                if self.execute(sql).await.is_err() {
+                    self.send("ROLLBACK TO SAVEPOINT own").await?;
+                }
+                self.send("RELEASE SAVEPOINT own").await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn execute(&mut self, sql: &Sql) -> anyhow::Result<u64> {
+        let values = sql.values.iter();
+        Ok(match self {
+            Self::Postgres(_) | Self::Mysql(_) if sql.values.is_empty() => self.send(&sql.text).await?,
+            Self::TokioPostgres(client) => {
+                let owned: Vec<_> = values.map(for_tokio_postgres).collect();
+                let values: Vec<_> =
+                    owned.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
+                client.execute_typed(&sql.numbered(Value::cast).0, &values).await?
+            }
+            Self::SeaOrm(transaction) => {
+                let (text, values) = (sql.numbered(Value::cast).0, values.map(for_sea_orm));
+                let statement = sea_orm::Statement::from_sql_and_values(DbBackend::Postgres, text, values);
+                transaction.execute_raw(statement).await?.rows_affected()
+            }
+            Self::Diesel(connection) => {
+                let query = diesel::sql_query(sql.numbered(Value::cast).0).into_boxed();
+                let query = values.fold(query, |query, value| match value.clone() {
+                    Value::Integer(number) => query.bind::<Nullable<BigInt>, _>(number),
+                    Value::Float(bits) => query.bind::<Nullable<Double>, _>(bits.map(f64::from_bits)),
+                    Value::Numeric(text) | Value::Text(text) | Value::Time(text) => {
+                        query.bind::<Nullable<Text>, _>(text)
+                    }
+                    Value::Bytes(bytes) => query.bind::<Nullable<Binary>, _>(bytes),
+                });
+                diesel_async::RunQueryDsl::execute(query, &mut **connection).await? as u64
+            }
+            Self::Postgres(connection) => {
+                let query = values.fold(
+                    sqlx::query::<sqlx::Postgres>(sql.numbered(Value::cast)),
+                    Value::bind::<sqlx::Postgres>,
+                );
+                query.execute(&mut **connection).await?.rows_affected()
+            }
+            Self::Mysql(connection) => {
+                let query =
+                    values.fold(sqlx::query(AssertSqlSafe(sql.text.clone())), Value::bind::<sqlx::MySql>);
+                query.execute(&mut **connection).await?.rows_affected()
+            }
+        })
+    }
+
+    /// Returns the number of changed rows, if the library shows it.
+    pub(super) async fn send(&mut self, sql: &str) -> anyhow::Result<u64> {
+        let raw = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
+        Ok(match self {
+            Self::Postgres(connection) => raw.execute(&mut **connection).await?.rows_affected(),
+            Self::Mysql(connection) => raw.execute(&mut **connection).await?.rows_affected(),
+            Self::TokioPostgres(client) => client.batch_execute(sql).await.map(|()| 0)?,
+            Self::SeaOrm(transaction) => transaction.execute_unprepared(sql).await?.rows_affected(),
+            Self::Diesel(connection) => connection.batch_execute(sql).await.map(|()| 0)?,
+        })
+    }
+}
+
+fn for_tokio_postgres(value: &Value) -> (Box<dyn ToSql + Send + Sync>, Type) {
+    match value.clone() {
+        Value::Integer(number) => (Box::new(number), Type::INT8),
+        Value::Float(bits) => (Box::new(bits.map(f64::from_bits)), Type::FLOAT8),
+        Value::Numeric(text) | Value::Text(text) | Value::Time(text) => (Box::new(text), Type::TEXT),
+        Value::Bytes(bytes) => (Box::new(bytes), Type::BYTEA),
+    }
+}
+
+fn for_sea_orm(value: &Value) -> sea_orm::Value {
+    match value.clone() {
+        Value::Integer(number) => number.into(),
+        Value::Float(bits) => bits.map(f64::from_bits).into(),
+        Value::Numeric(text) | Value::Text(text) | Value::Time(text) => text.into(),
+        Value::Bytes(bytes) => bytes.into(),
+    }
+}
