@@ -80,7 +80,9 @@
 //! # }
 //! ```
 //!
-//! A single service needs no separate coordinator: with the feature `embedded`, `Pactum::embedded` runs one inside it.
+//! A single service needs no separate coordinator: with the feature `embedded-lean` or `embedded`,
+//! `Pactum::embedded` runs one inside it.
+//! Services that do not use sqlx keep their [driver](resource::postgres::driver).
 //! Statements that are known before they run are fastest with [`PostgresResource::at_commit`].
 //!
 //! A function that may be called inside a transaction uses [`Pactum::join`] or [`Pactum::join_once`]. Before migrations,
@@ -97,7 +99,8 @@
 //! | [`Pactum::transaction_retrying`] | borrow values, and own and consume those that are `Clone` | keeps its type | a clone of it runs |
 //!
 //! A conflict is a deadlock, a lock timeout or a serialization failure. An abort undoes only the work in the databases.
-//! So a closure that changes a variable outside of it cannot run again. All forms work in axum handlers and in
+//! So a closure that changes a variable outside of it cannot run again, and a clone changes only its own copies.
+//! All forms work in axum handlers and in
 //! `tokio::spawn`.
 //!
 //! The last two return the closure's error type. That may be `anyhow::Error`, or a type of your own that converts from
@@ -111,7 +114,7 @@
 //! enum OrderError {
 //!     #[error("{0} is sold out")]
 //!     SoldOut(String),
-//!     #[error(transparent)]
+//!     #[error("the database has failed")]
 //!     Database(#[from] sqlx::Error),
 //!     #[error(transparent)]
 //!     Branch(#[from] BranchError),

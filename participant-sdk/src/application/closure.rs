@@ -154,7 +154,8 @@ impl Begin {
     ///   (`branch.begin()`) or [`leave`](crate::PostgresBranch::leave).
     /// * If the closure returns `Err`, or its future is dropped, everything aborts.
     /// * Branches that were begun in this process are enlisted when the closure returns. The transaction aborts if a
-    ///   branch is still in use then, or was dropped in the middle of a statement at PostgreSQL.
+    ///   branch is still in use then, or was dropped in the middle of a statement of sqlx at PostgreSQL. Other drivers do
+    ///   not show that, so the statement commits.
     /// * Calls to other services through [`ContextLayer::client`](crate::ContextLayer::client) carry the transaction.
     ///   Those services enlist their own work.
     /// * After a lock timeout, a deadlock, a serialization failure or an overload the closure runs again, up to five

@@ -63,6 +63,14 @@ impl<D: Database> Branch<D> {
             return Ok(Self { work: Some(work), database: Arc::clone(database), global });
         }
         let name = draw();
+        // The statements must see this work, so they will run on its connection instead.
+        if options.is_shared_writer()
+            && let Some((place, unused)) =
+                database.begun().resume(&name, |earlier| earlier.local.is_placeholder())
+        {
+            place.leave();
+            unused.local.roll_back().await;
+        }
         // Until the service works, the transaction may commit without this branch.
         let place = database.begun().begin(name.clone(), options.is_shared_writer());
         if !options.separate
@@ -141,6 +149,11 @@ impl<D: Database> Branch<D> {
             Ok(()) => work.keep(),
             Err(reason) => drop(work.fail(reason).await),
         }
+    }
+
+    /// Whether it continues earlier work.
+    pub(super) fn continues(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.part.is_some())
     }
 
     /// Enlists the work at once. It is checked at its vote.

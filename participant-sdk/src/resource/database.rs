@@ -75,6 +75,11 @@ pub(super) trait Local: Send + 'static {
         self.options().read_only
     }
 
+    /// Whether it has no work, and only keeps a connection for statements that run at the vote.
+    fn is_placeholder(&self) -> bool {
+        false
+    }
+
     /// Asks for the name of its isolation level.
     fn isolation(&mut self) -> impl Future<Output = Result<String, AbortReason>> + Send;
 

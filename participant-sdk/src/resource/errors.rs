@@ -88,6 +88,12 @@ pub(super) fn describe(error: &sqlx::Error) -> String {
     if let Some(number) = super::mysql::number(error) {
         return format!("{} (error {number})", super::mysql::message(error));
     }
+    // That of another driver, which has its own words.
+    if let sqlx::Error::Io(cause) = error
+        && cause.kind() == std::io::ErrorKind::Other
+    {
+        return cause.to_string();
+    }
     match error.as_database_error().map(|database| (database.message(), database.code())) {
         Some((message, Some(code))) => format!("{message} (SQLSTATE {code})"),
         _ => error.to_string(),

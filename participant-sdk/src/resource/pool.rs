@@ -26,7 +26,7 @@ pub struct PoolStatus {
 }
 
 impl PoolStatus {
-    /// `open` includes the `idle` ones. `max` is the size of the pool.
+    /// `open` includes the `idle` ones. `max` is the size of the pool, or without a limit the most that are expected.
     pub fn new(idle: usize, open: usize, max: usize) -> Self {
         Self { idle, open, max: u32::try_from(max).unwrap_or(u32::MAX), tests: false }
     }

@@ -86,6 +86,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::{Gid, NameError, ResourceName};
+// For `Statement::new`, in services that do not depend on sqlx.
+pub use sqlx::AssertSqlSafe;
 use sqlx::PgPool;
 
 pub use self::branch::PostgresBranch;
@@ -170,7 +172,7 @@ impl<D: Driver> PostgresResource<D> {
     /// [guarded](Self::guarded).
     ///
     /// The resource ends and recovers branches on connections of its own, which it opens with `url`. That must lead to the
-    /// pool's database, which is checked. Use the pool's login, or one that may [end its branches](Self::branch_owner).
+    /// pool's database, which is checked. Use the pool's login, or a [role that both may act as](Self::branch_owner).
     /// Settings for TLS go into the URL: `postgres://shop@db/orders?sslmode=verify-full&sslrootcert=ca.pem`.
     ///
     /// # Errors
@@ -228,7 +230,7 @@ impl<D: Driver> PostgresResource<D> {
     /// only a superuser or the role that prepared a branch may end it. So after a change of logins (rotated
     /// credentials) the new login could not end the old one's branches.
     ///
-    /// Default: the role of the pool's connections. The service's work still runs as its own login. The role needs
+    /// Default: the role of the resource's own connections, which is that of the pool or of the URL. The service's work still runs as its own login. The role needs
     /// no rights on the service's tables, but on the marker tables if they are [installed](PostgresResource::install). Set this
     /// before you give the resource to a participant, which checks it at its start.
     ///

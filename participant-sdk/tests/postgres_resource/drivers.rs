@@ -6,7 +6,7 @@ use deadpool_postgres::{Manager, Pool};
 use diesel_async::pooled_connection::AsyncDieselConnectionManager;
 use diesel_async::{AsyncConnection as _, AsyncPgConnection, SimpleAsyncConnection as _};
 use pactum::resource::postgres::driver::Driver;
-use pactum::resource::{NoVote, Operation, Resource as _};
+use pactum::resource::{BeginOptions, NoVote, Operation, Resource as _};
 use pactum::{BoxError, Context, Pactum, PostgresResource, SqlError, Statement, TransactionError};
 use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
 use sea_orm::{ConnectionTrait as _, TransactionTrait as _};
@@ -54,7 +54,8 @@ async fn a_transaction_of_tokio_postgres_cannot_commit_a_branch_alone() {
             branch.execute("INSERT INTO ledger (key) VALUES (11)", &[]).await.ok();
             Ok(())
         });
-        assert!(matches!(done.await, Err(TransactionError::Aborted { .. })));
+        let error = done.await.unwrap_err();
+        assert!(matches!(error, TransactionError::Aborted { .. }) && error.sql_error().is_none(), "{error}");
         pool.get().await.unwrap().execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await.unwrap();
     }
     pactum.shutdown().await;
@@ -140,6 +141,11 @@ async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
         let error = pactum.postgres_with("bank", diesel(&bank.url), url).await.unwrap_err().to_string();
         assert!(error.contains(says) && !error.contains("secret"), "{error}");
     }
+    // The pool's login could not hand its branches to the URL's.
+    bank.run("CREATE ROLE only_works LOGIN PASSWORD 'x'").await;
+    let works = format!("postgres://only_works:x@{}", bank.url.split_once('@').unwrap().1);
+    let error = pactum.postgres_with("bank", diesel(&works), &bank.url).await.unwrap_err();
+    assert!(error.to_string().contains("TO only_works"), "{error}");
     let error = pactum.sea_orm("bank", sea_orm::DatabaseConnection::default()).await.unwrap_err();
     assert!(error.to_string().contains("not connected to PostgreSQL"), "{error}");
     pactum.shutdown().await;
@@ -201,6 +207,13 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
         Ok(resource.at_commit(&tx, Statement::new("UPDATE ledger SET key = 5 WHERE key = 4").rows(1)).await?)
     });
     during.await.unwrap();
+    // Nor does a later begin with other options, whose work the statement sees.
+    let other_level = pactum.transaction(async |tx| {
+        resource.at_commit(&tx, Statement::new("UPDATE ledger SET key = 7 WHERE key = 6").rows(1)).await?;
+        let branch = resource.begin_with(&tx, BeginOptions::new().serializable()).await?;
+        Ok(branch.batch_execute("INSERT INTO ledger (key) VALUES (6)").await?)
+    });
+    other_level.await.unwrap();
     pactum.shutdown().await;
     for name in ["statements", "work"] {
         let (branch, operation) = (bank.branch(), Operation { name: name.into(), payload: [].into() });
@@ -210,7 +223,7 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
     assert_eq!(keys(&bank).await, [0; 0]);
     let found =
         sqlx::query_scalar::<_, i64>("SELECT key FROM acme.ledger ORDER BY key").fetch_all(&bank.outside);
-    assert_eq!(found.await.unwrap(), [1, 2, 3, 5, 20, 21]);
+    assert_eq!(found.await.unwrap(), [1, 2, 3, 5, 7, 20, 21]);
 }
 
 /// Declared statements on each driver: their counts are checked, and their errors name the constraint.
@@ -252,13 +265,20 @@ async fn errors_have_their_sqlstate_and_constraint_with_every_driver() {
     declares(&pactum, &tokio, &other, 20).await;
     declares(&pactum, &sea, &other, 30).await;
     declares(&pactum, &diesel, &other, 40).await;
-    for way in 0..5 {
+    for way in 0..6 {
         let failed = pactum.transaction(async |tx| {
             match way {
                 0 => plain.at_commit(&tx, Statement::new(TWICE)).await?,
                 1 => sqlx::raw_sql(TWICE).execute(&mut *plain.begin(&tx).await?).await.map(drop)?,
                 2 => tokio.begin(&tx).await?.batch_execute(TWICE).await?,
                 3 => sea.begin(&tx).await?.execute_unprepared(TWICE).await.map(drop)?,
+                4 => {
+                    let branch = sea.begin(&tx).await?;
+                    branch
+                        .transaction(|nested| Box::pin(nested.execute_unprepared(TWICE)))
+                        .await
+                        .map(drop)?;
+                }
                 _ => diesel.begin(&tx).await?.batch_execute(TWICE).await?,
             }
             Ok(())
@@ -268,6 +288,42 @@ async fn errors_have_their_sqlstate_and_constraint_with_every_driver() {
     }
     pactum.shutdown().await;
     assert_eq!(keys(&bank).await, [10, 11, 20, 21, 30, 31, 40, 41]);
+}
+
+/// The statement would otherwise run for an hour, and the branch would keep its locks until the deadline.
+#[tokio::test]
+async fn a_statement_that_the_service_has_given_up_is_cancelled_with_every_driver() {
+    const WORK: &str = "INSERT INTO ledger (key) VALUES (1); SELECT pg_sleep(3600)";
+    let bank = Bank::open().await;
+    let (pactum, url) = (Pactum::embedded(&bank.url).await.unwrap(), &bank.url);
+    let plain = pactum.postgres("sqlx", pool(url, 1)).await.unwrap();
+    let tokio = pactum.postgres_with("tokio", deadpool(url.parse().unwrap()), url).await.unwrap();
+    let sea = pactum.sea_orm("sea", sea_orm(url).await).await.unwrap();
+    let diesel = pactum.postgres_with("diesel", diesel(url), url).await.unwrap();
+    let sleepers = async |wanted: i64| {
+        let count = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+        let found: i64 = sqlx::query_scalar(count).fetch_one(&bank.outside).await.unwrap();
+        (found == wanted).then_some(())
+    };
+    // Twice, so that each pool must have got its connection back.
+    for way in [0, 1, 2, 3, 0, 1, 2, 3] {
+        let work = pactum.begin().timeout(Duration::from_mins(10)).run(async |tx| {
+            match way {
+                0 => sqlx::raw_sql(WORK).execute(&mut *plain.begin(&tx).await?).await.map(drop)?,
+                1 => tokio.begin(&tx).await?.batch_execute(WORK).await?,
+                2 => sea.begin(&tx).await?.execute_unprepared(WORK).await.map(drop)?,
+                _ => diesel.begin(&tx).await?.batch_execute(WORK).await?,
+            }
+            Ok(())
+        });
+        tokio::select! {
+            ended = work => panic!("{way}: {ended:?}"),
+            () = until("the statement runs", async || sleepers(1).await) => {}
+        }
+        until("the statement is cancelled", async || sleepers(0).await).await;
+    }
+    pactum.shutdown().await;
+    assert_eq!(keys(&bank).await, [0; 0]);
 }
 
 /// A driver that sees no warnings must not believe the server's success.

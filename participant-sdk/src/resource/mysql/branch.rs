@@ -2,7 +2,9 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use sqlx::MySqlConnection;
 
 use super::MysqlResource;
@@ -46,7 +48,7 @@ impl MysqlResource {
         context: &Context,
         options: BeginOptions,
     ) -> Result<MysqlBranch, BranchError> {
-        Branch::begin(&self.inner, context, options).await.map(MysqlBranch)
+        begin(&self.inner, context, options).await.map(MysqlBranch)
     }
 
     /// Begins a branch that no coordinator knows.
@@ -89,6 +91,15 @@ impl MysqlBranch {
     pub async fn leave(self) {
         self.0.leave().await;
     }
+}
+
+/// Not `async`, so that its future is compiled once, in this crate.
+fn begin<'a>(
+    inner: &'a Arc<Inner>,
+    context: &'a Context,
+    options: BeginOptions,
+) -> BoxFuture<'a, Result<Branch<Inner>, BranchError>> {
+    Box::pin(Branch::begin(inner, context, options))
 }
 
 impl Deref for MysqlBranch {

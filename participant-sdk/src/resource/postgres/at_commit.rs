@@ -84,7 +84,11 @@ fn declare<'a>(
             } else {
                 // Only a connection of the pool has the service's schema and role. The vote moves the statements to it.
                 if !inner.begun.has_writer(context.id()) {
-                    Box::pin(Branch::begin(inner, context, BeginOptions::new())).await?.keep();
+                    let mut branch = Box::pin(Branch::begin(inner, context, BeginOptions::new())).await?;
+                    // Another task may have begun work meanwhile, which this one continues.
+                    let is_new = !branch.continues();
+                    branch.local().is_placeholder = is_new;
+                    branch.keep();
                 }
                 None
             };
@@ -108,7 +112,7 @@ impl Inner {
             self.begun.find_finished(name, |begun| {
                 begun.local.options.is_shared_writer().then(|| {
                     begun.local.declared.extend(take());
-                    begun.checked = None;
+                    (begun.checked, begun.local.is_placeholder) = (None, false);
                 })
             });
         })

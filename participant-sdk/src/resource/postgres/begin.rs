@@ -10,12 +10,14 @@ use std::time::{Duration, Instant};
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 
+use super::connections::Connections;
 use super::driver::{Pooled, ServicePool, Session};
 use super::guard::{Guard, TAKES_WRITES};
 use super::settings::{self, Before, Limits, Usual, milliseconds, shorter};
 use super::sql::{Sql, abort_reason, one_row, run};
 use super::state::Inner;
 use super::statement::Statement;
+use super::waits::cancel_abandoned;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
@@ -27,6 +29,9 @@ use crate::resource::waits::{Cancelling, SessionName};
 /// How long after the deadline the database ends an abandoned session. This leaves time for an Abort that is
 /// on its way.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// If a rollback takes longer, it probably waits behind a statement whose future the service has dropped.
+const ROLLBACK_PATIENCE: Duration = Duration::from_millis(250);
 
 /// How long a rollback may take before the session is closed instead. The server then rolls back by itself.
 const ROLLBACK_TIME_MAX: Duration = Duration::from_secs(5);
@@ -78,6 +83,8 @@ pub(super) struct LocalTransaction {
     limits: Limits,
     /// Statements of `at_commit` that run in it at its vote.
     pub(super) declared: Vec<Statement>,
+    /// See [`Local::is_placeholder`].
+    pub(super) is_placeholder: bool,
     /// Whether the savepoint of a part is set.
     in_part: bool,
     _age: Age,
@@ -179,6 +186,10 @@ impl Local for LocalTransaction {
         self.options
     }
 
+    fn is_placeholder(&self) -> bool {
+        self.is_placeholder
+    }
+
     async fn isolation(&mut self) -> Result<String, AbortReason> {
         let asked = async { one_row(self.session(), "SHOW transaction_isolation", &[]).await?.get(0) };
         bounded(asked).await.map_err(|error| abort_reason("the earlier work cannot be continued", &error))
@@ -190,7 +201,7 @@ impl Local for LocalTransaction {
         let sql = time_limits(Sql::default().text("SAVEPOINT pactum_part"), options, left, self.limits);
         // It ends with the savepoint.
         let sql = sql.text(if options.read_only { "; SET LOCAL transaction_read_only = on" } else { "" });
-        self.in_part = true;
+        (self.in_part, self.is_placeholder) = (true, false);
         self.send(sql, "the earlier work cannot be continued").await
     }
 
@@ -246,6 +257,8 @@ pub(super) async fn begin_on(
         Ok(Ok(())) => {
             let how = PlainRollback {
                 pool: inner.pool.clone(),
+                looking: inner.looking().clone(),
+                name: name.clone(),
                 cancelling: Arc::clone(&inner.cancelling),
                 guard,
                 is_spoiled: false,
@@ -260,6 +273,7 @@ pub(super) async fn begin_on(
                 unmet: None,
                 limits,
                 declared: Vec::new(),
+                is_placeholder: false,
                 in_part: false,
                 _age: inner.ages.begin(),
             });
@@ -292,6 +306,9 @@ async fn ask_settings(
 #[derive(Clone)]
 struct PlainRollback {
     pool: ServicePool,
+    /// The connections on which a statement is cancelled, and the branch that it belongs to.
+    looking: Connections,
+    name: PreparedName,
     cancelling: Arc<Cancelling>,
     guard: Guard,
     /// The session is not used again.
@@ -306,13 +323,21 @@ impl RollBack for PlainRollback {
     async fn roll_back(self, mut ending: Doubtful<Box<dyn Pooled>>) -> bool {
         self.cancelling.over().await;
         let session = &mut **ending.session();
-        let rolled_back = async {
+        let mut rolled_back = Box::pin(async {
             session.roll_back().await?;
             let after_rollback = self.guard.after_rollback.to_string();
             one_row(session, TAKES_WRITES, &[Some(&after_rollback)]).await?.get(0)
+        });
+        let mut is_spoiled = self.is_spoiled;
+        let answer = if let Ok(answer) = tokio::time::timeout(ROLLBACK_PATIENCE, &mut rolled_back).await {
+            drop(rolled_back);
+            answer
+        } else {
+            is_spoiled |= Box::pin(cancel_abandoned(&self.looking, &self.name)).await;
+            limited(ROLLBACK_TIME_MAX, rolled_back).await
         };
-        let takes_writes = limited(ROLLBACK_TIME_MAX, rolled_back).await.ok();
-        if takes_writes == Some(true) && !self.is_spoiled {
+        let takes_writes = answer.ok();
+        if takes_writes == Some(true) && !is_spoiled {
             drop(ending.answered());
         }
         if takes_writes == Some(false) {

@@ -68,11 +68,13 @@ impl<D: Driver> PostgresResource<D> {
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
 /// [`read_only`](BeginOptions::read_only) branch can simply be dropped. Inside
 /// [`Pactum::transaction`](crate::Pactum::transaction) dropped branches are enlisted when the closure returns
-/// `Ok`, unless they were dropped in the middle of a statement.
+/// `Ok`, unless they were dropped in the middle of a statement. Only sqlx shows that: with another driver, return an
+/// error after a timeout.
 ///
 /// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no. After a `ROLLBACK`, writes fail. A `COMMIT`
 /// fails if the resource is [guarded](PostgresResource::guarded); otherwise what you committed may stay. For a
-/// savepoint, use a nested transaction (`branch.begin()`). If the future of a nested begin is dropped half-way,
+/// savepoint, use a nested transaction of sqlx, SeaORM or Diesel, but not of tokio-postgres, which would commit.
+/// If the future of a nested begin is dropped half-way,
 /// sqlx 0.9 rolls back the whole local transaction. Drop the branch in that case; it votes no.
 #[must_use = "a branch that is dropped without enlist or leave aborts its transaction"]
 pub struct PostgresBranch<D = PgPool>(Branch<Inner>, PhantomData<fn() -> D>);

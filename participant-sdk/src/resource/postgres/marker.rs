@@ -18,7 +18,7 @@ use sqlx::{PgConnection, Row as _};
 use super::driver::Answer;
 use super::probe;
 use super::settings::milliseconds;
-use super::sql::{Refused, SYNCHRONOUS, Sql, abort_reason, guard, is_lost, refusal};
+use super::sql::{Refused, SYNCHRONOUS, Sql, guard, guarded_reason, is_lost, refusal};
 use super::state::{Inner, Open};
 use super::warnings::{listen, unwarned};
 use crate::resource::database::Local as _;
@@ -114,7 +114,7 @@ impl Register for Inner {
                 replicated(&answer)
             }
             Err(error) => {
-                let reason = abort_reason("one-phase commit failed", &error);
+                let reason = guarded_reason("one-phase commit failed", &error);
                 if is_lost(&error) {
                     local.close();
                 } else {

@@ -7,7 +7,7 @@ use sqlx::PgConnection;
 
 use super::driver::Pooled;
 use super::place;
-use super::sql::{Sql, run};
+use super::sql::{Sql, one_row, run};
 use super::state::Inner;
 use crate::resource::errors::unsettled;
 use crate::resource::hooks::HookError;
@@ -24,18 +24,35 @@ impl Served for PgConnection {
     }
 }
 
+/// Where a session leads, its login, and whether that may act as the role `$1`.
+const WHO: &str = concat!(
+    "SELECT ",
+    super::sql::place!(),
+    ", quote_ident(session_user), EXISTS (SELECT FROM pg_catalog.pg_roles \
+        WHERE rolname::text = $1 AND pg_has_role(session_user, oid, 'MEMBER'))::text"
+);
+
 /// Checks a pool that does not have the options of the resource's own connections: it may lead through a pooler although
-/// these do not, or to another database. The connections that this takes are closed.
+/// these do not, to another database, or have another login. The connections that this takes are closed.
 pub(super) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
     let take = || inner.pool.acquire().map_ok(Doubtful::new);
-    let found = bounded(async { ask(&mut take().await?, "", super::sql::place!()).await }).await;
-    let found = found.map_err(|error| unsettled("taking a connection of the pool", &error))?;
+    let owner = inner.ending().connections.role().await?;
+    let asked = bounded(async {
+        let row = one_row(&mut **take().await?.session(), WHO, &[Some(owner.name())]).await?;
+        Ok((row.get::<String>(0)?, row.get::<String>(1)?, row.get::<bool>(2)?))
+    });
+    let (found, login, is_member) =
+        asked.await.map_err(|error| unsettled("taking a connection of the pool", &error))?;
     place::check(inner.ending(), &found).await?;
+    if !is_member {
+        return Err(HookError::new(format!(
+            "branches are ended as role {owner}, but the pool's login {login} may not prepare them as that role: use the \
+             pool's login in the URL, or run GRANT {owner} TO {login}"
+        )));
+    }
     let close = |taken| async { drop(taken) };
     let is_shared = inner.pool.status().max > 1
-        && shares_sessions_of(take, |taken, before| ask(taken, before, "pg_backend_pid()::text"), close)
-            .await
-            .is_ok_and(|shares| shares);
+        && shares_sessions_of(take, session, close).await.is_ok_and(|shares| shares);
     if is_shared {
         return Err(HookError::new(format!(
             "two connections of its pool share one session: {}",
@@ -45,11 +62,10 @@ pub(super) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
     Ok(())
 }
 
-fn ask<'a>(
+fn session<'a>(
     taken: &'a mut Doubtful<Box<dyn Pooled>>,
     before: &'static str,
-    column: &'static str,
 ) -> BoxFuture<'a, Result<String, sqlx::Error>> {
-    let sql = Sql::default().text(before).ask("SELECT ").text(column);
+    let sql = Sql::default().text(before).ask("SELECT pg_backend_pid()::text");
     Box::pin(async { run(&mut **taken.session(), sql).await?.last_row()?.get(0) })
 }

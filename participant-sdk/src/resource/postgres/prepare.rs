@@ -20,7 +20,7 @@ use super::begin::LocalTransaction;
 use super::driver::Answer;
 use super::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
 use super::probe::{Probe, as_owner, ask_settings_left, read_settings, settings_left};
-use super::sql::{self, Refused, Sql, abort_reason, guard, is_lost, run, simple};
+use super::sql::{self, Refused, Sql, abort_reason, guard, guarded_reason, is_lost, run, simple};
 use super::state::{Inner, Open};
 use super::warnings::listen;
 use super::{finish, marker};
@@ -57,7 +57,7 @@ async fn end_read_only(
         }
         Err(error) => {
             local.roll_back().await;
-            Err(abort_reason("the read-only branch did not end", &error))
+            Err(guarded_reason("the read-only branch did not end", &error))
         }
     }
 }

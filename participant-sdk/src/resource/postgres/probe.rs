@@ -9,7 +9,7 @@ use super::begin::LocalTransaction;
 use super::driver::Answer;
 use super::place;
 use super::settings::{SESSION_SETTINGS, session_settings};
-use super::sql::{Sql, abort_reason, one_row, synchronous};
+use super::sql::{Sql, guarded_reason, one_row, synchronous};
 use super::state::Inner;
 use crate::resource::database::Local as _;
 use crate::resource::limits::limited;
@@ -98,7 +98,7 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
         Ok((probe, row.get::<String>(7)?))
     };
     let looked = limited(time_max, looked).await;
-    let (probe, place) = looked.map_err(|error| abort_reason("the branch cannot be prepared", &error))?;
+    let (probe, place) = looked.map_err(|error| guarded_reason("the branch cannot be prepared", &error))?;
     if probe.xid.is_some()
         && let Err(error) = place::check(inner.ending(), &place).await
     {

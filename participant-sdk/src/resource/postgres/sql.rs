@@ -10,6 +10,7 @@ use sqlx::{PgConnection, Row as _};
 use super::driver::error::{SqlError, hint, is_fatal};
 use super::driver::{Answer, Message, Row, Session};
 use super::statement::Name;
+use crate::resource::errors::describe;
 pub(super) use crate::resource::sql::{Splice, Sql};
 
 impl Splice for Name {}
@@ -192,10 +193,7 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
     let code = code(error).unwrap_or_default();
     let (kind, advice) = match code.as_str() {
         "25P02" => (AbortKind::LocalFailure, "; a statement of the branch had failed before"),
-        "22012" | "25P01" => (
-            AbortKind::LocalFailure,
-            "; the branch's transaction was ended by its user (what he committed stays)",
-        ),
+        "25P01" => return ended_by_hand(doing),
         code if is_conflict(code) => (AbortKind::LockTimeout, ""),
         "57014" => (AbortKind::Deadline, ""),
         "42710" => (AbortKind::VotedNo, "; a branch of this name is prepared already"),
@@ -214,13 +212,24 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
         _ => (AbortKind::VotedNo, ""),
     };
     let Some(refusal) = error.as_database_error() else {
-        return AbortReason::new(kind, &format!("{doing}: {error}"));
+        return AbortReason::new(kind, &format!("{doing}: {}", describe(error)));
     };
     let constraint = refusal.constraint().map(|name| format!("{CONSTRAINT}{name}")).unwrap_or_default();
     let end = format!("{SQLSTATE}{code}{constraint})");
     let text = format!("{doing}: {}{advice}", refusal.message());
     let text = &text[..text.floor_char_boundary(REASON_BYTES_MAX.saturating_sub(end.len()))];
     AbortReason::new(kind, &format!("{text}{end}"))
+}
+
+/// The same for a statement of our own that has a [`guard`], which divides by zero.
+pub(super) fn guarded_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
+    if code(error).as_deref() == Some("22012") { ended_by_hand(doing) } else { abort_reason(doing, error) }
+}
+
+fn ended_by_hand(doing: &str) -> AbortReason {
+    let why = "the branch's transaction was ended by its user, with COMMIT or ROLLBACK (unless the branch was guarded, \
+               what was committed stays)";
+    AbortReason::new(AbortKind::LocalFailure, &format!("{doing}: {why}"))
 }
 
 /// How the reason of a refused statement ends: ` (SQLSTATE 23505) (constraint orders_pkey)`. Only text reaches the

@@ -30,7 +30,7 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Makes a statement from a literal. For text that your program composes, use [`sqlx::AssertSqlSafe`], and never put
+    /// Makes a statement from a literal. For text that your program composes, use [`AssertSqlSafe`](super::AssertSqlSafe), and never put
     /// a user's input into it: bind that as a parameter.
     pub fn new(sql: impl SqlSafeStr) -> Self {
         Self { sql: sql.into_sql_str(), parameters: Vec::new(), rows: None, unmet: None }

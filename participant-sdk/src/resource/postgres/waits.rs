@@ -7,11 +7,14 @@
 //! A branch can also wait for a session that is no branch, which waits for another branch. This is reported as waiting for
 //! both.
 
+use std::time::{Duration, Instant};
+
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::PreparedName;
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 
+use super::connections::Connections;
 use super::sql::conflicts;
 use super::state::Inner;
 use crate::resource::hooks::HookError;
@@ -64,6 +67,13 @@ const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_acti
       WHERE datname = current_database() AND wait_event_type = 'Lock' \
         AND (application_name = $1 OR starts_with(query, '/*' || $1 || '*/'))";
 
+/// Cancels whatever statement of the service keeps a branch from its rollback.
+const CANCEL_ABANDONED: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
+      WHERE datname = current_database() AND application_name = $1 AND state = 'active' AND query <> 'ROLLBACK'";
+
+/// How long a rollback waits for a connection on which to cancel. A busy server makes many rollbacks slow at once.
+const CANCEL_QUEUE_MAX: Duration = Duration::from_secs(1);
+
 /// Ends a server process whose last message is that of this branch. The number alone proves nothing: after a restart or a
 /// failover, or behind a pooler, it can be another client's.
 const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.pg_stat_activity \
@@ -92,6 +102,15 @@ pub(super) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
     if let Err(error) = control.conclude(cancelled, "cancelling a lock wait").map_err(HookError::from) {
         tracing::debug!(branch = %name, %error, "an aborted branch may still wait for a lock");
     }
+}
+
+/// Cancels a statement that the service has stopped waiting for. It would keep the branch's locks until its time limit.
+/// Returns false only if no signal was sent. A signal may arrive late, and hit a later statement of the session.
+pub(super) async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
+    let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX).await else { return false };
+    let cancel = sqlx::query(CANCEL_ABANDONED).bind(SessionName::new(name).to_string());
+    let cancelled = prompt(cancel.execute(control.session())).await;
+    !control.conclude(cancelled, "cancelling a statement").is_ok_and(|done| done.rows_affected() == 0)
 }
 
 /// Ends the server process that was sent the branch's statements on a connection that is lost, and waits for its end.
@@ -126,8 +145,6 @@ fn edge(row: &PgRow) -> Result<Edge<i32>, sqlx::Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use pactum_core::id::Cluster;
     use sqlx::{Connection as _, PgConnection, PgPool};
 

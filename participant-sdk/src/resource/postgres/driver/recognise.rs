@@ -22,7 +22,7 @@ impl SqlError {
         #[cfg(feature = "tokio-postgres")]
         let found = found.or_else(|| error.downcast_ref().map(super::with_tokio_postgres::refusal));
         #[cfg(feature = "sea-orm")]
-        let found = found.or_else(|| super::with_sea_orm::refusal(error.downcast_ref()?));
+        let found = found.or_else(|| super::with_sea_orm::recognise(error));
         #[cfg(feature = "diesel")]
         let found = found.or_else(|| super::with_diesel::refusal(error.downcast_ref()?));
         found

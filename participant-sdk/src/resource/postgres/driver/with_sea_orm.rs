@@ -4,13 +4,14 @@
 //! when it is dropped, and hides its connection. So its own transaction is ended at once, and an empty one is begun
 //! before it is dropped.
 
+use std::error::Error;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use sea_orm::{
     ConnectionTrait as _, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, RuntimeErr, Statement,
-    TransactionTrait as _,
+    TransactionError, TransactionTrait as _,
 };
 
 use super::error::SqlError;
@@ -82,7 +83,8 @@ async fn give_back(transaction: DatabaseTransaction) {
 
 /// Makes the server end the session. The pool drops a connection that does not answer when it comes back.
 async fn close(transaction: DatabaseTransaction) {
-    loop {
+    // A proxy may replace the session without telling.
+    for _ in 0..100 {
         let sent = transaction.execute_unprepared("ROLLBACK; SET idle_session_timeout = 1").await;
         // A refusal may be that of an earlier statement.
         if sent.is_err_and(|error| SqlError::from(error).sqlstate().is_none()) {
@@ -141,14 +143,23 @@ impl Session for Taken {
     }
 }
 
-pub(super) fn refusal(error: &RuntimeErr) -> Option<SqlError> {
+pub(super) fn recognise(error: &(dyn Error + 'static)) -> Option<SqlError> {
+    // The error of a nested transaction has no source.
+    match error.downcast_ref::<TransactionError<DbErr>>() {
+        Some(TransactionError::Connection(error) | TransactionError::Transaction(error)) => {
+            recognise(error.source()?)
+        }
+        None => refusal(error.downcast_ref()?),
+    }
+}
+
+fn refusal(error: &RuntimeErr) -> Option<SqlError> {
     let RuntimeErr::SqlxError(error) = error else { return None };
     error.as_database_error().map(SqlError::like)
 }
 
 impl From<DbErr> for SqlError {
     fn from(error: DbErr) -> Self {
-        let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
-        cause.and_then(refusal).unwrap_or_else(|| Self::lost(error))
+        error.source().and_then(recognise).unwrap_or_else(|| Self::lost(error))
     }
 }
