@@ -16,7 +16,7 @@
 mod ask;
 mod claims;
 mod closure;
-mod connector;
+pub(crate) mod connector;
 mod details;
 mod drivers;
 pub(crate) mod endpoint;
@@ -25,7 +25,7 @@ pub(crate) mod here;
 mod injection;
 mod local;
 mod members;
-mod outcome;
+pub(crate) mod outcome;
 mod pipeline;
 mod runs;
 mod submit;

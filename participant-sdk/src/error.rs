@@ -16,7 +16,7 @@ use pactum_core::id::{Branch, TransactionId};
 use pactum_core::vote::AbortReason;
 use pactum_proto::error::ErrorCode;
 
-use crate::application::Outcome;
+use crate::application::outcome::Outcome;
 
 /// Whether a failed request may have committed its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

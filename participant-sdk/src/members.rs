@@ -10,9 +10,10 @@ use pactum_core::id::Incarnation;
 use pactum_proto::v1;
 use tracing::debug;
 
+use crate::application::connector::Connector;
+use crate::application::endpoint::Tls;
 use crate::application::endpoint::{Target, target};
 use crate::application::here::{Calls, HERE};
-use crate::application::{Connector, Tls};
 use crate::error::ConnectError;
 
 /// The most coordinators that one process connects to, given and learned. The protocol sets the limit.

@@ -19,9 +19,9 @@
 //! A prepared branch survives a crash of this process. After a restart the participant finds it and asks for
 //! the decision. Another process with the same resource can do so, too.
 
-mod enlister;
+pub(crate) mod enlister;
 mod recovery;
-mod status;
+pub(crate) mod status;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,8 +43,10 @@ pub use self::enlister::{EnlistError, Enlister};
 pub(crate) use self::recovery::Recovery;
 pub use self::recovery::RecoveryError;
 pub use self::status::{Quarantined, SessionState, SessionStatus};
+use crate::application::connector::Connector;
+use crate::application::endpoint;
+use crate::application::endpoint::Tls;
 use crate::application::here::Calls;
-use crate::application::{Connector, Tls, endpoint};
 use crate::error::ConnectError;
 use crate::members::Dialer;
 use crate::observe::Observer;

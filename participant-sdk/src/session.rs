@@ -43,7 +43,7 @@ use self::enlists::Reply;
 use self::wire::{Incoming, Welcome};
 use crate::members::Member;
 use crate::observe::Observer;
-use crate::participant::{Quarantined, SessionStatus};
+use crate::participant::status::{Quarantined, SessionStatus};
 use crate::resource::{LockWait, Registration};
 
 /// What the driver receives.

@@ -31,7 +31,7 @@ mod listing;
 pub(crate) mod member;
 mod migration;
 mod moving;
-mod options;
+pub(crate) mod options;
 pub(crate) mod parameters;
 mod pooler;
 mod reading;

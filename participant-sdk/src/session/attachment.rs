@@ -28,7 +28,7 @@ use super::stream::{End, Stream};
 use super::wire::{self, Clock, Welcome};
 use crate::application::endpoint::Target;
 use crate::observe::Observer;
-use crate::participant::{SessionState, SessionStatus};
+use crate::participant::status::{SessionState, SessionStatus};
 use crate::resource::DynResource;
 use crate::resource::Registration;
 

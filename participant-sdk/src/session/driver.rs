@@ -30,7 +30,7 @@ use super::wire::{self, Clock, Incoming, Welcome};
 use super::{Input, Shared};
 use crate::context::is_traceparent;
 use crate::observe::{Observer, Step};
-use crate::participant::EnlistError;
+use crate::participant::enlister::EnlistError;
 use crate::resource::DynResource;
 
 /// The most inputs to handle before the resulting orders are carried out.

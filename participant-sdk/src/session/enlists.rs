@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::wire;
 use crate::error::Refusal;
-use crate::participant::EnlistError;
+use crate::participant::enlister::EnlistError;
 
 /// Gets the result of an enlistment.
 pub(crate) type Reply = oneshot::Sender<Result<Branch, EnlistError>>;

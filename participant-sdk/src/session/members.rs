@@ -21,7 +21,7 @@ use super::wire::Clock;
 use crate::application::endpoint::Target;
 use crate::members::{DIAL_AFTER, Dialer, LET_GO_AFTER, MEMBERS_MAX, Member};
 use crate::observe::Observer;
-use crate::participant::SessionStatus;
+use crate::participant::status::SessionStatus;
 use crate::resource::DynResource;
 
 /// How often to look if no session changes, since learned coordinators can expire.

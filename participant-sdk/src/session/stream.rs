@@ -28,7 +28,7 @@ use super::checks::recheck;
 use super::wire::{self, Clock, Incoming, Malformed, Welcome};
 use crate::application::endpoint::{Target, chain};
 use crate::observe::Step;
-use crate::participant::SessionState;
+use crate::participant::status::SessionState;
 use crate::resource::DynResource;
 use crate::resource::Registration;
 

@@ -9,8 +9,9 @@ use sqlx::{ConnectOptions as _, Connection as _};
 use sqlx_core::migrate::{Migrate as _, MigrateError};
 
 use super::answer::{SessionError, watch};
+use super::options::PostgresLogOptions;
 use super::session::{Commits, Session};
-use super::{PostgresLogOptions, moving, pooler, seat, sql};
+use super::{moving, pooler, seat, sql};
 use crate::schema::{self, Migrated};
 use crate::{Access, DecisionLogError};
 

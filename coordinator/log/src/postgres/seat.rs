@@ -17,9 +17,10 @@ use pactum_core::id::Cluster;
 use pactum_proto::audit::CHAIN_STEP;
 
 use super::answer::watch;
+use super::options::PostgresLogOptions;
 use super::rows::{self, get};
 use super::session::Session;
-use super::{PostgresLogOptions, migration, sql};
+use super::{migration, sql};
 use crate::DecisionLogError;
 
 /// The most chains of audit entries. So their numbers stay below 2^53, and JSON can hold them.
