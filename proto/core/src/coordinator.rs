@@ -453,8 +453,9 @@ fn note_wake(wakes: &mut BTreeSet<(Timestamp, Gid)>, config: &Config, transactio
 }
 
 /// Whether a transaction of exactly these branches has its register in a branch's own database: if and only if
-/// there is one branch, and it has the marker flag (H5).
-fn is_own_register(branches: &BTreeSet<Branch>) -> bool {
-    let mut names = branches.iter();
+/// there is one branch, and it has the marker flag. It depends only on the set that is named at Commit, so that every
+/// coordinator finds the same register (H5).
+fn is_own_register<'a>(branches: impl IntoIterator<Item = &'a Branch>) -> bool {
+    let mut names = branches.into_iter();
     matches!((names.next(), names.next()), (Some(only), None) if only.marker)
 }

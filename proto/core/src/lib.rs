@@ -28,6 +28,13 @@
 //! * The *register*: the decision log, or for a transaction of one branch that branch's own database. It is outside
 //!   this crate; [`outcome::ProposalResult`] lists its answers.
 //!
+//! # The last branch
+//!
+//! A branch in the log's own database need not be prepared. It votes yes and stays open
+//! ([`vote::Evidence::of_last_branch`]). The commit record is then written by that branch, in its own commit, so that
+//! both are durable or neither. The register is still the log. If the result is not known, the transaction is closed:
+//! the record is never proposed again, since the work may be gone.
+//!
 //! # Laws
 //!
 //! Code and tests cite these by number.

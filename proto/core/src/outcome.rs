@@ -123,6 +123,11 @@ impl DecisionRecord {
         }
     }
 
+    /// The branch that writes this record [in its own commit](Evidence::of_last_branch). Nothing else may write it.
+    pub fn last_branch(&self) -> Option<&DecidedBranch> {
+        self.branches.iter().find(|decided| decided.evidence.is_of_last_branch())
+    }
+
     /// The decided branch of that id, if the record names it.
     pub fn branch(&self, id: BranchId) -> Option<&DecidedBranch> {
         self.branches.iter().find(|decided| decided.branch.id == id)

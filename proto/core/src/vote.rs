@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// A branch's answer to Prepare. A `Commit` vote is a promise: the branch's work is durable at the resource before
-/// the vote is sent (AC3).
+/// the vote is sent (AC3), or becomes durable [with the decision](Evidence::of_last_branch).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Vote {
     /// Prepared: it can be committed or aborted at any later time, also after a crash.
@@ -36,11 +36,26 @@ impl Evidence {
         Self { execution: execution.into(), anchor: anchor.into() }
     }
 
+    /// The vote of a *last branch*. It is in the log's database and is not prepared: it stays open, inserts the commit
+    /// record, and commits together with it. `server` is the beginning of its anchor.
+    pub fn of_last_branch(execution: impl Into<Arc<str>>, server: &str) -> Self {
+        Self::new(execution, format!("{server}{LAST_BRANCH}"))
+    }
+
+    /// Whether this is the vote of a [last branch](Self::of_last_branch).
+    pub fn is_of_last_branch(&self) -> bool {
+        self.anchor.ends_with(LAST_BRANCH)
+    }
+
     /// Whether both are about the same execution.
     pub fn same_execution(&self, other: &Self) -> bool {
         self.execution == other.execution
     }
 }
+
+/// Ends the anchor of a last branch. Earlier versions read it as the WAL position zero, and find the branch committed by
+/// its xid.
+const LAST_BRANCH: &str = "/+0/+0";
 
 impl fmt::Debug for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

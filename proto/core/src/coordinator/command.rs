@@ -76,8 +76,8 @@ pub enum Command {
         /// The number of this attempt.
         attempt: u32,
     },
-    /// Write this record unless the log has one. Answered exactly once, by
-    /// [`ProposalAnswered`](super::Event::ProposalAnswered).
+    /// Write this record unless the log has one; by its [last branch](DecisionRecord::last_branch), if it has one.
+    /// Answered exactly once, by [`ProposalAnswered`](super::Event::ProposalAnswered).
     Propose {
         /// The record.
         record: DecisionRecord,

@@ -5,6 +5,7 @@ mod deciding;
 mod doubt;
 mod finishing;
 mod instances;
+mod last_branch;
 mod late;
 mod questions;
 mod registers;

@@ -331,6 +331,7 @@ impl State {
             Action::LogGoesBack => {
                 left.go_backs -= 1;
                 world.log.go_back();
+                world.lose_last_branches();
             }
             Action::Vouch(place) => world.vouch(place, NOW),
             Action::Release(released) => world.release(released),

@@ -6,8 +6,8 @@ use pactum_core_checked::participant::Mutant as ParticipantFault;
 
 use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
-use crate::scopes::{NONE, ONE, PAIR, forgetful, marker, two_instances};
-use crate::world::{DatabaseMutant, LogMutant};
+use crate::scopes::{NONE, ONE, PAIR, forgetful, last_branch, marker, two_instances};
+use crate::world::{DatabaseMutant, LastBranchMutant, LogMutant};
 
 #[test]
 fn faults_of_the_coordinator_are_caught() {
@@ -87,5 +87,34 @@ fn faults_of_the_databases_are_caught() {
     ];
     for (fault, explorer) in cases {
         explorer.with(|scope| scope.database_mutant = Some(fault)).catches(&format!("{fault:?}"));
+    }
+}
+
+#[test]
+fn faults_of_the_last_branch_are_caught() {
+    let _turn = turn();
+    let with_last = |coordinators, trouble| Explorer::new(coordinators, PAIR, trouble).with(last_branch);
+    let (unanswered, taken_over) = (Trouble { lost_answers: 1, ..NONE }, Trouble { suspicions: 1, ..NONE });
+    for (fault, trouble) in [
+        (LastBranchMutant::RecordWithoutWork, Trouble { participant_crashes: 1, ..NONE }),
+        (LastBranchMutant::WorkWithoutRecord, unanswered),
+        (LastBranchMutant::WorkFirst, NONE),
+    ] {
+        with_last(1, trouble)
+            .with(|scope| scope.last_branch_mutant = Some(fault))
+            .catches(&format!("{fault:?}"));
+    }
+    for (fault, explorer) in [
+        (LogMutant::FenceIgnored, with_last(2, taken_over)),
+        (LogMutant::FloorNotTested, with_last(1, Trouble { floor_raises: 1, ..unanswered })),
+    ] {
+        explorer.with(|scope| scope.log_mutant = Some(fault)).catches(&format!("{fault:?} by a last branch"));
+    }
+    for (fault, trouble) in [
+        (Fault::UnknownTakenForAborted, unanswered),
+        (Fault::DeadlineAfterProposed, Trouble { timeouts: 1, ..NONE }),
+    ] {
+        let explorer = with_last(1, trouble).with(|scope| scope.coordinator.mutant = Some(fault));
+        explorer.catches(&format!("{fault:?} with a last branch"));
     }
 }

@@ -49,6 +49,11 @@ pub fn forgetful(scope: &mut Scope) {
     scope.participant.remembered_max = 0;
 }
 
+/// The log is in the first participant's database.
+pub fn last_branch(scope: &mut Scope) {
+    scope.log_home = Some(0);
+}
+
 /// AC4.
 #[test]
 fn two_branches_commit_if_nothing_fails() {
@@ -233,4 +238,49 @@ fn two_transactions_at_once() {
     Explorer::new(1, &[&[0, 1], &[1]], sized(trouble, Trouble { repeats: 1, ..trouble }))
         .sees(&[Sight::CommittedReported, Sight::AbortedReported])
         .explore("two transactions at once");
+}
+
+/// B19: the last branch is lost before or during its commit, and so is the answer.
+#[test]
+fn a_last_branch_with_crashes_and_lost_answers() {
+    let trouble =
+        Trouble { coordinator_crashes: 1, participant_crashes: 1, lost_answers: 1, timeouts: 1, ..NONE };
+    let whole = Trouble { lost_answers: 2, refusals: 1, repeats: 1, ..trouble };
+    Explorer::new(1, PAIR, sized(trouble, whole))
+        .with(last_branch)
+        .sees(&[Sight::LastBranchCommitted, Sight::LastBranchLost, Sight::OutlivesItsCoordinator])
+        .explore("a last branch, crashes and lost answers");
+}
+
+/// B19, A10, H10: another coordinator closes the transaction while its last branch commits.
+#[test]
+fn a_last_branch_against_another_coordinator() {
+    let trouble = Trouble { suspicions: 1, retries: 1, scans: 1, ..NONE };
+    let whole = Trouble { lost_answers: 1, timeouts: 1, ..trouble };
+    Explorer::new(2, PAIR, sized(trouble, whole))
+        .with(last_branch)
+        .sees(&[Sight::LastBranchCommitted, Sight::LastBranchLost, Sight::LivingOwnerLoses])
+        .explore("a last branch, two coordinators");
+}
+
+/// B19, H1: the floor is raised while a last branch commits.
+#[test]
+fn a_last_branch_and_a_log_that_forgets() {
+    let trouble = Trouble { floor_raises: 1, lost_answers: 1, scans: 1, ..NONE };
+    let whole = Trouble { coordinator_crashes: 1, timeouts: 1, ..trouble };
+    Explorer::new(1, PAIR, sized(trouble, whole))
+        .with(last_branch)
+        .sees(&[Sight::LastBranchCommitted, Sight::FloorPassesUndecided])
+        .explore("a last branch, forgetting");
+}
+
+/// B19, B4: the log loses the record of a last branch. The other branch is not aborted.
+#[test]
+fn a_last_branch_and_a_log_that_goes_back_in_time() {
+    let trouble = Trouble { go_backs: 1, lost_answers: 1, scans: 1, ..NONE };
+    let whole = Trouble { coordinator_crashes: 1, timeouts: 1, ..trouble };
+    Explorer::new(1, PAIR, sized(trouble, whole))
+        .with(last_branch)
+        .sees(&[Sight::LastBranchCommitted, Sight::DoubtedCommitHeld])
+        .explore("a last branch, a log that goes back");
 }

@@ -31,6 +31,8 @@ pub enum Sight {
     OtherInstanceCommits,
     AbortedWithInstanceUp,
     RefusedUndone,
+    LastBranchCommitted,
+    LastBranchLost,
 }
 
 fn reported(state: &State, what: Reported) -> bool {
@@ -112,6 +114,13 @@ impl Sight {
                 let undone = node.database.branches.values().all(|held| *held == Held::Aborted);
                 undone && !node.database.refused.is_empty()
             }),
+            Self::LastBranchCommitted => {
+                any_held(state, |held| matches!(held, Held::Committed(work) if work.is_of_last_branch()))
+            }
+            Self::LastBranchLost => {
+                logged(state, Decision::Abort)
+                    && log.writes.iter().any(|write| write.record.last_branch().is_some())
+            }
             Self::AbortedWithInstanceUp => {
                 // The branch's instance still runs; only its stream was lost.
                 let alive = world
@@ -154,6 +163,8 @@ impl Sight {
             OtherInstanceCommits: "another instance commits a branch",
             AbortedWithInstanceUp: "a transaction is aborted without a record",
             RefusedUndone: "a branch that voted no and stayed prepared is rolled back",
+            LastBranchCommitted: "a last branch commits with the record",
+            LastBranchLost: "an abort overtakes the commit of a last branch",
         }
     }
 }

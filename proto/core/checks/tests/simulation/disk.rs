@@ -90,7 +90,7 @@ impl Simulation {
                     self.world.log_silent(0, self.now);
                     // The write is still in the queue, without a run, and is removed below.
                 }
-                self.world.log.writes.retain(|write| write.run.is_some());
+                self.world.lose_unanswered_writes();
             }
         }
         match self.disk.away {
@@ -113,6 +113,7 @@ impl Simulation {
             let random = &mut self.random;
             self.world.log.go_back_keeping(|_| random.chance(kept));
             self.world.log.adopt();
+            self.world.lose_last_branches();
         }
     }
 

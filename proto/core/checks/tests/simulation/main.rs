@@ -45,7 +45,7 @@ use pactum_core_checked::coordinator::Mutant;
 use pactum_core_checked::participant;
 use pairs::Pairs;
 use seed::Simulation;
-use world::{DatabaseMutant, LogMutant};
+use world::{DatabaseMutant, LastBranchMutant, LogMutant};
 
 /// Seeds of an ordinary and of a full run.
 const SEEDS: u64 = 40_000;
@@ -71,6 +71,7 @@ struct Faults {
     participant: Option<participant::Mutant>,
     log: Option<LogMutant>,
     database: Option<DatabaseMutant>,
+    last_branch: Option<LastBranchMutant>,
 }
 
 fn run_seed(seed: u64, faults: &Faults, trace: bool) -> (Result<(), String>, Counts, Pairs) {
@@ -219,8 +220,16 @@ fn mutants_are_caught() {
     .map(|mutant| Faults { log: Some(mutant), ..Faults::default() });
     let databases = [DatabaseMutant::MarkerUnchecked, DatabaseMutant::NotFoundIsSuccess]
         .map(|mutant| Faults { database: Some(mutant), ..Faults::default() });
+    let last_branches = [
+        LastBranchMutant::RecordWithoutWork,
+        LastBranchMutant::WorkWithoutRecord,
+        LastBranchMutant::WorkFirst,
+    ]
+    .map(|mutant| Faults { last_branch: Some(mutant), ..Faults::default() });
     let mut survivors = Vec::new();
-    for faults in coordinators.into_iter().chain(participants).chain(logs).chain(databases) {
+    for faults in
+        coordinators.into_iter().chain(participants).chain(logs).chain(databases).chain(last_branches)
+    {
         let caught = (0..MUTANT_SEEDS).find_map(|seed| {
             let (result, ..) = run_seed(seed, &faults, false);
             result.err().map(|what| (seed, what))

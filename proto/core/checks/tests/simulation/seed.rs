@@ -59,6 +59,8 @@ impl Simulation {
             homes,
             talkative: true,
             goes_back: trouble.goes_back > 0,
+            log_home: random.chance(250).then_some(0),
+            last_branch_mutant: faults.last_branch,
             log_mutant: faults.log,
             database_mutant: faults.database,
             coordinator: coordinator::Config { mutant: faults.coordinator, ..Default::default() },

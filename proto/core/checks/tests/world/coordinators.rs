@@ -134,7 +134,10 @@ impl World {
             Command::SendSettle { id, branch, .. } => {
                 self.send_to_resource(run, &branch.clone(), ToParticipant::Settle { id, branch });
             }
-            Command::Propose { record } => self.log.writes.push(Write { run: Some(run), record }),
+            Command::Propose { record } => {
+                self.hand_to_last(&record);
+                self.log.writes.push(Write { run: Some(run), record });
+            }
             Command::LookUp { id, request } => {
                 let result = self.log.look_up(id.gid);
                 let heuristics = self.log.heuristics_of(id.gid);

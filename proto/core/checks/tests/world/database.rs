@@ -6,6 +6,8 @@ use pactum_core_checked::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core_checked::participant::BranchKey;
 use pactum_core_checked::vote::Evidence;
 
+use super::last_branch::Last;
+
 /// The state of a branch in its database.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Held {
@@ -29,6 +31,7 @@ pub struct Database {
     pub reappeared: BTreeSet<BranchKey>,
     /// Executions that were prepared although their hook voted no (C11).
     pub refused: BTreeSet<Evidence>,
+    pub(super) last: BTreeMap<BranchKey, Last>,
     pub(super) executions: u32,
     pub(super) mutant: Option<DatabaseMutant>,
 }
@@ -73,6 +76,10 @@ impl Database {
     }
 
     pub(super) fn commit(&mut self, key: BranchKey, decided: &Evidence) -> BranchOutcome {
+        // The record proves it.
+        if decided.is_of_last_branch() {
+            return BranchOutcome::Committed;
+        }
         let any = self.mutant == Some(DatabaseMutant::CommitsAnyExecution);
         match self.branches.get(&key) {
             Some(Held::Prepared(evidence)) if any || evidence.same_execution(decided) => {
@@ -95,6 +102,10 @@ impl Database {
     /// `known`: the execution to abort, if the process remembers it. If another one is here, the known one
     /// has ended without effect.
     pub(super) fn abort(&mut self, key: BranchKey, known: Option<&Evidence>) -> BranchOutcome {
+        if self.last.contains_key(&key) || known.is_some_and(Evidence::is_of_last_branch) {
+            self.withdraw(|offered, _| offered == key);
+            return BranchOutcome::Aborted;
+        }
         if let (Some(known), Some(Held::Prepared(here) | Held::Committed(here))) =
             (known, self.branches.get(&key))
             && !here.same_execution(known)

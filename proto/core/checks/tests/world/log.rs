@@ -109,7 +109,17 @@ impl Log {
     /// Notes what the owner of a commit learns about it.
     pub fn note_answer(&mut self, write: &Write, answer: Option<&ProposalResult>) {
         let id = write.record.id;
-        if !self.tracks || write.run.is_none() || write.record.decision == Decision::Abort {
+        if !self.tracks || write.run.map(super::incarnation) != Some(id.incarnation) {
+            return;
+        }
+        // The owner's abort settles its commit, if the log has a record afterwards.
+        if write.record.decision == Decision::Abort {
+            let is_commit =
+                matches!(answer, Some(ProposalResult::Lost(stands)) if stands.decision == Decision::Commit);
+            let is_settled = matches!(answer, Some(ProposalResult::Won | ProposalResult::Lost(_)));
+            if is_settled && self.unsettled.remove(&id) && is_commit {
+                self.acknowledged.insert(id);
+            }
             return;
         }
         match answer {
@@ -239,7 +249,7 @@ impl World {
     /// The log carries out a write. If it is not `answered`, the result is unknown to its coordinator.
     pub fn log_applies(&mut self, index: usize, answered: bool, now: Timestamp) {
         let write = self.log.writes.remove(index);
-        let result = self.log.apply(&write.record);
+        let result = self.write(&write.record);
         let commit = write.record.decision == Decision::Commit;
         if commit && result == ProposalResult::Won && !self.log.live.contains(&write.record.id.incarnation) {
             self.break_promise("I3: an incarnation wrote a commit after its end".into());

@@ -96,6 +96,7 @@ impl World {
 
     /// A participant's timers fire.
     pub fn participant_timeout(&mut self, place: usize, now: Timestamp) {
+        self.participants[place].database.withdraw(|_, until| until <= now);
         if let Some(core) = self.participants[place].core.as_mut() {
             core.handle_timeout(now);
             self.drain_participant(place, now);
@@ -117,8 +118,11 @@ impl World {
             |key: &BranchKey, hooks: &[Hook]| hooks.iter().any(|hook| prepares(&hook.command) == Some(*key));
         let hooks = node.hooks.clone();
         node.hooks.retain(|hook| prepares(&hook.command).is_some());
-        for (key, held) in &mut self.participants[home].database.branches {
-            if *held == Held::Open && super::place_of(key.branch) == place && !landing(key, &hooks) {
+        let database = &mut self.participants[home].database;
+        database.withdraw(|key, _| super::place_of(key.branch) == place);
+        for (key, held) in &mut database.branches {
+            let goes_on = landing(key, &hooks) || database.last.contains_key(key);
+            if *held == Held::Open && super::place_of(key.branch) == place && !goes_on {
                 *held = Held::Aborted;
             }
         }
@@ -277,14 +281,17 @@ impl World {
         });
         let landing = settled.is_some()
             && others.filter_map(|hook| prepares(&hook.command)).any(|key| Some(key) == settled);
+        let may_offer = prepares(&hook.command).is_some_and(|key| heard && self.may_offer(home, key.id));
         let database = &mut self.participants[home].database;
         let event = match hook.command {
-            Command::RunPrepare { id, branch, operation, .. } => {
+            Command::RunPrepare { id, branch, operation, deadline } => {
                 let key = BranchKey { id, branch: branch.id };
                 if operation.is_some() {
                     database.execute(key);
                 }
-                let vote = vote(database, key, end);
+                let is_last = may_offer && operation.is_none() && end == HookEnd::Done;
+                let offered = is_last.then(|| database.offer(key, deadline)).flatten();
+                let vote = offered.map_or_else(|| vote(database, key, end), Vote::Commit);
                 Event::PrepareFinished { key, vote }
             }
             Command::RunOnePhase { id, branch, operation, .. } => {

@@ -39,6 +39,9 @@ impl World {
         let database = &mut self.participants[place].database;
         let Some(held) = database.branches.get_mut(&key) else { return };
         let Held::Committed(evidence) = held.clone() else { return };
+        if evidence.is_of_last_branch() {
+            return;
+        }
         *held = Held::Prepared(evidence);
         database.reappeared.insert(key);
     }

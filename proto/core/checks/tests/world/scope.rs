@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pactum_core_checked::{coordinator, participant};
 
-use super::{DatabaseMutant, LogMutant};
+use super::{DatabaseMutant, LastBranchMutant, LogMutant};
 
 /// The settings of a world.
 #[allow(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
@@ -26,6 +26,9 @@ pub struct Scope {
     pub talkative: bool,
     /// Whether the log may go back in time.
     pub goes_back: bool,
+    /// The participant in whose database the log is. A branch there becomes the last one if it can.
+    pub log_home: Option<usize>,
+    pub last_branch_mutant: Option<LastBranchMutant>,
     /// A fault of the log's model.
     pub log_mutant: Option<LogMutant>,
     /// A fault of the databases' model.
@@ -45,6 +48,8 @@ impl Default for Scope {
             homes: Vec::new(),
             talkative: false,
             goes_back: false,
+            log_home: None,
+            last_branch_mutant: None,
             log_mutant: None,
             database_mutant: None,
             coordinator: coordinator::Config::default(),

@@ -241,13 +241,20 @@ impl Transaction {
     }
 
     /// The answer was lost: neither success nor failure (law 5). Proposing the same record again settles it,
-    /// because the two inserts conflict.
+    /// because the two inserts conflict. The record of a last branch exists only with its work, so an abort settles that.
     fn unknown(&mut self, step: &mut Step<'_>) {
         if step.config.plays(Mutant::UnknownTakenForAborted) {
             self.abort(AbortReason::new(AbortKind::LogRefused, "the log did not answer"), step);
             return;
         }
-        if let State::Proposing { maybe_written, .. } = &mut self.state {
+        if let State::Proposing { maybe_written, branches, .. } = &mut self.state {
+            if let Some(last) = branches.iter().find(|decided| decided.evidence.is_of_last_branch()) {
+                let message =
+                    format!("{}: the branch could not commit with the decision", last.branch.resource);
+                self.enter(State::closing(AbortReason::new(AbortKind::LogRefused, &message)));
+                self.propose(step);
+                return;
+            }
             *maybe_written = true;
         }
         self.schedule_retry(step);

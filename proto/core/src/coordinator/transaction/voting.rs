@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::{BranchState, State, Step, Transaction};
 use crate::coordinator::command::{Command, Refusal};
 use crate::coordinator::event::{RequestId, SubmittedBranch, Wait};
-use crate::coordinator::{IllegalEvent, Mutant};
+use crate::coordinator::{IllegalEvent, Mutant, is_own_register};
 use crate::id::{Branch, BranchId, TransactionId};
 use crate::outcome::{BranchOutcome, DecidedBranch, Details};
 use crate::vote::{AbortKind, AbortReason, Vote};
@@ -120,11 +120,7 @@ impl Transaction {
             self.deadline_passed(step);
             return;
         }
-        // The register depends only on the set named at Commit, so that every coordinator finds the same one (H5).
-        let mut names = self.branches.iter();
-        if let (Some(only), None) = (names.next(), names.next())
-            && only.branch.marker
-        {
+        if is_own_register(self.branches.iter().map(|state| &state.branch)) {
             self.enter(State::OnePhase { handed_over: 0 });
         }
         self.send_prepares(step);
@@ -272,6 +268,11 @@ impl Transaction {
         let branches = self.decided_branches();
         if branches.is_empty() {
             self.end_read_only(step);
+            return;
+        }
+        // Only one branch can commit with the record.
+        if branches.iter().filter(|decided| decided.evidence.is_of_last_branch()).count() > 1 {
+            self.abort(AbortReason::new(AbortKind::VotedNo, "two branches voted as the last one"), step);
             return;
         }
         // The deadline is checked before the proposal, never after it (B7).
