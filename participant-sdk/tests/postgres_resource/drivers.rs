@@ -116,8 +116,11 @@ async fn a_transaction_of_sea_orm_is_a_savepoint_and_the_pool_is_left_clean() {
             }
             nested.commit().await?;
             if end == "cancel" {
-                // sqlx and SeaORM both roll back, so the whole transaction is lost.
-                futures::FutureExt::now_or_never(branch.begin());
+                // sqlx and SeaORM both roll back, so the whole transaction is lost. If the server answers within one
+                // poll, nothing was cancelled.
+                while let Some(begun) = futures::FutureExt::now_or_never(branch.begin()) {
+                    begun?.commit().await?;
+                }
             }
             Ok(())
         });
