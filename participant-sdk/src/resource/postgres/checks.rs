@@ -66,12 +66,13 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
         Ok(registration) => {
             control.answered();
             drop(control);
-            if registration.is_ok() && inner.passed.get().is_none() && !inner.own_is_like_pool {
+            let registration = registration?;
+            if inner.passed.get().is_none() && !inner.own_is_like_pool {
                 let checked = super::pooler::check_pool(inner).await;
                 checked.map_err(|error| HookError::new(format!("resource {}: {error}", inner.name)))?;
             }
             inner.passed.get_or_init(|| ());
-            registration
+            Ok(registration)
         }
         Err(error) => Err(unsettled(&format!("checking the database of resource {}", inner.name), &error)),
     }
