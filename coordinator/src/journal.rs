@@ -176,7 +176,12 @@ impl ShardJournal {
             Decision::Abort => (own.unwrap_or(record.id.incarnation), 0),
         };
         self.proposals.ordered += 1;
-        self.waiting.push((under, Proposal { record, number }));
+        let proposal = Proposal { record, number };
+        if proposal.record.last_branch().is_some() {
+            self.journal.writer.submit_to_branch(proposal, &self.reply);
+        } else {
+            self.waiting.push((under, proposal));
+        }
     }
 
     /// Passes proposals to the writer until it is full. The others wait for [`room`](Self::room).

@@ -26,6 +26,15 @@
 //! `embedded-lean` stores decisions in PostgreSQL. It builds faster, and also beside rusqlite. `embedded` adds the log in
 //! a SQLite file, the pages of the console, and gRPC reflection.
 //!
+//! # The log in one of the service's databases
+//! This is the fastest choice. The branch in that database is not prepared: it writes the decision in its own commit, after
+//! the others have voted. That saves two of five forced writes. It happens by itself if the branch
+//! * runs at READ COMMITTED,
+//! * has a role that may write the log, as the log's own login does,
+//! * and is not of a [witnessed](crate::PostgresResource::witnessed) resource or a submitted operation.
+//!
+//! Otherwise it is prepared like any other. So do not use what cannot be prepared there, even if it seems to work.
+//!
 //! # Several copies of a service
 //! Each copy has its own coordinator on the same log. If one dies, the others finish its transactions after the lease
 //! (3 s), and a restarted copy does so as well. A log in a SQLite file can be used by one process at a time.
@@ -47,6 +56,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_coordinator::{Coordinator, OpenLogError, ServeError, open_log_with, open_log_with_credentials};
+use pactum_guards::last_branch::LastBranches;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -141,12 +151,13 @@ impl Embedded {
 
     async fn start_and_connect(self) -> Result<Pactum, EmbeddedError> {
         let Self { log, config, admin, tls, credentials } = self;
-        let settings = Settings { log, config, admin, credentials: credentials.map(|given| given.0) };
+        let (credentials, last_branches) = (credentials.map(|given| given.0), LastBranches::default());
+        let settings = Settings { log, config, admin, credentials, last_branches: last_branches.clone() };
         let coordinator = settings.start().await?;
         let routes = Arc::new(Mutex::new(Some(coordinator.calls())));
         let calls = {
             let routes = Arc::clone(&routes);
-            Calls::new(move |request| {
+            Calls::new(last_branches, move |request| {
                 let routes = routes.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 async move {
                     let mut routes = routes.ok_or("the coordinator of this process has stopped")?;
@@ -178,6 +189,7 @@ struct Settings {
     config: Config,
     admin: Option<SocketAddr>,
     credentials: Option<Credentials>,
+    last_branches: LastBranches,
 }
 
 impl Settings {
@@ -194,6 +206,7 @@ impl Settings {
             Some(credentials) => open_log_with_credentials(&self.log, &self.config, credentials).await?,
             None => open_log_with(&self.log, &self.config).await?,
         };
+        log.use_last_branches(self.last_branches.clone());
         let coordinator = Coordinator::embed(admin, log, self.config.clone())?;
         tokio::select! {
             ready = timeout(READY_WITHIN, coordinator.ready()) => {
@@ -213,6 +226,10 @@ impl Settings {
         mut stopping: oneshot::Receiver<()>,
     ) {
         let serve = |calls| *routes.lock().unwrap_or_else(PoisonError::into_inner) = calls;
+        let stopped = || {
+            serve(None);
+            self.last_branches.close();
+        };
         loop {
             let failure = tokio::select! {
                 stop = &mut stopping => {
@@ -220,12 +237,12 @@ impl Settings {
                     if stop.is_ok() && let Err(error) = coordinator.stop().await {
                         tracing::warn!(%error, "the embedded coordinator did not stop cleanly");
                     }
-                    return serve(None);
+                    return stopped();
                 }
                 failure = coordinator.failed() => failure,
             };
             tracing::error!(error = %failure, "the embedded coordinator has failed and is started again");
-            serve(None);
+            stopped();
             drop(coordinator);
             coordinator = loop {
                 let starting = async {

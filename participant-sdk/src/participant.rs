@@ -355,6 +355,7 @@ impl ParticipantBuilder {
             draining: watch::Sender::new(false),
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
+            last_branches: dialer.here.as_ref().map(|here| here.last_branches.clone()),
             observer: self.observer.clone(),
             stop: CancellationToken::new(),
         });

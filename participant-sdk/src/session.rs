@@ -105,6 +105,8 @@ pub(crate) struct Shared {
     /// The transactions that committed last, newest at the end. From these a coordinator notices that its log went
     /// back in time.
     pub(crate) committed: Mutex<VecDeque<TransactionId>>,
+    /// Those of the coordinator in this process, if there is one.
+    pub(crate) last_branches: Option<pactum_guards::last_branch::LastBranches>,
     pub(crate) observer: Observer,
     /// Cancelled when all tasks should end.
     pub(crate) stop: CancellationToken,

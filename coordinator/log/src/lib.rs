@@ -35,6 +35,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use pactum_core::id::{Branch, Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{DecisionRecord, Details, LookUpResult, ProposalResult};
+use pactum_guards::last_branch::LastBranches;
 
 /// The decision log, as the coordinator uses it.
 ///
@@ -90,6 +91,20 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// # Errors
     /// No connection, or settings under which an acknowledged commit could be lost.
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError>;
+
+    /// Lets the branches in this log's own database write their commit records. The default allows none to.
+    #[doc(hidden)]
+    fn use_last_branches(&self, branches: LastBranches) {
+        drop(branches);
+    }
+
+    /// Gives a commit to its [last branch](DecisionRecord::last_branch), which writes it in its own transaction, under the
+    /// same fence and floor as a [`DecisionWriter`]. After any result but [`ProposalResult::Won`] that branch may be gone,
+    /// so the commit must not be proposed again. The default is for a log that allows no last branch.
+    async fn write_in_branch(&self, proposal: &Proposal) -> ProposalResult {
+        let _ = proposal;
+        ProposalResult::Unknown
+    }
 
     /// Reads the record of each gid, in the order of `gids`. Known durable. If a record cannot be read, its result is
     /// [`LookUpResult::Unknown`], and an ERROR is logged (B10).

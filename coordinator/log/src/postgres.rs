@@ -2,6 +2,7 @@
 //!
 //! * [`PostgresLog::open`] checks the server, and upgrades the schema if it may. [`DecisionLog::open_writer`] opens
 //!   writers; `writer.rs` has the statement that writes decisions.
+//! * A branch in the log's own database may write its commit record itself (`last_branch.rs`).
 //! * Every new connection is checked (`session.rs`). An answer with a WARNING is not a success (`answer.rs`).
 //! * A log that went back in time is noticed before it is used (`adoption.rs`, `ledger.rs`). `doubt.rs` lifts the
 //!   doubts that follow.
@@ -26,6 +27,7 @@ pub(crate) mod healing;
 mod heartbeat;
 mod heuristics;
 mod hosts;
+mod last_branch;
 mod ledger;
 mod listing;
 pub(crate) mod member;
@@ -44,14 +46,15 @@ pub(crate) mod votes;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
-use pactum_core::outcome::LookUpResult;
+use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_guards::last_branch::LastBranches;
 use sqlx::postgres::PgConnectOptions;
 use uuid::Uuid;
 
@@ -69,8 +72,8 @@ use self::writer::PostgresWriter;
 pub use super::schema::Migrated;
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
-    HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, StoredHeuristic,
-    StoredTransaction, UndecidedRecord,
+    HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Proposal, Release,
+    StoredHeuristic, StoredTransaction, UndecidedRecord,
 };
 
 /// The decision log in PostgreSQL.
@@ -82,6 +85,7 @@ pub struct PostgresLog {
     lazy: Arc<Control>,
     /// For listings, which may take seconds and must not delay heartbeats.
     listings: Arc<Control>,
+    last_branches: OnceLock<LastBranches>,
 }
 
 impl PostgresLog {
@@ -154,6 +158,7 @@ impl PostgresLog {
             forced: Control::new(&server, forced),
             lazy: Control::new(&server, lazy),
             listings: Control::new(&server, lazy),
+            last_branches: OnceLock::new(),
             server,
             cluster,
         })
@@ -200,7 +205,13 @@ impl DecisionLog for PostgresLog {
 
     async fn heartbeat(&self, incarnation: Incarnation) -> Result<LogView, DecisionLogError> {
         let server = Arc::clone(&self.server);
-        self.lazy.run(move |session| Box::pin(heartbeat::beat(session, server, incarnation))).await
+        let beat =
+            self.lazy.run(move |session| Box::pin(heartbeat::beat(session, server, incarnation))).await;
+        if let Some(branches) = self.last_branches.get() {
+            let live = beat.as_ref().ok().filter(|(view, _)| view.live);
+            branches.open(live.map(|(_, place)| (incarnation, place.clone())));
+        }
+        beat.map(|(view, _)| view)
     }
 
     async fn end_incarnation(&self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
@@ -223,6 +234,15 @@ impl DecisionLog for PostgresLog {
 
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
         Ok(Box::new(PostgresWriter::open(Arc::clone(&self.server)).await?))
+    }
+
+    fn use_last_branches(&self, branches: LastBranches) {
+        self.last_branches.get_or_init(|| branches);
+    }
+
+    async fn write_in_branch(&self, proposal: &Proposal) -> ProposalResult {
+        let Some(branches) = self.last_branches.get() else { return ProposalResult::Unknown };
+        last_branch::write(&self.server, branches, proposal).await
     }
 
     async fn look_up(&self, gids: &[Gid]) -> Result<Vec<LookUpResult>, DecisionLogError> {

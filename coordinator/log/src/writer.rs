@@ -31,9 +31,10 @@ use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, ProposalResult};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use self::prepare_records::PrepareRecords;
-use self::queue::{Queue, Submission};
+use self::queue::{Batch, Queue, Submission};
 use super::{DecisionLog, Proposal, UndecidedRecord};
 
 /// Receives answers. A lane calls it, so it must neither block nor panic. One call has all answers of a batch that
@@ -167,6 +168,21 @@ impl LogWriter {
             proposals.into_iter().map(|proposal| Submission::new(incarnation, proposal, Arc::clone(reply)));
         let rest = self.handle.shared.queue.push(submissions);
         if rest.is_empty() { Ok(()) } else { Err(rest.into_iter().map(Submission::into_proposal).collect()) }
+    }
+
+    /// Has a commit [written by its last branch](DecisionLog::write_in_branch). Does not wait. It is answered exactly once
+    /// through `reply`.
+    pub fn submit_to_branch(&self, proposal: Proposal, reply: &Reply) {
+        let shared = Arc::clone(&self.handle.shared);
+        let batch =
+            Batch::of_one(Submission::new(proposal.record.id.incarnation, proposal, Arc::clone(reply)));
+        tokio::spawn(async move {
+            shared.rows.fetch_add(1, Ordering::Relaxed);
+            let began = Instant::now();
+            let result = shared.log.write_in_branch(&batch.proposals[0]).await;
+            (shared.meter)(1, began.elapsed(), result != ProposalResult::Unknown);
+            batch.answer(vec![result]);
+        });
     }
 
     /// Whether the queue would accept a proposal now.

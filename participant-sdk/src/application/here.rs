@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use http::header::{AUTHORIZATION, HeaderValue};
+use pactum_guards::last_branch::LastBranches;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tower_service::Service;
@@ -30,6 +31,7 @@ pub(crate) struct Calls {
     pub(crate) stopping: Arc<AtomicBool>,
     /// Whether it was started for a test. Its participants then accept databases that are not durable.
     pub(crate) for_tests: bool,
+    pub(crate) last_branches: LastBranches,
 }
 
 type Call =
@@ -41,7 +43,7 @@ impl Calls {
         not(feature = "embedded-lean"),
         expect(dead_code, reason = "no coordinator can run in this process")
     )]
-    pub(crate) fn new<C, F>(call: C) -> Self
+    pub(crate) fn new<C, F>(last_branches: LastBranches, call: C) -> Self
     where
         C: Fn(http::Request<Body>) -> F + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
         F: Future<Output = Answer> + Send + 'static,
@@ -50,6 +52,7 @@ impl Calls {
             call: Arc::new(move |request| Box::pin(call(request))),
             stopping: Arc::default(),
             for_tests: false,
+            last_branches,
         }
     }
 }

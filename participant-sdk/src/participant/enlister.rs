@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::{Branch, BranchId, Cluster, PreparedName, ResourceName, TransactionId};
+use pactum_guards::last_branch::LastBranches;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -108,6 +109,11 @@ impl Enlister {
     /// Reports that the work of a branch that was [added](Self::add) is done.
     pub(crate) fn work_done(&self, name: &PreparedName) {
         self.shared.observer.see(&Step::WorkDone { gid: name.id.gid, branch: name.branch });
+    }
+
+    /// Where branches wait to commit with their decision, if a coordinator runs in this process.
+    pub(crate) fn last_branches(&self) -> Option<LastBranches> {
+        self.shared.last_branches.clone()
     }
 
     /// Whether the participant takes no new branches. Do not begin any then.

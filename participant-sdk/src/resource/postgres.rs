@@ -11,7 +11,8 @@
 //! ```
 //!
 //! Rules that it keeps:
-//! * A branch is durably prepared before it votes yes.
+//! * A branch is durably prepared before it votes yes, unless it commits together with the decision. That needs an embedded
+//!   coordinator whose log is in the same database.
 //! * "Not found" never counts as success (law 8). Evidence tells how the branch ended.
 //! * An xid counts as evidence only if the database has not gone back in time (`docs/failures.md`, H6).
 //! * Prepared transactions of other clusters or programs are never ended.
@@ -57,6 +58,7 @@ mod hooked;
 mod hooks;
 mod inside;
 mod install;
+mod last;
 mod lease;
 mod lock;
 mod lookup;

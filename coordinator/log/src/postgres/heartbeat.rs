@@ -14,12 +14,12 @@ use super::session::{Server, Session};
 use super::{doubt, rows, sql};
 use crate::{DecisionLogError, IncarnationView, LogView};
 
-/// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat).
+/// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat). Also returns the log's [place](pactum_guards::place).
 pub(super) async fn beat(
     session: &mut Session,
     server: Arc<Server>,
     incarnation: Incarnation,
-) -> Result<LogView, DecisionLogError> {
+) -> Result<(LogView, String), DecisionLogError> {
     let mut found = read_beat(session, incarnation).await?;
     let first = found.first().ok_or_else(rows::no_state)?;
     let switches = get::<i64>(first, "switches")?.unsigned_abs();
@@ -75,7 +75,7 @@ pub(super) async fn beat(
     } else if !view.live {
         server.ledger.done(incarnation);
     }
-    Ok(view)
+    Ok((view, get(first, "place")?))
 }
 
 async fn read_beat(session: &mut Session, incarnation: Incarnation) -> Result<Vec<PgRow>, DecisionLogError> {

@@ -279,6 +279,11 @@ impl Ledger {
         state.current == Some(since)
     }
 
+    /// The era in which an incarnation of this process started. It is live in no other.
+    pub(super) fn era_of(&self, incarnation: Incarnation) -> Option<Era> {
+        self.state().own.get(&incarnation).map(|own| own.since)
+    }
+
     /// Registers the start of a write. Returns `None` if the connection belongs to an earlier era and must not be used.
     pub(super) fn begin(&self, era: Era, commits: Vec<Gid>) -> Option<Ticket> {
         let mut state = self.state();

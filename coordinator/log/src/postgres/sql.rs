@@ -41,6 +41,8 @@ macro_rules! view {
        (pg_current_wal_flush_lsn() - '0/0'::pg_lsn)::int8 AS position,
        (extract(epoch FROM clock_timestamp()) * 1000)::int8 AS clock_millis,
        ",
+            pactum_guards::place!(),
+            " AS place, ",
             replication_columns!(),
             "
 FROM pactum.log_state s

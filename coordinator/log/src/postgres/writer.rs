@@ -340,7 +340,7 @@ fn owners<C>(rows: &[(&Proposal, C)]) -> Vec<Uuid> {
 }
 
 /// What the ledger needs to know about an answered batch.
-fn written(rows: &[Row<'_>], results: &[ProposalResult]) -> Written {
+pub(super) fn written(rows: &[Row<'_>], results: &[ProposalResult]) -> Written {
     let mut written = Written::default();
     for ((proposal, _), result) in rows.iter().zip(results) {
         let gid = proposal.record.id.gid;

@@ -157,6 +157,14 @@ impl Queue {
     }
 }
 
+impl Batch {
+    /// A proposal that is written alone, without the queue.
+    pub(super) fn of_one(submission: Submission) -> Self {
+        let (incarnation, proposals) = (submission.incarnation, vec![submission.proposal.clone()]);
+        Self { incarnation, submissions: vec![submission], proposals }
+    }
+}
+
 impl State {
     /// Takes proposals for one statement: in order, and of one incarnation.
     fn take(&mut self, rows: usize, bytes: usize) -> Option<Batch> {

@@ -28,7 +28,7 @@ use crate::resource::waits::{Cancelling, SessionName};
 
 /// How long after the deadline the database ends an abandoned session. This leaves time for an Abort that is
 /// on its way.
-const GRACE: Duration = Duration::from_secs(5);
+pub(super) const GRACE: Duration = Duration::from_secs(5);
 
 /// If a rollback takes longer, it probably waits behind a statement whose future the service has dropped.
 const ROLLBACK_PATIENCE: Duration = Duration::from_millis(250);

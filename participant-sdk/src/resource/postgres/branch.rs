@@ -107,7 +107,14 @@ impl<D: Driver> PostgresBranch<D> {
     pub(crate) fn hold_unseen(self, xid: Option<u64>) {
         // Any values will do: if the branch wrongly got a yes vote, the test would notice.
         let server = Some((String::from("1"), String::from("00000001")));
-        self.0.hold_unseen(Probe { xid, pid: 0, server, other_role: false, settings_changed: false });
+        self.0.hold_unseen(Probe {
+            xid,
+            pid: 0,
+            server,
+            other_role: false,
+            settings_changed: false,
+            may_be_last_in: None,
+        });
     }
 }
 

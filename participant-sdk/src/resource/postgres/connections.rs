@@ -3,11 +3,12 @@
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use pactum_guards::place;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{PgConnection, Postgres, Row as _};
 
 use super::notices;
-use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, place, run, simple};
+use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple};
 use super::working;
 use crate::resource::connections;
 use crate::resource::errors::describe;

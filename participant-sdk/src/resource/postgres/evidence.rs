@@ -72,6 +72,11 @@ pub fn evidence(xid: u64, anchor: &Anchor) -> Evidence {
     Evidence::new(xid.to_string(), anchor.text())
 }
 
+/// The same for a branch that commits together with the decision. Its anchor reads as the position zero.
+pub(super) fn of_last_branch(xid: u64, system: &str, timeline: &str) -> Evidence {
+    Evidence::of_last_branch(xid.to_string(), &format!("{system}/{timeline}"))
+}
+
 /// Reads the xid and the anchor. `None` if another kind of resource, or a later version, wrote the evidence.
 pub fn read(evidence: &Evidence) -> Option<(u64, Anchor)> {
     Some((evidence.execution.parse().ok()?, Anchor::parse(&evidence.anchor)?))
@@ -213,6 +218,8 @@ mod tests {
         assert_eq!(&*evidence.anchor, "7431/0000001A/2F/A0");
         assert_eq!(read(&evidence), Some((1 << 40, anchor)));
         assert_eq!(read(&Evidence::new("x", "y")), None);
+        let start = Anchor::from_columns("7431", "0000001A", "0/0").unwrap();
+        assert_eq!(read(&of_last_branch(7, "7431", "0000001A")), Some((7, start)));
     }
 
     /// H6: an anchor that changed or went back makes the xid invalid.

@@ -344,6 +344,8 @@ async fn by_evidence(
     Ok(match fate {
         Seen { fate: Fate::Committed, .. } => found(BranchPresence::Committed),
         Seen { fate: Fate::Aborted, .. } => found(BranchPresence::Aborted),
+        Seen { fate: Fate::InProgress, .. } if evidence.is_of_last_branch() => found(BranchPresence::Open)
+            .with_note("it is in the log's database, and commits together with the decision"),
         Seen { fate: Fate::InProgress, .. } => unknown.with_note(format!(
             "its transaction {xid} has not ended and is not prepared in this database: it is ending \
              now, or is prepared in another database of this server"

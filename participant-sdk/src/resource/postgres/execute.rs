@@ -10,28 +10,32 @@
 //! `EXECUTE` can run no COMMIT, and nothing else uses these sessions. So a PREPARE that is reached is that of the
 //! branch, and no guard is needed as in `prepare.rs`.
 
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
+use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::connections::Control;
 use super::declared::{Statements, check_values};
 use super::driver::Answer;
 use super::evidence::{self, Anchor};
-use super::plans::{Plans, may_be_outdated};
+use super::plans::{Message, Plans, may_be_outdated};
 use super::prepare::confirmed;
 use super::probe::as_owner;
 use super::sql::{Sql, abort_reason, code, is_lost, leads_astray, names, run};
 use super::state::Inner;
 use super::statement::Statement;
-use super::warnings::listen;
+use super::warnings::{listen, unwarned};
 use super::working::{OWN_STATEMENTS, RESET};
-use super::{inside, marker, waits};
+use super::{inside, last, marker, waits};
 use crate::resource::ages::Age;
 use crate::resource::ending::{self, Phase2 as _};
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
-use crate::resource::limits::prompt;
+use crate::resource::limits::{bounded, prompt};
 use crate::resource::register::{self, Register as _};
 
 /// How long a branch tries again while the server has no room for it. It votes no then, since the prepared branches may be
@@ -41,11 +45,15 @@ const CROWDED_TIME_MAX: Duration = Duration::from_secs(3);
 /// The longest pause between these attempts.
 const CROWDED_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Runs the statements and prepares the branch.
+/// After a branch could not be the last one, its permit to try is kept for this long. Each try costs a round trip.
+const UNFIT_PAUSE: Duration = Duration::from_secs(10);
+
+/// Runs the statements and prepares the branch. `may_be_last`: see `last.rs`.
 pub(super) async fn prepare(
     inner: &Inner,
     branch: &BranchContext,
     statements: Statements,
+    may_be_last: bool,
 ) -> Result<Prepared, AbortReason> {
     let Statements { list, connection } = statements;
     check_values(&list)?;
@@ -54,7 +62,7 @@ pub(super) async fn prepare(
     }
     if connection.is_some() || !inner.own_is_like_pool {
         let open = Box::pin(inside::work(inner, branch, connection, list)).await?;
-        return Box::pin(super::prepare::prepare(inner, branch, open)).await;
+        return Box::pin(super::prepare::prepare(inner, branch, open, may_be_last)).await;
     }
     let turn = inner.declared.turns.take(branch).await?;
     let end = |sql| {
@@ -63,7 +71,14 @@ pub(super) async fn prepare(
             if inner.keeps_witness() { marker::insert(sql, &branch.name, "true").text("; ") } else { sql };
         sql.text("PREPARE TRANSACTION '").splice(&branch.name).text("'; EXECUTE pactum_position")
     };
-    let Worked { session, answers, wrong } = work(inner, branch, &list, end).await?;
+    let worked = match may_be_last.then(|| Trial::new(inner, branch)).flatten() {
+        None => work(inner, branch, &list, end).await?,
+        Some(trial) => match Box::pin(trial.run(inner, branch, &list, end(Sql::default()))).await? {
+            ControlFlow::Break(vote) => return Ok(vote),
+            ControlFlow::Continue(prepared) => prepared,
+        },
+    };
+    let Worked { session, answers, wrong } = worked;
     let evidence = session.evidence(&answers);
     session.release(&answers);
     let unconfirmed = match answers.warning {
@@ -127,6 +142,87 @@ async fn commit_now(
     };
     session.release(&answers);
     marker::replicated(&answers)
+}
+
+/// Statements that may become the last branch.
+struct Trial {
+    reservation: Reservation,
+    /// That of the log.
+    place: String,
+    permit: OwnedSemaphorePermit,
+}
+
+impl Trial {
+    fn new(inner: &Inner, branch: &BranchContext) -> Option<Self> {
+        let (branches, permit) = (inner.last_branches()?, inner.last_session()?);
+        let place = inner.ending().connections.purpose().place().clone();
+        Some(Self { reservation: branches.reserve(branch.name.id, &place)?, place, permit })
+    }
+
+    /// Runs the statements. Returns the vote if they fit, and otherwise sends `prepare`.
+    async fn run(
+        self,
+        inner: &Inner,
+        branch: &BranchContext,
+        statements: &[Statement],
+        prepare: Sql,
+    ) -> Result<ControlFlow<Prepared, Worked>, AbortReason> {
+        let end = |sql| last::hold(sql, branch).text("; EXECUTE pactum_last");
+        let Worked { mut session, answers, wrong } = work(inner, branch, statements, end).await?;
+        if let Some(reason) = wrong {
+            session.roll_back().await;
+            return Err(reason);
+        }
+        let Self { reservation, place, permit } = self;
+        if let [.., promise, fits] = answers.rows.as_slice()
+            && let Ok(xid) = promise.get(0)
+            && fits.get::<String>(0).is_ok_and(|found| found == place)
+        {
+            let (system, timeline) = &session.control.known().statements.server;
+            let evidence = evidence::of_last_branch(xid, system, timeline);
+            return Ok(ControlFlow::Break(last::offer(
+                reservation,
+                branch,
+                evidence,
+                Last { session, _permit: permit },
+            )));
+        }
+        tokio::spawn(async move {
+            tokio::time::sleep(UNFIT_PAUSE).await;
+            drop(permit);
+        });
+        // With its name, so that the session is found if the answer is lost.
+        let sql = Message::new(&branch.name).finish().0.text("EXECUTE pactum_promise; ").append(&prepare);
+        match session.send(inner, sql).await {
+            Ok(answers) => Ok(ControlFlow::Continue(Worked { session, answers, wrong: None })),
+            Err(error) => {
+                session.undo(inner, branch, &error).await;
+                Err(abort_reason("the branch failed", &error))
+            }
+        }
+    }
+}
+
+/// A last branch of statements.
+struct Last {
+    session: Session,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl LastBranch for Last {
+    fn commit(mut self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
+        Box::pin(async move {
+            let sql = last::commit(&insert).text("; COMMIT; EXECUTE pactum_position");
+            // After an error the session is closed.
+            let answers = bounded(unwarned(self.session.control.session(), sql)).await?;
+            self.session.release(&answers);
+            Ok(())
+        })
+    }
+
+    fn roll_back(mut self: Box<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move { self.session.roll_back().await })
+    }
 }
 
 /// The result of a message with a branch's statements.

@@ -13,7 +13,7 @@ use super::begin::LocalTransaction;
 use super::driver::Pooled;
 use super::probe::{self, Probe};
 use super::state::{Finished, Handler, Inner};
-use super::{checks, examine, execute, inside, marker, prepare, recover, waits};
+use super::{checks, examine, execute, inside, last, marker, prepare, recover, waits};
 use crate::participant::Enlister;
 use crate::resource::begun::BegunBranches;
 use crate::resource::database::{Database, Ready, give_up, nothing_open, ready};
@@ -87,12 +87,14 @@ impl Resource for Inner {
         branch: &BranchContext,
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
+        // A last branch keeps its connection, which another operation of its transaction might need.
+        let may_be_last = operation.is_none();
         if let Some(statements) = self.statements_of(&branch.name, operation) {
-            return execute::prepare(self, branch, statements?).await;
+            return execute::prepare(self, branch, statements?, may_be_last).await;
         }
         match ready(self, branch, operation).await? {
             Ready::Left => Ok(Prepared::ReadOnly),
-            Ready::Open(open) => prepare::prepare(self, branch, open).await,
+            Ready::Open(open) => prepare::prepare(self, branch, open, may_be_last).await,
             Ready::Nothing => Err(nothing_open()),
         }
     }
@@ -103,6 +105,10 @@ impl Resource for Inner {
         decided: &Evidence,
         prepared: Option<&Evidence>,
     ) -> Result<BranchOutcome, HookError> {
+        // It was committed with the record.
+        if decided.is_of_last_branch() {
+            return Ok(BranchOutcome::Committed);
+        }
         ending::commit(self, branch, decided, prepared).await
     }
 
@@ -111,6 +117,10 @@ impl Resource for Inner {
         branch: &BranchContext,
         prepared: Option<&Evidence>,
     ) -> Result<BranchOutcome, HookError> {
+        if prepared.is_some_and(Evidence::is_of_last_branch) {
+            last::withdraw(self, branch).await;
+            return Ok(BranchOutcome::Aborted);
+        }
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
             return Ok(BranchOutcome::Aborted);

@@ -1,12 +1,12 @@
 //! Makes sure that a branch is prepared where the resource's own connections can end it.
 //!
 //! They may lead elsewhere than the service's pool: their URL is wrong, or the address has moved on while connections
-//! stayed with the former server. A copy of a server has the same system identifier, so the time of its start is compared.
+//! stayed with the former server.
 
 use super::control::Ending;
 use crate::resource::hooks::HookError;
 
-/// Compares the [`place`](super::sql::place) of a session with that of the newest connection that ends branches.
+/// Compares the [`place`](pactum_guards::place) of a session with that of the newest connection that ends branches.
 ///
 /// # Errors
 /// They differ, or that could not be found out.

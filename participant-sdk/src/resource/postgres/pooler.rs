@@ -27,7 +27,7 @@ impl Served for PgConnection {
 /// Where a session leads, its login, and whether that may act as the role `$1`.
 const WHO: &str = concat!(
     "SELECT ",
-    super::sql::place!(),
+    pactum_guards::place!(),
     ", quote_ident(session_user), EXISTS (SELECT FROM pg_catalog.pg_roles \
         WHERE rolname::text = $1 AND pg_has_role(session_user, oid, 'MEMBER'))::text"
 );

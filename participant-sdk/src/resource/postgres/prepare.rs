@@ -23,18 +23,22 @@ use super::probe::{Probe, as_owner, ask_settings_left, read_settings, settings_l
 use super::sql::{self, Refused, Sql, abort_reason, guard, guarded_reason, is_lost, run, simple};
 use super::state::{Inner, Open};
 use super::warnings::listen;
-use super::{finish, marker};
+use super::{finish, last, marker};
 use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
 
-/// Prepares a branch whose work is finished.
+/// The vote of a branch whose work is finished. `may_be_last`: see `last.rs`.
 pub(super) async fn prepare(
     inner: &Inner,
     branch: &BranchContext,
     open: Open,
+    may_be_last: bool,
 ) -> Result<Prepared, AbortReason> {
+    if may_be_last && let Some(reserved) = last::reserve(inner, branch, &open.checked) {
+        return last::vote(inner, branch, open, reserved).await;
+    }
     match open.checked.xid {
         None => end_read_only(inner, open.local, &open.checked).await,
         Some(xid) => prepare_open(inner, branch, open.local, xid, open.checked).await,

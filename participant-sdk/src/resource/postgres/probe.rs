@@ -28,6 +28,8 @@ pub(super) struct Probe {
     pub(super) other_role: bool,
     /// Whether the session's settings have changed, for this transaction or for good.
     pub(super) settings_changed: bool,
+    /// Its [place](pactum_guards::place), if it could insert a commit record there.
+    pub(super) may_be_last_in: Option<String>,
 }
 
 /// Always the same text, so that the server plans it once for each session. The guard comes first, and the rest
@@ -40,12 +42,14 @@ pub(super) struct Probe {
 ///
 /// Only PREPARE or COMMIT follows in this transaction. Its wait for a standby must have no time limit: a
 /// cancelled one returns success with a warning, which the service's settings may hide.
-const PROBE: &str = concat!(
-    "\
+macro_rules! probe {
+    () => {
+        concat!(
+            "\
 SELECT (1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int)::text, \
        (current_user::text IS DISTINCT FROM $2)::text, ",
-    session_settings!(),
-    ", \
+            session_settings!(),
+            ", \
        pg_current_xact_id_if_assigned()::text, \
        current_setting('transaction_read_only')::bool::text, \
        pg_backend_pid()::text, \
@@ -53,11 +57,18 @@ SELECT (1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int)
            nullif(current_setting('pactum.server', true), ''), \
            set_config('pactum.server', (pg_control_system()).system_identifier::text || ' ' || \
                substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), false)) END, ",
-    super::sql::place!(),
-    ", set_config('statement_timeout', '0', true), \
+            pactum_guards::place!(),
+            ", set_config('statement_timeout', '0', true), \
        set_config('client_min_messages', 'warning', true), ",
-    synchronous!()
-);
+            synchronous!()
+        )
+    };
+}
+
+const PROBE: &str = probe!();
+
+/// The same in the log's database.
+const PROBE_BESIDE_LOG: &str = concat!(probe!(), ", ", pactum_guards::may_insert_record!(), "::text");
 
 /// Assigns an xid if a write through a foreign server may have left none.
 const XID_IF_FOREIGN: &str = "\
@@ -79,14 +90,19 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
     })?;
     let (name, begun_read_only) = (local.name.to_string(), local.is_read_only());
     let time_max = local.statement_time_max();
+    let is_beside_log = inner.last_branches().is_some();
     let looked = async {
-        let row = one_row(local.session(), PROBE, &[Some(&name), Some(owner.name())]).await?;
+        let query = if is_beside_log { PROBE_BESIDE_LOG } else { PROBE };
+        let row = one_row(local.session(), query, &[Some(&name), Some(owner.name())]).await?;
         let (mut xid, still_read_only) = (row.optional(3)?, row.get::<bool>(4)?);
         if xid.is_none() && !(begun_read_only && still_read_only) {
             xid = one_row(local.session(), XID_IF_FOREIGN, &[]).await?.optional(0)?;
         }
         let server: Option<String> = row.optional(6)?;
+        let place: String = row.get(7)?;
+        let may_be_last = is_beside_log && row.optional(11)? == Some(true);
         let probe = Probe {
+            may_be_last_in: may_be_last.then(|| place.clone()),
             xid,
             pid: row.get(5)?,
             server: server.and_then(|server| {
@@ -95,7 +111,7 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
             other_role: row.get(1)?,
             settings_changed: local.is_changed(row.get(2)?),
         };
-        Ok((probe, row.get::<String>(7)?))
+        Ok((probe, place))
     };
     let looked = limited(time_max, looked).await;
     let (probe, place) = looked.map_err(|error| guarded_reason("the branch cannot be prepared", &error))?;

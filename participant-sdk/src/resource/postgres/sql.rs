@@ -14,6 +14,7 @@ use crate::resource::errors::describe;
 pub(super) use crate::resource::sql::{Splice, Sql};
 
 impl Splice for Name {}
+impl Splice for pactum_guards::last_branch::Insert {}
 
 /// A role's name. It is quoted when written into SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,14 +77,6 @@ pub(super) use synchronous;
 
 /// The same as a constant.
 pub(super) const SYNCHRONOUS: &str = synchronous!();
-
-/// A column that names the running server and the database.
-macro_rules! place {
-    () => {
-        "concat(current_database(), ' of the server that started at ', extract(epoch FROM pg_postmaster_start_time()))"
-    };
-}
-pub(super) use place;
 
 /// Whether the lock `held` keeps `waits` waiting, if both are for the same object (PostgreSQL manual, section *Explicit
 /// Locking*, table *Conflicting Lock Modes*). An `SIReadLock` blocks nothing.

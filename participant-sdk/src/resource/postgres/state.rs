@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use pactum_core::id::ResourceName;
+use pactum_guards::last_branch::LastBranches;
 use sqlx::PgPool;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::connections::{Connections, Control, Task};
 use super::control::Ending;
@@ -51,7 +53,9 @@ pub(super) struct Inner {
     pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
     /// The usual settings of the pool's connections.
-    pub(super) usual: settings::Usual,
+    pub(super) usual: Arc<settings::Usual>,
+    /// How many more of the connections that run statements may wait for a decision.
+    last_sessions: OnceLock<Arc<Semaphore>>,
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,
     pub(super) throwaway: Throwaway,
@@ -97,7 +101,8 @@ impl Inner {
             begun: Arc::default(),
             ages: Arc::default(),
             cancelling: Arc::default(),
-            usual: settings::Usual::default(),
+            usual: Arc::default(),
+            last_sessions: OnceLock::new(),
             passed: OnceLock::new(),
             throwaway: Throwaway::default(),
             settings: Mutex::default(),
@@ -132,6 +137,23 @@ impl Inner {
         self.working.get_or_init(|| {
             Connections::like(&self.own, self.statement_connections_max(), Task::Working.into())
         })
+    }
+
+    /// Where its branches can wait to commit with their decision (`last.rs`), if the log is in this database. A witness row
+    /// needs another role than the record, so those branches are prepared.
+    pub(super) fn last_branches(&self) -> Option<LastBranches> {
+        let branches = {
+            let settings = self.settings();
+            settings.enlister.as_ref().filter(|_| !settings.witness)?.last_branches()?
+        };
+        branches.is_log_at(&self.ending().connections.purpose().place()).then_some(branches)
+    }
+
+    /// Allows a connection that runs statements to wait for a decision. Some never do, since the other branches may wait for
+    /// a transaction that needs one.
+    pub(super) fn last_session(&self) -> Option<OwnedSemaphorePermit> {
+        let room = || Arc::new(Semaphore::new(self.statement_connections_max() as usize * 3 / 4));
+        Arc::clone(self.last_sessions.get_or_init(room)).try_acquire_owned().ok()
     }
 
     /// Whether statements run as another role than the one that ends branches.

@@ -31,7 +31,11 @@ macro_rules! own_statements {
             PREPARE pactum_promise AS SELECT pg_current_xact_id()::text, set_config('statement_timeout', '0', true), \
                    set_config('client_min_messages', 'warning', true), ",
             synchronous!(),
-            "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
+            "; PREPARE pactum_last AS SELECT CASE WHEN ",
+            pactum_guards::may_insert_record!(),
+            " THEN ",
+            pactum_guards::place!(),
+            " END; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
             session_settings!()
         )
     };

@@ -1,0 +1,155 @@
+//! Where a *last branch* waits for its commit record, in a process with an embedded coordinator.
+//!
+//! ```text
+//!  log ── open, at each heartbeat ──▶┌──────────────┐◀── reserve, offer: at the vote ── resource
+//!      ── take, at the proposal ────▶│ LastBranches │◀── take: at an abort ──────────── resource
+//!                                    └──────────────┘
+//! ```
+//! A branch is taken once, so it either gets the record or is rolled back.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use pactum_core::id::{BranchId, Incarnation, TransactionId};
+
+/// A column that names the running server and the database. A copy of a server has the same system identifier, but not the
+/// same time of its start.
+#[macro_export]
+macro_rules! place {
+    () => {
+        "concat(current_database(), ' of the server that started at ', extract(epoch FROM pg_postmaster_start_time()))"
+    };
+}
+
+/// A condition: whether the running transaction could insert a commit record. The insert must see a fence that was set
+/// after the transaction began, and locks that row and the floor's. It names no table, so it takes no lock.
+#[macro_export]
+macro_rules! may_insert_record {
+    () => {
+        "(current_setting('transaction_isolation') = 'read committed' \
+         AND NOT current_setting('transaction_read_only')::bool \
+         AND CASE WHEN has_schema_privilege(to_regnamespace('pactum'), 'USAGE') \
+             THEN has_table_privilege(to_regclass('pactum.decisions'), 'INSERT') \
+              AND has_table_privilege(to_regclass('pactum.incarnations'), 'SELECT') \
+              AND has_table_privilege(to_regclass('pactum.incarnations'), 'UPDATE') \
+              AND has_table_privilege(to_regclass('pactum.log_state'), 'SELECT') \
+              AND has_table_privilege(to_regclass('pactum.log_state'), 'UPDATE') END)"
+    };
+}
+
+/// The statement that inserts a commit record, or fails. Only the log makes it.
+#[derive(Debug)]
+pub struct Insert(pub String);
+
+impl fmt::Display for Insert {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// An open local transaction in the log's database. It is rolled back when dropped.
+pub trait LastBranch: Send {
+    /// Inserts the record and commits, in one message. So a process that stands still holds no lock of the log. `Ok` means
+    /// durable, also on synchronous standbys.
+    fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>>;
+
+    /// Ends it without effect.
+    fn roll_back(self: Box<Self>) -> BoxFuture<'static, ()>;
+}
+
+/// The last branches of one process. Clones share them.
+#[derive(Clone, Default)]
+pub struct LastBranches(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// Whose transactions may have a last branch, and the [`place`] of the log.
+    log: Option<(Incarnation, String)>,
+    /// `None` while it is reserved.
+    offers: HashMap<TransactionId, Option<Offer>>,
+}
+
+struct Offer {
+    id: BranchId,
+    branch: Box<dyn LastBranch>,
+    until: Instant,
+}
+
+/// The right to be the last branch of one transaction. It is free again if this is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    all: LastBranches,
+    id: TransactionId,
+}
+
+impl LastBranches {
+    /// Says whose transactions may have a last branch from now on, and where. Drops the branches whose time is up.
+    pub fn open(&self, log: Option<(Incarnation, String)>) {
+        let (mut state, now) = (self.lock(), Instant::now());
+        state.log = log;
+        let is_late = |offer: &Option<Offer>| offer.as_ref().is_some_and(|offer| offer.until < now);
+        let _late: Vec<_> = state.offers.extract_if(|_, offer| is_late(offer)).collect();
+        drop(state);
+    }
+
+    /// The coordinator has stopped. Drops all branches.
+    pub fn close(&self) {
+        let _all = std::mem::take(&mut *self.lock());
+    }
+
+    /// Whether the log is in this [`place`].
+    pub fn is_log_at(&self, place: &str) -> bool {
+        self.lock().log.as_ref().is_some_and(|(_, log)| log == place)
+    }
+
+    /// `None` if the log is elsewhere, another coordinator owns the transaction, or it has a last branch already.
+    pub fn reserve(&self, id: TransactionId, place: &str) -> Option<Reservation> {
+        let mut state = self.lock();
+        let fits = state.log.as_ref().is_some_and(|(owner, log)| *owner == id.incarnation && log == place);
+        (fits && !state.offers.contains_key(&id)).then(|| {
+            state.offers.insert(id, None);
+            Reservation { all: self.clone(), id }
+        })
+    }
+
+    /// Takes the branch, if it still waits.
+    pub fn take(&self, id: TransactionId, branch: BranchId) -> Option<Box<dyn LastBranch>> {
+        let mut state = self.lock();
+        state.offers.get(&id)?.as_ref().filter(|offer| offer.id == branch)?;
+        Some(state.offers.remove(&id)??.branch)
+    }
+
+    /// No panic is possible while the lock is held.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reservation {
+    /// Lets the branch wait for its record.
+    pub fn offer(self, id: BranchId, branch: Box<dyn LastBranch>, until: Instant) {
+        let mut state = self.all.lock();
+        // Without the entry the coordinator has stopped.
+        if let Some(entry) = state.offers.get_mut(&self.id) {
+            *entry = Some(Offer { id, branch, until });
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let mut state = self.all.lock();
+        if matches!(state.offers.get(&self.id), Some(None)) {
+            state.offers.remove(&self.id);
+        }
+    }
+}
+
+impl fmt::Debug for LastBranches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LastBranches").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,101 @@
+//! A commit record that a branch in the log's database inserts in its own transaction.
+//!
+//! The statement keeps the rules of `writer.rs`: it reads the fence and then the floor `FOR SHARE`, and the ledger knows of
+//! it. But the branch must not commit without its record, so whatever keeps the row out is an error: a missing fence or a
+//! passed floor gives a NULL, and an existing record a duplicate key.
+
+use std::fmt::{self, Write as _};
+use std::sync::atomic::Ordering;
+
+use pactum_core::id::TransactionId;
+use pactum_core::outcome::ProposalResult;
+use pactum_guards::last_branch::{Insert, LastBranch, LastBranches};
+
+use super::session::Server;
+use super::writer::written;
+use crate::Proposal;
+use crate::codec::DecisionColumns;
+
+/// See [`DecisionLog::write_in_branch`](crate::DecisionLog::write_in_branch).
+pub(super) async fn write(server: &Server, branches: &LastBranches, proposal: &Proposal) -> ProposalResult {
+    let id = proposal.record.id;
+    let branch = proposal.record.last_branch().and_then(|last| branches.take(id, last.branch.id));
+    let (Some(branch), Ok(columns)) = (branch, DecisionColumns::of(proposal)) else {
+        return ProposalResult::Unknown;
+    };
+    if server.is_short.load(Ordering::Relaxed) {
+        return ProposalResult::Unknown;
+    }
+    // A new era has ended the incarnation, although the branch's server may not know that.
+    let era = server.ledger.era_of(id.incarnation);
+    let Some(ticket) = era.and_then(|era| server.ledger.begin(era, vec![id.gid])) else {
+        return ProposalResult::Fenced;
+    };
+    let results = [commit(server, id, branch, insert(id, &columns)).await];
+    let is_current = server.ledger.end(ticket, written(&[(proposal, columns)], &results));
+    let [result] = results;
+    if is_current { result } else { ProposalResult::Unknown }
+}
+
+async fn commit(
+    server: &Server,
+    id: TransactionId,
+    branch: Box<dyn LastBranch>,
+    insert: Insert,
+) -> ProposalResult {
+    let mut committing = branch.commit(insert);
+    let error = match tokio::time::timeout(server.limit, &mut committing).await {
+        Ok(Ok(())) => return ProposalResult::Won,
+        Ok(Err(error)) => error,
+        Err(_elapsed) => {
+            // It may wait for a standby, and still has its session to return.
+            tokio::spawn(committing);
+            sqlx::Error::Io(std::io::ErrorKind::TimedOut.into())
+        }
+    };
+    // The message names the column in every language.
+    match error.as_database_error().filter(|error| error.code().as_deref() == Some(NOT_NULL)) {
+        Some(null) if null.message().contains("incarnation") => ProposalResult::Fenced,
+        Some(null) if null.message().contains("gid") && null.message().contains("decisions") => {
+            ProposalResult::Forgotten
+        }
+        Some(_) | None => {
+            tracing::warn!(gid = %id.gid, %error, "a branch may not have committed with its decision; asking the log");
+            ProposalResult::Unknown
+        }
+    }
+}
+
+const NOT_NULL: &str = "23502";
+
+/// `now()` would be the begin of the branch.
+fn insert(id: TransactionId, columns: &DecisionColumns) -> Insert {
+    let (gid, owner) = (id.gid.as_uuid(), id.incarnation.as_uuid());
+    let DecisionColumns { number, format, .. } = columns;
+    let (branches, details) = (Json(columns.branches.as_deref().unwrap_or_default()), Json(&columns.details));
+    Insert(format!(
+        "INSERT INTO pactum.decisions (incarnation, gid, number, decision, branches, details, format, decided_at) VALUES (\
+         (SELECT id FROM pactum.incarnations WHERE id = '{owner}' AND ended_at IS NULL FOR SHARE), \
+         (SELECT '{gid}'::uuid FROM pactum.log_state WHERE floor < '{gid}' FOR SHARE), \
+         {number}, 'commit', {branches}, {details}, {format}, pg_catalog.statement_timestamp())"
+    ))
+}
+
+/// JSON as a literal that means the same with all settings and encodings of a service's session. So it has only ASCII.
+struct Json<'a>(&'a str);
+
+impl fmt::Display for Json<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("E'")?;
+        for unit in self.0.encode_utf16() {
+            match u8::try_from(unit) {
+                Ok(b'\'') => f.write_str("''")?,
+                Ok(b'\\') => f.write_str(r"\\")?,
+                Ok(plain @ b' '..=b'~') => f.write_char(plain.into())?,
+                // JSON has these only inside of strings.
+                _ => write!(f, r"\\u{unit:04x}")?,
+            }
+        }
+        f.write_str("'")
+    }
+}

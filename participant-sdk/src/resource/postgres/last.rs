@@ -1,0 +1,127 @@
+//! The *last branch*: one in the log's database that is not prepared, and commits together with the decision.
+//!
+//! ```text
+//! vote:      SET CONSTRAINTS ALL IMMEDIATE; <time limits>      -- all that can refuse the work, or wait for its locks
+//! decision:  INSERT <the commit record>; COMMIT AND CHAIN      -- fails outside of a transaction, and so undoes the insert
+//! ```
+//! The log makes the insert, and judges the result. A branch that does not fit is prepared.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use pactum_core::vote::{AbortReason, Evidence};
+use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
+
+use super::begin::{GRACE, LocalTransaction};
+use super::evidence;
+use super::probe::{Probe, ask_settings_left, read_settings};
+use super::settings::{Usual, milliseconds};
+use super::sql::{Sql, abort_reason, is_lost, run};
+use super::state::{Inner, Open};
+use super::warnings::unwarned;
+use crate::resource::database::Local as _;
+use crate::resource::hooks::{BranchContext, Prepared};
+use crate::resource::limits::bounded;
+
+/// What follows the work in the message of the vote. From here on the service's time limits do not apply, as to a prepared
+/// branch. The record waits only for the log's own short locks.
+pub(super) fn hold(sql: Sql, branch: &BranchContext) -> Sql {
+    let idle = milliseconds(until(branch).saturating_duration_since(Instant::now()));
+    sql.text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL lock_timeout = 5000; ")
+        .text("SET LOCAL idle_in_transaction_session_timeout = ")
+        .splice(&idle)
+}
+
+/// The beginning of the message that commits. It leaves an empty transaction open.
+pub(super) fn commit(insert: &Insert) -> Sql {
+    Sql::default().splice(insert).text("; COMMIT AND CHAIN")
+}
+
+/// No commit is proposed after the deadline.
+fn until(branch: &BranchContext) -> Instant {
+    branch.deadline + GRACE
+}
+
+/// Lets the work wait for its record, and returns its vote.
+pub(super) fn offer(
+    reservation: Reservation,
+    branch: &BranchContext,
+    evidence: Evidence,
+    work: impl LastBranch + 'static,
+) -> Prepared {
+    reservation.offer(branch.name.branch, Box::new(work), until(branch));
+    Prepared::Yes(evidence)
+}
+
+/// Rolls the branch back if it still waits. If it has got its record, that cannot be inserted any more, since the decision
+/// is abort.
+pub(super) async fn withdraw(inner: &Inner, branch: &BranchContext) {
+    let branches = inner.settings().enlister.as_ref().and_then(crate::participant::Enlister::last_branches);
+    if let Some(work) = branches.and_then(|branches| branches.take(branch.name.id, branch.name.branch)) {
+        work.roll_back().await;
+    }
+}
+
+/// Makes finished work on a connection of the pool the last branch, if it fits. Returns its evidence then.
+pub(super) fn reserve(
+    inner: &Inner,
+    branch: &BranchContext,
+    probe: &Probe,
+) -> Option<(Reservation, Evidence)> {
+    let (place, (system, timeline)) = (probe.may_be_last_in.as_ref()?, probe.server.as_ref()?);
+    let evidence = evidence::of_last_branch(probe.xid?, system, timeline);
+    Some((inner.last_branches()?.reserve(branch.name.id, place)?, evidence))
+}
+
+/// The vote of such work.
+pub(super) async fn vote(
+    inner: &Inner,
+    branch: &BranchContext,
+    open: Open,
+    (reservation, evidence): (Reservation, Evidence),
+) -> Result<Prepared, AbortReason> {
+    let Open { mut local, checked: probe } = open;
+    let sql = hold(local.unguarded(), branch);
+    if let Err(error) = inner.ending().hear_out(probe.pid, run(local.session(), sql)).await {
+        give_up(local, &error).await;
+        return Err(abort_reason("the branch cannot be prepared", &error));
+    }
+    Ok(offer(reservation, branch, evidence, OnPool { local, probe, usual: Arc::clone(&inner.usual) }))
+}
+
+async fn give_up(local: LocalTransaction, error: &sqlx::Error) {
+    if is_lost(error) { local.close() } else { local.roll_back().await }
+}
+
+/// A last branch on a connection of the service's pool.
+struct OnPool {
+    local: LocalTransaction,
+    probe: Probe,
+    usual: Arc<Usual>,
+}
+
+impl LastBranch for OnPool {
+    fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
+        let Self { mut local, probe, usual } = *self;
+        Box::pin(async move {
+            let answer = bounded(unwarned(local.session(), ask_settings_left(commit(&insert), &probe))).await;
+            match answer.and_then(|answer| read_settings(&probe, &answer)) {
+                Ok(settings) => {
+                    local.let_go(&usual, settings);
+                    Ok(())
+                }
+                Err(error) => {
+                    // It may have committed, with its settings.
+                    local.spoil_session();
+                    give_up(local, &error).await;
+                    Err(error)
+                }
+            }
+        })
+    }
+
+    fn roll_back(self: Box<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(self.local.roll_back())
+    }
+}
