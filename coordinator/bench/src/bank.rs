@@ -8,7 +8,7 @@ use pactum_sandbox::Parent;
 use pactum_sandbox::PostgresServer;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{Connection as _, PgPool};
+use sqlx::{Connection as _, PgConnection, PgPool};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::participant::{NOT_STARTED, participate};
@@ -23,7 +23,7 @@ pub(super) const ACCOUNTS: u32 = 100_000;
 /// The first balance of each account: more than a run can move.
 const BALANCE: i64 = 1_000_000_000;
 
-/// The largest size of a database's pool. More connections do not make PostgreSQL faster.
+/// The most connections that work at a database. More connections do not make PostgreSQL faster.
 pub(super) const CONNECTIONS_MAX: u32 = 64;
 
 /// Connections beyond one pool: Pactum's for statements and for ending branches, ours for counting, and those of the run
@@ -120,6 +120,12 @@ pub(super) async fn audit(banks: &[Bank; 2]) -> Result<(), Failure> {
     Err(Failure::failed(format!("the banks' total changed from {then} to {all}: transfers were not atomic")))
 }
 
+/// The size of a pool for this many transfers in flight. sqlx pings a connection when it is returned. With spare
+/// connections the next transfer does not wait for that.
+pub(super) fn pool_size(in_flight: u32) -> u32 {
+    (in_flight + in_flight / 4).min(CONNECTIONS_MAX) + 2
+}
+
 /// A pool for transfers. It does not test connections before use, and opens all of them now, so that no measurement
 /// includes this.
 pub(super) async fn pool(url: &str, connections: u32) -> Result<PgPool, Failure> {
@@ -159,6 +165,12 @@ impl Change {
         [self.account.to_be_bytes(), self.amount.to_be_bytes()].concat()
     }
 
+    /// Makes the change on an sqlx connection.
+    pub(super) async fn apply(self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+        let done = sqlx::query(UPDATE).bind(self.amount).bind(self.account).execute(connection).await?;
+        if done.rows_affected() == 1 { Ok(()) } else { Err(sqlx::Error::RowNotFound) }
+    }
+
     fn read(payload: &[u8]) -> Option<Self> {
         let (account, amount) = payload.split_first_chunk::<8>()?;
         let amount = amount.try_into().ok()?;
@@ -166,25 +178,41 @@ impl Change {
     }
 }
 
-/// Draws transfers for one worker. Each worker has its own accounts in every bank, so that no transfer waits for
+/// Draws transfers for one worker. Unless rows are hot, each worker has its own accounts in every bank, so that no transfer waits for
 /// another's locks. The protocols are compared, and no database could detect a deadlock across both.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfers {
     place: u32,
     of: u32,
+    /// The accounts that all workers share.
+    hot: Option<u32>,
 }
 
 impl Transfers {
     /// For the worker with this index, of this many workers.
     pub(super) fn new(place: usize, of: usize) -> Self {
         let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Self { place: small(place), of: small(of).clamp(1, ACCOUNTS) }
+        Self { place: small(place), of: small(of).clamp(1, ACCOUNTS), hot: None }
+    }
+
+    /// With a number, all workers use the first so many accounts of each bank.
+    pub(super) fn hot(self, accounts: Option<u32>) -> Self {
+        Self { hot: accounts, ..self }
+    }
+
+    /// Draws a transfer as changes with the index of their bank. On hot rows it begins at a random bank.
+    pub(super) fn draw_in_order(self) -> [(usize, Change); 2] {
+        let [one, other] = self.draw();
+        if self.hot.is_some() && rand::random() { [(1, other), (0, one)] } else { [(0, one), (1, other)] }
     }
 
     /// Draws a random amount, to move from a random account of one bank to one of the other bank.
     pub(super) fn draw(self) -> [Change; 2] {
         let amount = i64::from(rand::random_range(1..=100_u32)) * if rand::random() { 1 } else { -1 };
         let account = || {
+            if let Some(accounts) = self.hot {
+                return i64::from(rand::random_range(1..=accounts));
+            }
             let own = rand::random_range(0..ACCOUNTS / self.of);
             i64::from(own * self.of + self.place % self.of) + 1
         };
@@ -204,6 +232,18 @@ mod tests {
         assert_eq!(Change::read(&change.payload()), Some(change));
         assert_eq!(Change::read(&change.payload()[..15]), None);
         assert_eq!(Change::read(&[change.payload(), vec![0]].concat()), None);
+    }
+
+    #[test]
+    fn only_transfers_on_hot_rows_share_accounts_and_begin_at_either_bank() {
+        let first = |transfers: Transfers| -> BTreeSet<(usize, i64)> {
+            (0..1_000)
+                .map(|_| transfers.draw_in_order()[0])
+                .map(|(bank, change)| (bank, change.account))
+                .collect()
+        };
+        assert_eq!(first(Transfers::new(5, 8).hot(Some(2))), [(0, 1), (0, 2), (1, 1), (1, 2)].into());
+        assert!(first(Transfers::new(5, 8)).iter().all(|(bank, _)| *bank == 0));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Exit, Failure};
 
 use super::wire::{CoordinatorOrders, Orders, Report};
-use super::{bank, flood, keeper, load, opener, participant, phased};
+use super::{bank, delay, flood, keeper, load, opener, participant, phased};
 
 /// A child that has not stopped by then ends at once, even if its parent is gone.
 const STOP_WITHIN: Duration = Duration::from_secs(30);
@@ -24,6 +24,7 @@ pub(super) async fn run() -> Result<Exit, Failure> {
         Orders::Idle(orders) => participant::idle(orders, &mut parent).await,
         Orders::Bank(orders) => bank::run(orders, &mut parent).await,
         Orders::Keeper(orders) => keeper::run(orders, &mut parent).await,
+        Orders::Delay(orders) => delay::run(orders, &mut parent).await,
         Orders::Load => load::run(&mut parent).await,
         Orders::Phased(orders) => phased::run(orders, &mut parent).await,
         Orders::Opener(orders) => opener::run(orders, &mut parent).await,

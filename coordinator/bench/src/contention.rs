@@ -16,7 +16,7 @@ use sqlx::error::DatabaseError;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout_at};
 
-use super::bank::{Bank, CONNECTIONS_MAX, UPDATE, audit, pool};
+use super::bank::{Bank, CONNECTIONS_MAX, Change, Transfers, UPDATE, audit, pool};
 use super::latencies::Latencies;
 use super::options::{Contention, LogKind};
 use super::participant::NOT_STARTED;
@@ -97,7 +97,8 @@ async fn measure(
         pactum.attach(resource.clone()).await.context(NOT_STARTED)?;
         resources.push(resource);
     }
-    let client = Arc::new(Client { pactum: pactum.clone(), resources, accounts: options.accounts, hidden });
+    let transfers = Transfers::new(0, 1).hot(Some(options.accounts));
+    let client = Arc::new(Client { pactum: pactum.clone(), resources, transfers, hidden });
     let began = Instant::now();
     let until = began + options.measure;
     let mut clients = JoinSet::new();
@@ -121,13 +122,10 @@ async fn measure(
 struct Client {
     pactum: Pactum,
     resources: Vec<PostgresResource>,
-    accounts: u32,
+    transfers: Transfers,
     /// Whether sessions hide their branches.
     hidden: bool,
 }
-
-/// One change of a transfer: the bank's place, the account, and the amount.
-type Change = (usize, i64, i64);
 
 /// How an attempt ended.
 enum Attempt {
@@ -142,7 +140,7 @@ impl Client {
     async fn work(self: Arc<Self>, until: Instant) -> (Row, Latencies) {
         let (mut row, mut latencies) = (Row::default(), Latencies::default());
         while Instant::now() < until {
-            let (changes, began) = (self.draw(), Instant::now());
+            let (changes, began) = (self.transfers.draw_in_order(), Instant::now());
             loop {
                 // What is under way at the end does not count. Its transaction is aborted.
                 let Ok(attempt) = timeout_at(until.into(), self.transfer(changes)).await else {
@@ -167,15 +165,7 @@ impl Client {
         (row, latencies)
     }
 
-    /// A transfer between two random accounts, which begins at a random bank.
-    fn draw(&self) -> [Change; 2] {
-        let account = || i64::from(rand::random_range(1..=self.accounts));
-        let first = usize::from(rand::random::<bool>());
-        let amount = rand::random_range(1..=100);
-        [(first, account(), -amount), (1 - first, account(), amount)]
-    }
-
-    async fn transfer(&self, changes: [Change; 2]) -> Attempt {
+    async fn transfer(&self, changes: [(usize, Change); 2]) -> Attempt {
         let transaction = match self.pactum.begin().await {
             Ok(transaction) => transaction,
             Err(error) => return Attempt::Failed(error.to_string()),
@@ -201,7 +191,11 @@ impl Client {
         }
     }
 
-    async fn change(&self, tx: &Context, (bank, account, amount): Change) -> Result<(), String> {
+    async fn change(
+        &self,
+        tx: &Context,
+        (bank, Change { account, amount }): (usize, Change),
+    ) -> Result<(), String> {
         let mut branch = self.resources[bank].begin(tx).await.map_err(|error| error.to_string())?;
         let describe = |error: sqlx::Error| match error.as_database_error().and_then(DatabaseError::code) {
             Some(code) => format!("{error} ({code})"),

@@ -110,6 +110,7 @@ async fn measure(part: Part, options: &Floors, output: &Output) -> Result<Judged
         Part::LogDelay => delay::log_delay(options, output).await,
         Part::Unforced => unforced::unforced(options, output).await,
         Part::Transfer => transfer::measure(options, output).await,
+        Part::HotRows => transfer::hot_rows(options, output).await,
         Part::Recover => faults::recover(options, output).await,
         Part::Blip => faults::blip(options, output).await,
         Part::Open => faults::open(output).await,
@@ -119,16 +120,22 @@ async fn measure(part: Part, options: &Floors, output: &Output) -> Result<Judged
 
 /// Checks that a report has no errors and no empty round. Otherwise its figures are meaningless.
 fn sound(report: &report::Report) -> Result<(), Failure> {
-    for row in report.runs.iter().chain(&report.beside) {
-        let what = format!("{} with {} in flight", row.kind, row.in_flight);
-        if row.errors > 0 {
-            return Err(unsound(format!("{what}: {} errors", row.errors), row.first_error.as_deref()));
-        }
-        if row.tx_per_second_range[0] <= 0.0 {
-            return Err(unsound(format!("{what}: nothing was done in a whole round"), None));
-        }
-    }
-    Ok(())
+    without_errors(report)?;
+    let empty = report.runs.iter().chain(&report.beside).find(|row| row.tx_per_second_range[0] <= 0.0);
+    let Some(row) = empty else { return Ok(()) };
+    Err(unsound(
+        format!("{} with {} in flight: nothing was done in a whole round", row.kind, row.in_flight),
+        None,
+    ))
+}
+
+/// Checks that a report has no errors.
+fn without_errors(report: &report::Report) -> Result<(), Failure> {
+    let Some(row) = report.runs.iter().chain(&report.beside).find(|row| row.errors > 0) else {
+        return Ok(());
+    };
+    let sentence = format!("{} with {} in flight: {} errors", row.kind, row.in_flight, row.errors);
+    Err(unsound(sentence, row.first_error.as_deref()))
 }
 
 /// The error for a measurement whose figures are meaningless.

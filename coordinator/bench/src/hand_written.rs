@@ -1,6 +1,7 @@
-//! What a service does that uses two-phase commit without a coordinator: the same statements with the same driver, both
-//! branches at once in each phase, and one connection for each branch. It writes its decisions one by one or in groups.
-//! Also the same two updates in a single database.
+//! What a service does that uses two-phase commit without a coordinator: the same statements with the same driver, and one
+//! connection for each branch, which it keeps through both phases. It changes both banks at once or one after the other,
+//! and prepares and commits both at once. It writes its decisions one by one or in groups. Also the same two updates in a
+//! single database.
 
 use pactum_terminal::Failure;
 use sqlx::pool::PoolConnection;
@@ -22,11 +23,15 @@ const DECIDE: &str = "INSERT INTO hand_written_decisions (gid) VALUES ($1)";
 const DECIDE_ALL: &str = "INSERT INTO hand_written_decisions (gid) SELECT * FROM unnest($1::uuid[])";
 /// The most decisions in a group.
 const GROUP_MAX: usize = 1024;
+/// The most connections for decisions in a bank's database, beside those for its accounts.
+const DECIDING_MAX: u32 = 16;
 
 /// The pools of a service that does two-phase commit by itself.
 pub(super) struct Pools {
     banks: [PgPool; 2],
     decisions: Decisions,
+    in_turn: bool,
+    accounts: Option<u32>,
 }
 
 /// How decisions are written.
@@ -87,10 +92,13 @@ impl Pools {
                 tokio::spawn(write_groups(pool(url, 1).await?, waiting));
                 Decisions::Grouped(writer)
             }
+            Some(url) if *url == work.banks[0] => {
+                Decisions::Each(pool(url, work.connections.min(DECIDING_MAX)).await?)
+            }
             Some(url) => Decisions::Each(pool(url, work.connections).await?),
             None => Decisions::None,
         };
-        Ok(Self { banks, decisions })
+        Ok(Self { banks, decisions, in_turn: work.in_turn, accounts: work.accounts })
     }
 
     /// The concurrent tasks of the service.
@@ -98,7 +106,8 @@ impl Pools {
         let worker = |place| HandWritten {
             banks: self.banks.clone(),
             decisions: self.decisions.clone(),
-            transfers: Transfers::new(place, in_flight),
+            in_turn: self.in_turn,
+            transfers: Transfers::new(place, in_flight).hot(self.accounts),
         };
         (0..in_flight).map(worker).collect()
     }
@@ -118,6 +127,7 @@ impl Pools {
 pub(super) struct HandWritten {
     banks: [PgPool; 2],
     decisions: Decisions,
+    in_turn: bool,
     transfers: Transfers,
 }
 
@@ -125,10 +135,16 @@ impl Worker for HandWritten {
     async fn once(&mut self) -> Result<u64, String> {
         let transaction = Uuid::now_v7();
         let [from, to] = self.transfers.draw();
-        let (one, other) = tokio::join!(
-            Branch::prepare(&self.banks[0], transaction, from),
-            Branch::prepare(&self.banks[1], transaction, to),
-        );
+        let first = Branch::change(&self.banks[0], transaction, from);
+        let second = Branch::change(&self.banks[1], transaction, to);
+        let (one, other) = if self.in_turn {
+            // All transfers lock in the same order, so there is no deadlock.
+            let one = first.await.map_err(|error| error.to_string())?;
+            let other = second.await.map_err(|error| error.to_string())?;
+            tokio::join!(one.prepare(), other.prepare())
+        } else {
+            tokio::join!(async { first.await?.prepare().await }, async { second.await?.prepare().await })
+        };
         let (one, other) = match (one, other) {
             (Ok(one), Ok(other)) => (one, other),
             (Ok(prepared), Err(error)) | (Err(error), Ok(prepared)) => {
@@ -145,38 +161,36 @@ impl Worker for HandWritten {
     }
 }
 
-/// A prepared branch, and the connection that it was prepared on.
+/// A branch and its connection.
 struct Branch {
     connection: PoolConnection<Postgres>,
     name: Uuid,
+    is_prepared: bool,
+}
+
+impl Drop for Branch {
+    fn drop(&mut self) {
+        if !self.is_prepared {
+            // A transaction may still be open on it, so it must not be used again.
+            self.connection.close_on_drop();
+        }
+    }
 }
 
 impl Branch {
-    async fn prepare(bank: &PgPool, name: Uuid, change: Change) -> Result<Self, sqlx::Error> {
-        let mut connection = bank.acquire().await?;
-        sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
-        match Self::change(&mut connection, name, change).await {
-            Ok(()) => Ok(Self { connection, name }),
-            Err(error) => {
-                // A transaction may still be open on it, so it must not be used again.
-                connection.close_on_drop();
-                Err(error)
-            }
-        }
+    async fn change(bank: &PgPool, name: Uuid, change: Change) -> Result<Self, sqlx::Error> {
+        let mut branch = Self { connection: bank.acquire().await?, name, is_prepared: false };
+        sqlx::raw_sql("BEGIN").execute(&mut *branch.connection).await?;
+        change.apply(&mut branch.connection).await?;
+        Ok(branch)
     }
 
-    async fn change(
-        connection: &mut PoolConnection<Postgres>,
-        name: Uuid,
-        change: Change,
-    ) -> Result<(), sqlx::Error> {
-        let update = sqlx::query(UPDATE).bind(change.amount).bind(change.account);
-        if update.execute(&mut **connection).await?.rows_affected() != 1 {
-            return Err(sqlx::Error::RowNotFound);
-        }
+    async fn prepare(mut self) -> Result<Self, sqlx::Error> {
         // The statement takes no parameters. A UUID has no characters that need escaping.
-        let prepare = format!("PREPARE TRANSACTION '{name}'");
-        sqlx::raw_sql(AssertSqlSafe(prepare)).execute(&mut **connection).await.map(drop)
+        let prepare = format!("PREPARE TRANSACTION '{}'", self.name);
+        sqlx::raw_sql(AssertSqlSafe(prepare)).execute(&mut *self.connection).await?;
+        self.is_prepared = true;
+        Ok(self)
     }
 
     async fn end(mut self, verb: &'static str) -> Result<(), sqlx::Error> {

@@ -6,10 +6,11 @@
 //! * One file for each measurement: `commit`, `transfer`, `contention`, `recover`, `blip`, `open`, `overload`,
 //!   `neighbour`, and `floors`, which runs and judges most of them. `options` has the arguments.
 //! * `run`: a coordinator, its participants and a load, and what they cost. `process`: the child processes; `wire`: the
-//!   messages to and from them. `place`: the decision log. `relay` counts messages and bytes.
+//!   messages to and from them. `place`: the decision log. `relay` counts messages and bytes, and `delay`
+//!   delays them.
 //! * In the children `load`, `phased`, `flood` and `opener` generate load; `participant`, `bank` and `keeper` are
 //!   participants.
-//! * `report`, `sample`, `chart`: the figures.
+//! * `report`, `sample`, `conflicts`, `chart`: the figures.
 
 #![allow(clippy::cast_precision_loss, reason = "all that is counted here is far below 2^52")]
 
@@ -18,7 +19,9 @@ mod blip;
 mod chart;
 mod child;
 mod commit;
+mod conflicts;
 mod contention;
+mod delay;
 mod flood;
 mod floors;
 mod hand_written;

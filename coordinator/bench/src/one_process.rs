@@ -1,10 +1,13 @@
 //! Transfers by a service that has both databases and an embedded coordinator.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use pactum::resource::{PostgresResource, Statement};
-use pactum::{BoxError, Context, Pactum};
+use pactum::{BoxError, Certainty, Context, Pactum};
 use pactum_terminal::{Context as _, Failure};
 
 use super::bank::{Change, Transfers, UPDATE, pool};
+use super::conflicts::Conflicts;
 use super::participant::NOT_STARTED;
 use super::wire::{OneProcessWork, Way};
 use super::worker::Worker;
@@ -14,6 +17,7 @@ pub(super) struct Service {
     pactum: Pactum,
     banks: [PostgresResource; 2],
     way: Way,
+    accounts: Option<u32>,
 }
 
 impl Service {
@@ -24,12 +28,10 @@ impl Service {
         for (name, url) in ["bank-1", "bank-2"].into_iter().zip(&work.banks) {
             // Statements have connections of their own.
             let connections = if work.way == Way::Statements { 1 } else { work.connections };
-            let bank = PostgresResource::new(name, pool(url, connections).await?).context(NOT_STARTED)?;
-            pactum.attach(bank.clone()).await.context(NOT_STARTED)?;
-            banks.push(bank);
+            banks.push(pactum.postgres(name, pool(url, connections).await?).await.context(NOT_STARTED)?);
         }
         let Ok(banks) = banks.try_into() else { return Err(Failure::failed("there must be two banks")) };
-        Ok(Self { pactum, banks, way: work.way })
+        Ok(Self { pactum, banks, way: work.way, accounts: work.accounts })
     }
 
     /// The concurrent tasks of the service.
@@ -38,7 +40,8 @@ impl Service {
             pactum: self.pactum.clone(),
             banks: self.banks.clone(),
             way: self.way,
-            transfers: Transfers::new(place, in_flight),
+            transfers: Transfers::new(place, in_flight).hot(self.accounts),
+            conflicts: self.accounts.map(|_| Conflicts::default()),
         };
         (0..in_flight).map(worker).collect()
     }
@@ -55,38 +58,56 @@ pub(super) struct Transferring {
     banks: [PostgresResource; 2],
     way: Way,
     transfers: Transfers,
+    /// Only on hot rows. Elsewhere a transfer that fails is an error.
+    conflicts: Option<Conflicts>,
 }
 
 /// Makes a change on an sqlx connection.
 async fn change(bank: &PostgresResource, tx: &Context, change: Change) -> Result<(), BoxError> {
     let mut branch = bank.begin(tx).await?;
-    let update = sqlx::query(UPDATE).bind(change.amount).bind(change.account);
-    let rows = update.execute(&mut *branch).await?.rows_affected();
-    if rows == 1 { Ok(()) } else { Err("the account does not exist".into()) }
+    Ok(change.apply(&mut branch).await?)
 }
 
 impl Worker for Transferring {
     async fn once(&mut self) -> Result<u64, String> {
-        let Self { pactum, banks: [one, other], way, transfers } = self;
-        let [from, to] = transfers.draw();
-        let done = match way {
-            Way::Statements => {
-                let moving = async |tx: Context| {
+        let [(one, from), (other, to)] = self.transfers.draw_in_order();
+        let (one, other, way) = (&self.banks[one], &self.banks[other], self.way);
+        let runs = AtomicU64::new(0);
+        let moving = async |tx: Context| {
+            runs.fetch_add(1, Ordering::Relaxed);
+            match way {
+                Way::Statements => {
                     one.at_commit(&tx, from.statement()).await?;
                     other.at_commit(&tx, to.statement()).await?;
-                    Ok(())
-                };
-                pactum.transaction(moving).await
-            }
-            Way::Sqlx => {
-                let moving = async |tx: Context| {
+                }
+                Way::Sqlx => {
                     tokio::try_join!(change(one, &tx, from), change(other, &tx, to))?;
-                    Ok(())
-                };
-                pactum.transaction(moving).await
+                }
+                Way::SqlxInTurn => {
+                    let mut first = one.begin(&tx).await?;
+                    from.apply(&mut first).await?;
+                    let mut second = other.begin(&tx).await?;
+                    to.apply(&mut second).await?;
+                }
             }
+            Ok(())
         };
+        let done = self.pactum.transaction(moving).await;
+        if let Some(conflicts) = &mut self.conflicts {
+            conflicts.repeated_runs += runs.into_inner().saturating_sub(1);
+            if let Err(error) = &done
+                && error.certainty() == Certainty::DidNotHappen
+            {
+                conflicts.failed += 1;
+                conflicts.first_failure.get_or_insert_with(|| error.to_string());
+                return Ok(0);
+            }
+        }
         done.map(|()| 1).map_err(|error| error.to_string())
+    }
+
+    fn conflicts(&self) -> Conflicts {
+        self.conflicts.clone().unwrap_or_default()
     }
 }
 

@@ -11,6 +11,7 @@ use pactum_terminal::duration;
 
 pub(crate) use self::faults::{Absence, Blip, Open, Overload, Records, Recover, Repeated};
 pub(crate) use self::floors::{Floors, Part};
+use crate::transfer::Kind;
 
 /// Measure this machine: Pactum against the log's own group commit, and against hand-written two-phase commit
 #[derive(Clone, Debug, Subcommand)]
@@ -72,6 +73,21 @@ pub struct Transfer {
     /// Number of transfers in flight; several, with commas
     #[arg(long, value_delimiter = ',', default_value = "64", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub(crate) in_flight: Vec<u32>,
+    /// Measure only these rows; several, with commas
+    #[arg(long, value_delimiter = ',', value_name = "KIND")]
+    pub(crate) only: Vec<Kind>,
+    /// Hot rows: all transfers share this many accounts in each database, and begin at a random database
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) accounts: Option<u32>,
+    /// Add this time to each round trip to a database or the log, as in a network (at most 100ms)
+    #[arg(long, value_name = "TIME", value_parser = log_delay)]
+    pub(crate) database_delay: Option<Duration>,
+    /// Run the README's program once for this time, and show how its resident memory changes
+    #[arg(long, value_name = "TIME", value_parser = long_run, conflicts_with_all = ["rounds", "measure"])]
+    pub(crate) memory: Option<Duration>,
+    /// Leave out the runs that count round trips and messages
+    #[arg(long)]
+    pub(crate) no_counts: bool,
     #[command(flatten)]
     pub(crate) common: Common,
 }
@@ -112,6 +128,12 @@ fn log_delay(text: &str) -> Result<Duration, String> {
     let delay = duration(text)?;
     // PostgreSQL's own limit.
     if delay <= Duration::from_millis(100) { Ok(delay) } else { Err("the limit is 100ms".to_owned()) }
+}
+
+fn long_run(text: &str) -> Result<Duration, String> {
+    let time = duration(text)?;
+    let bounds = Duration::from_millis(100)..=Duration::from_hours(1);
+    if bounds.contains(&time) { Ok(time) } else { Err("must be between 100ms and 1h".to_owned()) }
 }
 
 fn measure(text: &str) -> Result<Duration, String> {

@@ -86,10 +86,7 @@ impl Place {
         match self {
             Self::Postgres(servers) => {
                 for url in servers.iter().map(PostgresServer::superuser_url) {
-                    if ask(&url, "SELECT to_regclass('pactum.decisions') IS NOT NULL").await? {
-                        execute(&url, "TRUNCATE pactum.decisions, pactum.stragglers, pactum.undecided")
-                            .await?;
-                    }
+                    forget(&url).await?;
                     execute(&url, "CHECKPOINT").await?;
                 }
                 Ok(())
@@ -145,6 +142,14 @@ impl Place {
         // If the server does not stop, its watchdog stops it.
         drop(tokio::task::spawn_blocking(move || drop(self)).await);
     }
+}
+
+/// Deletes the decisions of the log in this database, if there is one.
+pub(super) async fn forget(url: &str) -> Result<(), Failure> {
+    if ask(url, "SELECT to_regclass('pactum.decisions') IS NOT NULL").await? {
+        execute(url, "TRUNCATE pactum.decisions, pactum.stragglers, pactum.undecided").await?;
+    }
+    Ok(())
 }
 
 /// See [`Place::forces`].

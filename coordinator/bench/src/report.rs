@@ -1,15 +1,18 @@
-//! The report, as a table and as JSON.
+//! The figures of a report. Their names are those of its JSON.
+
+mod text;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pactum_terminal::table::{aligned, render, table};
-use pactum_terminal::{Exit, Failure, Output};
+use pactum_terminal::Exit;
 use serde::Serialize;
 
+use super::conflicts::Conflicts;
 use super::options::{LogKind, typed};
 use super::sample::{Sample, Spread};
 use super::usage;
+use super::wire::RoundTrip;
 
 /// The first fields of every report.
 #[derive(Clone, Debug, Serialize)]
@@ -48,6 +51,11 @@ impl Head {
 pub(super) struct Report {
     #[serde(flatten)]
     pub(super) head: Head,
+    /// The accounts of each bank, if they are hot rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) accounts: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) round_trip: Option<RoundTrip>,
     /// Transactions.
     pub(super) runs: Vec<Row>,
     /// Runs for comparison.
@@ -97,15 +105,36 @@ pub(super) struct Row {
     /// Seconds of processor time for 1 000 transactions, by process.
     pub(super) cpu_seconds_per_1000_tx: BTreeMap<String, f64>,
     pub(super) peak_memory_mib: BTreeMap<String, f64>,
+    /// Resident memory at equal steps of the measured time, by process.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) resident_mib: BTreeMap<String, Vec<f64>>,
+    #[serde(flatten)]
+    pub(super) compared: Option<Ratio>,
+    /// On hot rows: of all rounds together.
+    #[serde(flatten)]
+    pub(super) conflicts: Option<Conflicts>,
     pub(super) errors: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) first_error: Option<String>,
+}
+
+/// The rate of a row, relative to that of another kind in the same round.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Ratio {
+    #[serde(rename = "compared_with")]
+    kind: &'static str,
+    #[serde(rename = "ratio")]
+    median: f64,
+    #[serde(rename = "ratio_range")]
+    range: [f64; 2],
 }
 
 impl Report {
     pub(super) fn new(bench: &'static str, log: LogKind, delay: Option<Duration>, rounds: u32) -> Self {
         Self {
             head: Head::new(bench, log, delay, rounds),
+            accounts: None,
+            round_trip: None,
             runs: Vec::new(),
             beside: Vec::new(),
             ceiling_rows_per_second: None,
@@ -115,58 +144,6 @@ impl Report {
             ratio_one_process_to_safe: None,
             ratio_to_unsafe: None,
         }
-    }
-
-    /// Prints the report.
-    pub(super) fn show(&self, output: &Output) -> Result<(), Failure> {
-        if !output.for_people() {
-            return output.document(self);
-        }
-        let mut rows = table([
-            "WHAT",
-            "PARTICIPANTS",
-            "IN FLIGHT",
-            "PER SECOND",
-            "RANGE",
-            "P50 MS",
-            "P99 MS",
-            "P99.9 MS",
-            "LOG SYNCS",
-            "SQL TRIPS",
-            "MESSAGES",
-            "BYTES",
-            "ERRORS",
-        ]);
-        for row in self.runs.iter().chain(&self.beside) {
-            let [min, max] = row.tx_per_second_range;
-            rows.add_row([
-                row.kind.to_owned(),
-                if row.participants == 0 { "-".to_owned() } else { row.participants.to_string() },
-                row.in_flight.to_string(),
-                format!("{:.0}", row.tx_per_second),
-                format!("{min:.0}-{max:.0}"),
-                format!("{:.2}", row.p50_ms),
-                format!("{:.2}", row.p99_ms),
-                format!("{:.2}", row.p999_ms),
-                known(row.log_syncs_per_tx, 3),
-                known(row.sql_round_trips_per_tx, 2),
-                known(row.messages_per_tx, 2),
-                known(row.bytes_per_tx, 0),
-                row.errors.to_string(),
-            ]);
-        }
-        output.text(render(&rows))?;
-        let ratios = [
-            ("to the ceiling", self.ratio_to_ceiling),
-            ("to a log on one server", self.ratio_to_one_server),
-            ("to hand-written, safe", self.ratio_to_safe),
-            ("one process, to hand-written, safe", self.ratio_one_process_to_safe),
-            ("to hand-written, unsafe", self.ratio_to_unsafe),
-        ];
-        let ratios = ratios
-            .into_iter()
-            .filter_map(|(what, ratio)| Some(vec![what.to_owned(), format!("{:.2}", ratio?)]));
-        output.text(format_args!("\n{}\n{}", aligned(ratios), self.head.machine))
     }
 
     /// The exit code: a report with errors is a failure.
@@ -187,8 +164,8 @@ impl Row {
         let mut memory: BTreeMap<String, Vec<f64>> = BTreeMap::new();
         for sample in samples {
             let thousands = sample.measured.done as f64 / 1000.0;
-            for (role, seconds) in &sample.cpu {
-                cpu.entry(role.clone()).or_default().push(seconds / thousands.max(f64::MIN_POSITIVE));
+            for (role, seconds) in sample.cpu.iter().filter(|_| sample.measured.done > 0) {
+                cpu.entry(role.clone()).or_default().push(seconds / thousands);
             }
             for (role, bytes) in &sample.memory {
                 memory.entry(role.clone()).or_default().push(usage::mib(*bytes));
@@ -216,13 +193,29 @@ impl Row {
             log_syncs_per_tx: (!syncs.is_empty()).then(|| round(Spread::of(syncs).median)),
             cpu_seconds_per_1000_tx: medians(cpu),
             peak_memory_mib: medians(memory),
+            resident_mib: samples.last().map(|sample| sample.resident.clone()).unwrap_or_default(),
+            compared: None,
+            conflicts: None,
             errors: samples.iter().map(|sample| sample.measured.errors).sum(),
             first_error: samples.iter().find_map(|sample| sample.measured.first_error.clone()),
         }
     }
-}
 
-impl Row {
+    /// Adds the ratio to another kind, if that was measured.
+    pub(super) fn compared(mut self, kind: &'static str, ratio: Spread) -> Self {
+        let range = [round(ratio.min), round(ratio.max)];
+        self.compared = (!ratio.median.is_nan()).then(|| Ratio { kind, median: round(ratio.median), range });
+        self
+    }
+
+    /// Adds the conflicts of all these samples.
+    pub(super) fn with_conflicts(mut self, samples: &[Sample]) -> Self {
+        for sample in samples {
+            self.conflicts.get_or_insert_default().add(sample.measured.conflicts.clone());
+        }
+        self
+    }
+
     /// Adds the traffic of a run that was counted. Errors of that run count like all others.
     pub(super) fn counted(mut self, sample: Option<&Sample>) -> Self {
         let Some(sample) = sample else { return self };
@@ -238,10 +231,6 @@ impl Row {
         }
         self
     }
-}
-
-fn known(figure: Option<f64>, places: usize) -> String {
-    figure.map_or_else(|| "-".to_owned(), |figure| format!("{figure:.places$}"))
 }
 
 /// Rounds to four places, since the measurements are not more precise.

@@ -74,18 +74,30 @@ impl System {
 
 /// The processes whose cost is measured, with a name for their role.
 #[derive(Debug, Default)]
-pub(super) struct Watched(Vec<(&'static str, u32, bool)>);
+pub(super) struct Watched {
+    /// The role, the process id, and whether its children count.
+    all: Vec<(&'static str, u32, bool)>,
+    over_time: bool,
+}
+
+/// Into how many steps the measured time is divided for the resident memory.
+const STEPS: u32 = 20;
 
 impl Watched {
+    /// Whether the resident memory is read while the load runs.
+    pub(super) fn over_time(self, over_time: bool) -> Self {
+        Self { over_time, ..self }
+    }
+
     /// Adds a process.
     pub(super) fn process(mut self, role: &'static str, pid: u32) -> Self {
-        self.0.push((role, pid, false));
+        self.all.push((role, pid, false));
         self
     }
 
     /// Adds processes with their children.
     pub(super) fn family(mut self, role: &'static str, pids: impl IntoIterator<Item = u32>) -> Self {
-        self.0.extend(pids.into_iter().map(|pid| (role, pid, true)));
+        self.all.extend(pids.into_iter().map(|pid| (role, pid, true)));
         self
     }
 
@@ -100,7 +112,7 @@ impl Watched {
 
     fn cpu(&self) -> BTreeMap<String, f64> {
         let mut all = BTreeMap::new();
-        for (role, pid, family) in &self.0 {
+        for (role, pid, family) in &self.all {
             if let Some(seconds) = usage::cpu_seconds(*pid, *family) {
                 *all.entry((*role).to_owned()).or_insert(0.0) += seconds;
             }
@@ -108,9 +120,26 @@ impl Watched {
         all
     }
 
+    /// The resident memory of all but PostgreSQL, now and after each step of this time.
+    async fn resident(&self, time: Duration) -> BTreeMap<String, Vec<f64>> {
+        let mut all: BTreeMap<String, Vec<f64>> = BTreeMap::new();
+        let began = Instant::now();
+        for step in (0..=STEPS).filter(|_| self.over_time) {
+            tokio::time::sleep_until((began + time * step / STEPS).into()).await;
+            let mut now = BTreeMap::new();
+            for (role, pid, _) in self.all.iter().filter(|(_, _, family)| !family) {
+                *now.entry(*role).or_insert(0) += usage::resident_memory(*pid).unwrap_or(0);
+            }
+            for (role, bytes) in now {
+                all.entry(role.to_owned()).or_default().push((usage::mib(bytes) * 10.0).round() / 10.0);
+            }
+        }
+        all
+    }
+
     fn memory(&self) -> BTreeMap<String, u64> {
         let mut all = BTreeMap::new();
-        for (role, pid, family) in &self.0 {
+        for (role, pid, family) in &self.all {
             if let Some(bytes) = usage::peak_memory(*pid, *family) {
                 *all.entry((*role).to_owned()).or_insert(0) += bytes;
             }
@@ -131,6 +160,7 @@ pub(super) async fn measure(
     let said = load.hear().await?;
     let Report::Began = said else { return Err(load.unexpected(&said)) };
     let (traffic_before, before) = (wires.traffic()?, watched.cpu());
+    let resident = watched.resident(run.measure).await;
     let said = load.hear().await?;
     let Report::Ending = said else { return Err(load.unexpected(&said)) };
     let traffic = match (wires.traffic()?, traffic_before) {
@@ -150,6 +180,7 @@ pub(super) async fn measure(
         traffic,
         cpu,
         memory: watched.memory(),
+        resident,
     })
 }
 

@@ -23,6 +23,8 @@ pub(super) struct Sample {
     pub(super) cpu: BTreeMap<String, f64>,
     /// Peak memory in bytes, by process.
     pub(super) memory: BTreeMap<String, u64>,
+    /// Resident memory in MiB at equal steps of the measured time, by process. Empty unless it was asked for.
+    pub(super) resident: BTreeMap<String, Vec<f64>>,
 }
 
 impl Sample {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::conflicts::Conflicts;
 use super::identity::Identity;
 
 /// The error for an order that cannot be read.
@@ -32,6 +33,29 @@ pub(super) enum Orders {
     Opener(OpenerOrders),
     /// Generates a given load, at a fixed rate or with a fixed number in flight.
     Flood(FloodOrders),
+    /// Delays what is sent to databases.
+    Delay(DelayOrders),
+}
+
+/// Orders for the process that delays.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct DelayOrders {
+    /// The URLs of the databases.
+    pub(super) databases: Vec<String>,
+    /// What is added to each round trip.
+    pub(super) delay: Duration,
+}
+
+/// The round trip to a delayed database while nothing else runs.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[expect(clippy::struct_field_names, reason = "a field of a report names its unit")]
+pub(super) struct RoundTrip {
+    /// The delay that was asked for.
+    pub(super) delay_ms: f64,
+    /// The median with the delay.
+    pub(super) measured_ms: f64,
+    /// The median without the relay.
+    pub(super) direct_ms: f64,
 }
 
 /// Orders for a coordinator.
@@ -80,7 +104,7 @@ pub(super) struct Run {
     pub(super) warm_up: Duration,
     /// The measured time.
     pub(super) measure: Duration,
-    /// The measurement goes on after its time until this much is done.
+    /// The measurement goes on after its time until this much is done. With 0, the warm-up is not prolonged either.
     pub(super) done_min: u64,
 }
 
@@ -241,6 +265,8 @@ pub(super) struct OneProcessWork {
     pub(super) connections: u32,
     /// How the service does it.
     pub(super) way: Way,
+    /// Hot rows: all transfers share this many accounts of each bank.
+    pub(super) accounts: Option<u32>,
 }
 
 /// How a service changes a database.
@@ -249,8 +275,10 @@ pub(super) struct OneProcessWork {
 pub(super) enum Way {
     /// With statements that run at the commit.
     Statements,
-    /// On an sqlx connection.
+    /// On sqlx connections, both databases at once.
     Sqlx,
+    /// On sqlx connections, one database after the other.
+    SqlxInTurn,
 }
 
 /// Transfers between two databases without a coordinator.
@@ -263,6 +291,11 @@ pub(super) struct HandWrittenWork {
     /// Whether decisions that wait are written together.
     #[serde(default)]
     pub(super) grouped: bool,
+    /// Whether the first bank is changed before the second, instead of both at once.
+    #[serde(default)]
+    pub(super) in_turn: bool,
+    /// Hot rows: all transfers share this many accounts of each bank.
+    pub(super) accounts: Option<u32>,
     /// Connections to each database.
     pub(super) connections: u32,
 }
@@ -313,6 +346,13 @@ pub(super) enum Report {
     },
     /// A given load has ended, and no more answers are expected.
     Flooded(FloodMeasured),
+    /// The databases can be reached with a delay.
+    Delaying {
+        /// Their URLs, in the order of the orders.
+        databases: Vec<String>,
+        /// The round trip to the first.
+        round_trip: RoundTrip,
+    },
     /// The child cannot continue.
     Failed {
         /// The error, with a hint what to do.
@@ -344,6 +384,8 @@ pub(super) struct Measured {
     pub(super) p99_ms: f64,
     /// The 99.9th percentile.
     pub(super) p999_ms: f64,
+    /// Repeated and failed transfers, and the longest wait.
+    pub(super) conflicts: Conflicts,
 }
 
 /// A rate per second.

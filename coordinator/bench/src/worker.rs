@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::conflicts::Conflicts;
 use super::latencies::Latencies;
 use super::wire::{Measured, Report};
 
@@ -25,6 +26,11 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(30);
 pub(super) trait Worker: Send + 'static {
     /// Does the work once. Returns the number of units done: transactions, calls or rows.
     fn once(&mut self) -> impl Future<Output = Result<u64, String>> + Send;
+
+    /// Its repeated runs and failed transfers, at the end.
+    fn conflicts(&self) -> Conflicts {
+        Conflicts::default()
+    }
 }
 
 /// State that all workers of a run write to.
@@ -84,8 +90,10 @@ pub(super) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
     }
     sleep(warm_up).await;
     let all = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
-    // If some hang, the results show it.
-    drop(timeout(FIRST_MAX, tally.warm.acquire_many(all)).await);
+    if done_min > 0 {
+        // If some hang, the results show it.
+        drop(timeout(FIRST_MAX, tally.warm.acquire_many(all)).await);
+    }
     report(&Report::Began);
     let began = Instant::now();
     tally.phase.store(MEASURING, Ordering::SeqCst);
@@ -95,7 +103,11 @@ pub(super) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
     let seconds = began.elapsed().as_secs_f64();
     let done = tally.done.load(Ordering::SeqCst);
     report(&Report::Ending);
-    while tasks.join_next().await.is_some() {}
+    let mut conflicts = Conflicts::default();
+    while let Some(ended) = tasks.join_next().await {
+        conflicts.add(ended.unwrap_or_default());
+    }
+    conflicts.committed = tally.done_in_all.load(Ordering::SeqCst);
 
     let mut all = Latencies::default();
     for part in &tally.latencies {
@@ -111,20 +123,24 @@ pub(super) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
         p50_ms: all.quantile_ms(0.5),
         p99_ms: all.quantile_ms(0.99),
         p999_ms: all.quantile_ms(0.999),
+        conflicts,
     }
 }
 
-async fn work<W: Worker>(mut worker: W, place: usize, tally: Arc<Tally>) {
-    let mut is_warm = false;
+async fn work<W: Worker>(mut worker: W, place: usize, tally: Arc<Tally>) -> Conflicts {
+    let (mut is_warm, mut longest) = (false, Duration::ZERO);
     while tally.phase.load(Ordering::Relaxed) != ENDING {
         let began = Instant::now();
-        match worker.once().await {
+        let result = worker.once().await;
+        let took = began.elapsed();
+        longest = longest.max(took);
+        match result {
             Ok(units) => {
                 tally.done_in_all.fetch_add(units, Ordering::Relaxed);
                 if tally.phase.load(Ordering::Relaxed) == MEASURING {
                     tally.done.fetch_add(units, Ordering::Relaxed);
                     let latencies = &tally.latencies[place];
-                    latencies.lock().unwrap_or_else(PoisonError::into_inner).record(began.elapsed());
+                    latencies.lock().unwrap_or_else(PoisonError::into_inner).record(took);
                 }
             }
             Err(error) => {
@@ -138,4 +154,5 @@ async fn work<W: Worker>(mut worker: W, place: usize, tally: Arc<Tally>) {
             tally.warm.add_permits(1);
         }
     }
+    Conflicts { longest_ms: longest.as_micros() as f64 / 1000.0, ..worker.conflicts() }
 }

@@ -13,7 +13,7 @@ pub struct Floors {
     /// Number of rounds; the medians are judged [default: each measurement's own]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=99))]
     pub(crate) rounds: Option<u32>,
-    /// Duration of each measurement, after a warm-up of a quarter of that [default: 2s]
+    /// Duration of each measurement, after a warm-up of a quarter of that [default: each measurement's own]
     #[arg(long, value_name = "TIME", value_parser = super::measure)]
     pub(crate) measure: Option<Duration>,
 }
@@ -29,6 +29,8 @@ pub(crate) enum Part {
     Unforced,
     /// Transfers, against hand-written two-phase commit.
     Transfer,
+    /// Transfers between few accounts, against hand-written code that locks in a fixed order.
+    HotRows,
     /// A restarted coordinator.
     Recover,
     /// A participant that is gone for a second.
