@@ -101,6 +101,8 @@ final class Load {
         }
         Thread.sleep(Math.max(0, (begin - System.nanoTime()) / 1_000_000));
         reports.println("\"began\"");
+        Thread.sleep(Math.max(0, (end - System.nanoTime()) / 1_000_000));
+        reports.println("\"ending\"");
         var latencies = new ArrayList<Long>();
         for (var result : results) {
             latencies.addAll(result.get());

@@ -19,6 +19,7 @@ from processes import Failure
 
 ACCOUNTS = 100_000
 BALANCE = 1_000_000_000
+DECISIONS = "CREATE TABLE hand_written_decisions (gid uuid PRIMARY KEY)"
 
 # Of the superuser `postgres`.
 PASSWORD = secrets.token_hex(16)
@@ -167,11 +168,12 @@ def url(port):
 
 def bank(directory, in_flight):
     """Starts a server with accounts, as in coordinator/bench/src/bank.rs."""
-    server = Server(directory, max_connections=150, max_prepared_transactions=2 * in_flight + 64)
+    server = Server(directory, max_connections=300, max_prepared_transactions=2 * in_flight + 64)
     columns = "id bigint PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0)"
     server.sql(
         f"CREATE TABLE accounts ({columns}) WITH (fillfactor = 50)",
         f"INSERT INTO accounts SELECT id, {BALANCE} FROM generate_series(1, {ACCOUNTS}) AS id",
+        DECISIONS,
         "VACUUM ANALYZE accounts",
         "CHECKPOINT",
     )
@@ -193,7 +195,7 @@ def audit(banks):
 def log(directory):
     """Starts a server for the decisions of Pactum and of hand-written two-phase commit."""
     server = Server(directory)
-    server.sql("CREATE TABLE hand_written_decisions (gid uuid PRIMARY KEY)")
+    server.sql(DECISIONS)
     return server
 
 
@@ -202,4 +204,4 @@ def empty(log):
     tables = "hand_written_decisions"
     if log.sql("SELECT to_regclass('pactum.decisions')"):
         tables += ", pactum.decisions, pactum.stragglers, pactum.undecided"
-    log.sql(f"TRUNCATE {tables}", "CHECKPOINT")
+    log.sql(f"TRUNCATE {tables}")

@@ -9,7 +9,6 @@ import shutil
 import subprocess
 import tempfile
 import threading
-import time
 import urllib.parse
 import zipfile
 from pathlib import Path
@@ -19,7 +18,9 @@ import processes
 from processes import LIMIT, Failure
 
 HERE = Path(__file__).resolve().parent
-PACTUM = ("pactum", "pactum-one-process", "hand-written-safe")
+# The rows whose decisions are in the first bank's database.
+IN_BANK = ("pactum-readme", "pactum-readme-at-commit", "hand-written-readme")
+PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK)
 JAVA = ("narayana", "atomikos", "bitronix")
 
 # As in coordinator/bench/src/bank.rs: more connections do not make PostgreSQL faster.
@@ -28,7 +29,7 @@ CONNECTIONS_MAX = 64
 CLASS_PATH = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath"
 
 
-def check(names, pactum):
+def check(names, pactum, delayed):
     """Fails if a program or library that these systems need is missing, and says what to install."""
     java = [name for name in names if name in JAVA]
     packages = {}
@@ -47,7 +48,7 @@ def check(names, pactum):
     if packages:
         install = f"On Debian and Ubuntu:  sudo apt-get install {' '.join(packages.values())}"
         raise Failure("\n    ".join(["missing:", *packages]) + f"\n{install}")
-    if len(java) < len(names) and shutil.which(pactum) is None:
+    if (delayed or len(java) < len(names)) and shutil.which(pactum) is None:
         raise Failure(f"missing: {pactum}\nRun:  cargo build --release\nOr set PACTUM to the path of a release build.")
 
 
@@ -134,7 +135,7 @@ class System:
         self.load.tell(self.order(in_flight, warm_up, measure))
         self.load.hear("began", warm_up)
         before = [counter() for counter in counters]
-        time.sleep(measure)
+        self.load.hear("ending", measure)
         counted = [counter() - earlier for counter, earlier in zip(counters, before)]
         return self.load.hear("ended"), counted
 
@@ -160,14 +161,16 @@ class Pactum(System):
     """The processes of `pactum bench transfer`."""
 
     def __init__(self, name, program, banks, log, in_flight, directory):
-        command = [os.path.abspath(shutil.which(program)), "bench-child"]
         self.children = []
 
         def start(name, orders):
-            self.children.append(Child(name, command, json.dumps(orders), directory))
+            self.children.append(bench_child(program, name, orders, directory))
             return self.children[-1]
 
-        connections = min(in_flight, CONNECTIONS_MAX)
+        # As `pool_size` in coordinator/bench/src/bank.rs.
+        connections = min(in_flight + in_flight // 4, CONNECTIONS_MAX) + 2
+        if name in IN_BANK:
+            log = banks[0]
         if name == "pactum":
             coordinator = start("coordinator", {"coordinator": {"log": log, "prepare_record_after": None}})
             url, resources = f"http://{coordinator.ready['public']}", ["bank-1", "bank-2"]
@@ -175,16 +178,29 @@ class Pactum(System):
                 orders = {"resource": resource, "coordinator": url, "database": bank, "connections": connections}
                 start(resource, {"bank": orders})
             self.work = {"transfer": {"coordinator": url, "banks": resources}}
-        elif name == "pactum-one-process":
-            orders = {"banks": banks, "log": log, "connections": connections, "way": "statements"}
-            self.work = {"one_process": orders}
+        elif name.startswith("pactum-"):
+            way = "sqlx_in_turn" if name == "pactum-readme" else "statements"
+            self.work = {"one_process": {"banks": banks, "log": log, "connections": connections, "way": way}}
         else:
-            self.work = {"hand_written": {"banks": banks, "decisions": log, "connections": connections}}
+            orders = {"banks": banks, "decisions": log, "connections": connections, "in_turn": name in IN_BANK}
+            self.work = {"hand_written": orders}
         self.load = start("load", "load")
 
     def order(self, in_flight, warm_up, measure):
         times = {"warm_up": duration(warm_up), "measure": duration(measure)}
-        return json.dumps({"work": self.work, "in_flight": in_flight, **times})
+        return json.dumps({"work": self.work, "in_flight": in_flight, "done_min": 1, **times})
+
+
+def bench_child(program: str, name: str, orders: object, directory: Path) -> Child:
+    """Starts a process of `pactum bench`."""
+    return Child(name, [os.path.abspath(shutil.which(program)), "bench-child"], json.dumps(orders), directory)
+
+
+def delay(program: str, urls: list[str], seconds: float, directory: Path) -> tuple[list[str], dict[str, float]]:
+    """Starts the relay of `pactum bench transfer --database-delay`. Returns its URLs, and the measured round trip."""
+    orders = {"delay": {"databases": urls, "delay": duration(seconds)}}
+    delaying = bench_child(program, "delay", orders, directory).hear("delaying")
+    return delaying["databases"], delaying["round_trip"]
 
 
 def duration(seconds):

@@ -1,6 +1,8 @@
 //! `pactum bench transfer` in its smallest size: it measures, counts and reports everything. Speed is not checked.
 
-use crate::support::{assert_exit, run, stdout};
+use std::process::Command;
+
+use crate::support::{assert_exit, run, stderr, stdout, without_settings};
 use serde_json::Value;
 
 fn number(row: &Value, name: &str) -> f64 {
@@ -26,13 +28,20 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     let beside = report["beside"].as_array().unwrap();
     let kinds =
         |rows: &[Value]| rows.iter().map(|row| row["kind"].as_str().unwrap().to_owned()).collect::<Vec<_>>();
-    assert_eq!(kinds(runs), ["transfer", "one-process", "one-process-sqlx"]);
+    assert_eq!(kinds(runs), ["transfer", "one-process", "one-process-sqlx", "readme", "readme-at-commit"]);
     let drawn = std::fs::read_to_string(&chart).unwrap();
     let drawn = roxmltree::Document::parse(&drawn).unwrap();
     let named =
         drawn.descendants().filter_map(|node| node.text()).any(|text| text.starts_with("hand-written-safe"));
     assert!(named, "everybody stands in the chart: {drawn:?}");
-    let by_hand = ["hand-written-safe", "hand-written-grouped", "hand-written-unsafe", "one-database"];
+    let by_hand = [
+        "hand-written-safe",
+        "hand-written-grouped",
+        "hand-written-unsafe",
+        "one-database",
+        "hand-written-readme",
+        "hand-written-in-bank",
+    ];
     assert_eq!(kinds(beside), by_hand);
     for row in runs.iter().chain(beside) {
         assert_eq!((&row["in_flight"], &row["errors"]), (&Value::from(4), &Value::from(0)), "{row}");
@@ -43,6 +52,15 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     // The run is too small for meaningful ratios, so only check that they exist.
     for ratio in ["ratio_to_safe", "ratio_one_process_to_safe", "ratio_to_unsafe"] {
         assert!(number(&report, ratio) > 0.0, "{report}");
+    }
+
+    let baselines: Vec<&str> = runs.iter().map(|row| row["compared_with"].as_str().unwrap()).collect();
+    assert_eq!(baselines, [by_hand[0], by_hand[0], by_hand[0], by_hand[4], by_hand[5]]);
+    for row in runs {
+        // There is one round, so the ratio is that of the rates.
+        let baseline = beside.iter().find(|other| other["kind"] == row["compared_with"]).unwrap();
+        let ratio = number(row, "tx_per_second") / number(baseline, "tx_per_second");
+        assert!((number(row, "ratio") - ratio).abs() < 0.001, "{row} {baseline}");
     }
 
     let [own, one_process, with_sqlx] = [0, 1, 2].map(|place| &runs[place]);
@@ -57,6 +75,8 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     about(unsafe_, 10.0);
     about(safe, 12.0);
     about(one, 5.0);
+    about(&beside[4], 12.0);
+    about(&beside[5], 12.0);
     // The decisions share round trips.
     assert!(trips(grouped) > 9.5 && trips(grouped) < 12.5, "{grouped}");
     // Each of the two branches needs one for its work and the vote, and one for the commit. The decision needs at most one. The
@@ -79,6 +99,46 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     assert!(number(own, "log_syncs_per_tx") > 0.0 && number(own, "log_syncs_per_tx") < 3.0, "{own}");
     assert!(number(safe, "log_syncs_per_tx") > 0.0 && number(safe, "log_syncs_per_tx") < 1.5, "{safe}");
     assert!(number(unsafe_, "log_syncs_per_tx") < 0.1, "{unsafe_}");
+}
+
+#[test]
+fn hot_rows_run_with_delayed_databases_and_show_their_memory() {
+    let options = ["--accounts", "1", "--in-flight", "2", "--database-delay", "5ms", "--memory", "200ms"];
+    let only = ["--only", "readme,hand-written-readme", "-o", "json"];
+    let output = run(&[&["bench", "transfer"], &options[..], &only].concat());
+    assert_exit(&output, 0);
+    let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    assert_eq!(report["accounts"], 1);
+    // The delay is a least time, however slow the machine is.
+    assert!(number(&report["round_trip"], "measured_ms") >= 5.0, "{report}");
+    let (own, by_hand) = (&report["runs"][0], &report["beside"][0]);
+    assert_eq!([&own["kind"], &by_hand["kind"]], ["readme", "hand-written-readme"]);
+    for row in [own, by_hand] {
+        assert!(number(row, "committed") > 0.0 && number(row, "longest_ms") >= 4.0 * 5.0, "{row}");
+        assert!(row["repeated_runs"].is_u64() && row["failed"].is_u64(), "{row}");
+        assert_eq!(row["resident_mib"]["load"].as_array().unwrap().len(), 21, "{row}");
+    }
+}
+
+#[test]
+fn a_row_that_would_never_leave_a_deadlock_is_refused_on_hot_rows() {
+    let output = run(&["bench", "transfer", "--accounts", "10", "--only", "hand-written-safe"]);
+    assert_exit(&output, 2);
+    assert!(stderr(&output).contains("hand-written-readme"), "{}", stderr(&output));
+}
+
+/// The script writes orders and reads reports of `bench-child` by itself.
+#[test]
+fn the_comparison_with_peers_can_run_this_command() {
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/peers/run"));
+    script.args(["--pactum", env!("CARGO_BIN_EXE_pactum"), "--only", "pactum-readme", "--in-flight", "1"]);
+    script.args(["--rounds", "1", "--measure", "0.1", "--database-delay", "1", "-o", "json"]);
+    without_settings(&mut script);
+    let output = script.output().unwrap();
+    assert_exit(&output, 0);
+    let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    assert!(number(&report["runs"][0], "tx_per_second") > 0.0, "{report}");
+    assert!(number(&report["round_trip"], "measured_ms") >= 1.0, "{report}");
 }
 
 #[test]
