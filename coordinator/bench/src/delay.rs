@@ -162,7 +162,7 @@ mod tests {
         client.shutdown().await.unwrap();
         let (mut heard, mut answer) = (Vec::new(), Vec::new());
         server.read_to_end(&mut heard).await.unwrap();
-        assert!(heard == sent);
+        assert!(heard == sent, "the data has changed");
         server.write_all(b"done").await.unwrap();
         drop(server);
         client.read_to_end(&mut answer).await.unwrap();

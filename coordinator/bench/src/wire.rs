@@ -48,7 +48,7 @@ pub(super) struct DelayOrders {
 
 /// The round trip to a delayed database while nothing else runs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[expect(clippy::struct_field_names, reason = "a field of a report names its unit")]
+#[allow(clippy::struct_field_names, reason = "a field of a report names its unit")]
 pub(super) struct RoundTrip {
     /// The delay that was asked for.
     pub(super) delay_ms: f64,
