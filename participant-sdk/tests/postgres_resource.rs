@@ -12,6 +12,8 @@ mod examine;
 mod finish;
 mod guard;
 mod identity;
+#[cfg(feature = "embedded")]
+mod last;
 mod leases;
 mod locks;
 mod lost;

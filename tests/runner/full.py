@@ -45,6 +45,7 @@ LAYERS = {
     ),
     "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json"),
+    "last_branch_gauntlet": Layer("the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json"),
     "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "package": Layer("the published crates and the Debian package", "tests/checks/package"),

@@ -52,7 +52,7 @@ use self::arguments::{Arguments, Format, Mode, Run};
 use self::journal::Follower;
 use self::recovery::{Clock, Recoveries};
 use self::report::{Report, say, tell_evidence};
-use self::stage::{ONE, Stage, THREE};
+use self::stage::{IN_BANK, ONE, Stage, THREE};
 use self::targets::Targets;
 
 /// How often the counters are compared with their targets.
@@ -77,6 +77,7 @@ pub fn main() -> ExitCode {
             match mode {
                 None => gauntlet("gauntlet", ONE, &run).await,
                 Some(Mode::Majority { run }) => gauntlet("majority-gauntlet", THREE, &run).await,
+                Some(Mode::LastBranch { run }) => gauntlet("last-branch-gauntlet", IN_BANK, &run).await,
                 Some(Mode::RollingKill { run }) => rolling::run(&run).await,
                 Some(Mode::RecoveryRate { transactions, output }) => rate::run(transactions, output).await,
                 Some(Mode::Role { .. }) => Ok(true),
@@ -237,6 +238,7 @@ async fn follow(stage: &Stage, mut end: End) -> anyhow::Result<()> {
         stage.tally.lock().refusals.clone_from(&journals.refusals);
         let counters = stage.tally.lock().counters(journals.begun, journals.committed);
         if told.elapsed() >= PROGRESS {
+            audit::count_last_branches(stage).await;
             told = Instant::now();
             let counted = counters.iter().filter(|(_, count)| **count > 0);
             let mut parts: Vec<String> = counted.map(|(name, count)| format!("{name} {count}")).collect();

@@ -36,3 +36,7 @@ pub fn database(server: &PostgresServer, what: &str) -> String {
     let name = format!("{}_{number}", what.replace('-', "_"));
     server.create_database(&name).unwrap_or_else(|error| panic!("{error}"))
 }
+
+/// Counts the commits in a log that a branch has written together with its work.
+pub(crate) const COUNT_LAST_BRANCHES: &str =
+    "SELECT count(*) FROM pactum.decisions WHERE strpos(branches, '/+0/+0') > 0";

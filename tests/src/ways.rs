@@ -41,8 +41,12 @@ pub enum Way {
     Connection,
     /// `at_commit`.
     AtCommit,
-    /// The coordinator is in the service, and its log in the first database.
+    /// The coordinator is in the service, and its log in the first database. The service's login may not write it.
     Embedded,
+    /// The same with that right, so that the first database's branch commits with the decision.
+    LastBranch,
+    /// The same with `at_commit`.
+    LastAtCommit,
     /// The second database is MariaDB, or MySQL in `tests/full mysql`.
     MariaDb,
     /// The log is on three servers.
@@ -60,10 +64,12 @@ pub enum Way {
 }
 
 impl Way {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::Connection,
         Self::AtCommit,
         Self::Embedded,
+        Self::LastBranch,
+        Self::LastAtCommit,
         Self::MariaDb,
         Self::Majority,
         Self::Http,
@@ -78,6 +84,8 @@ impl Way {
             Self::Connection => "connection",
             Self::AtCommit => "`at_commit`",
             Self::Embedded => "embedded",
+            Self::LastBranch => "last branch",
+            Self::LastAtCommit => "last branch, `at_commit`",
             Self::MariaDb => "MariaDB",
             Self::Majority => "majority log",
             Self::Http => "HTTP",
@@ -88,6 +96,19 @@ impl Way {
         }
     }
 
+    fn has_last_branch(self) -> bool {
+        matches!(self, Self::LastBranch | Self::LastAtCommit)
+    }
+
+    fn is_embedded(self) -> bool {
+        self == Self::Embedded || self.has_last_branch()
+    }
+
+    /// Whether all its work is given to `at_commit`.
+    fn declares(self) -> bool {
+        matches!(self, Self::AtCommit | Self::LastAtCommit)
+    }
+
     /// Why a user of this way cannot write the program.
     fn lacks(self, program: &Program) -> Option<&'static str> {
         let parts = || program.parts.iter();
@@ -95,8 +116,10 @@ impl Way {
             || parts().flat_map(|part| &part.statements).any(|sql| sql.guard.handles_errors());
         let leaves = || parts().any(|part| part.end == End::Leave);
         match self {
-            Self::AtCommit if program.forgets() => Some("statements need not be handed over"),
-            Self::AtCommit if leaves() || handles_errors() => {
+            Self::AtCommit | Self::LastAtCommit if program.forgets() => {
+                Some("statements need not be handed over")
+            }
+            Self::AtCommit | Self::LastAtCommit if leaves() || handles_errors() => {
                 Some("statements run at the commit, so a program cannot react to them")
             }
             Self::Python if leaves() || parts().any(|part| part.declared || part.lost_lease) => {
@@ -108,6 +131,8 @@ impl Way {
             Self::Connection
             | Self::AtCommit
             | Self::Embedded
+            | Self::LastBranch
+            | Self::LastAtCommit
             | Self::MariaDb
             | Self::Majority
             | Self::Http

@@ -16,6 +16,7 @@ mod gauntlet;
 mod heuristics;
 mod identities;
 mod in_doubt;
+mod last_branch_gauntlet;
 mod life_of_a_service;
 mod log_failover;
 mod log_full;

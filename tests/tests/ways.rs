@@ -29,7 +29,7 @@ macro_rules! suite {
 
 suite!(
     connection: Connection, at_commit: AtCommit, embedded: Embedded, mariadb: MariaDb, majority: Majority, http: Http,
-    python: Python, tokio_postgres: TokioPostgres,
+    last_branch: LastBranch, last_at_commit: LastAtCommit, python: Python, tokio_postgres: TokioPostgres,
     sea_orm: SeaOrm #[ignore = "tests/full ways"], diesel: Diesel #[ignore = "tests/full ways"]
 );
 

@@ -93,8 +93,8 @@ impl Bank {
             .unwrap()
     }
 
-    pub(crate) async fn run(&self, sql: &'static str) {
-        sqlx::raw_sql(sql).execute(&self.outside).await.unwrap();
+    pub(crate) async fn run(&self, sql: &str) {
+        sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&self.outside).await.unwrap();
     }
 
     /// The number of prepared branches in this database.

@@ -52,6 +52,12 @@ pub(crate) enum Mode {
         #[command(flatten)]
         run: Run,
     },
+    /// The same faults with the log in the first bank's database. The services' branches there commit together with the
+    /// decision.
+    LastBranch {
+        #[command(flatten)]
+        run: Run,
+    },
     /// Measures how fast a new coordinator finishes the commits of one that is gone, beside a bare loop of COMMIT
     /// PREPARED on the same databases.
     RecoveryRate {

@@ -8,13 +8,15 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use pactum::Pactum;
 use pactum::application::Standing;
+use sqlx::{Connection as _, PgConnection};
 
 use super::checker::{self, Decision, History, Settled};
 use super::child::Deed;
 use super::journal::{self, Shape, Told, Transfer};
 use super::pauses::{self, Pauses};
 use super::register;
-use super::stage::Stage;
+use super::stage::{Servers, Stage};
+use crate::postgres::COUNT_LAST_BRANCHES;
 
 /// How long transactions may take to end after the last fault and the last request.
 const QUIET_MAX: Duration = Duration::from_mins(1);
@@ -76,6 +78,20 @@ async fn left(stage: &Stage) -> Option<(usize, usize)> {
     Some((prepared, usize::try_from(open).ok()?))
 }
 
+/// Counts the commits that their last branch has written, if the log is in a bank and answers soon.
+pub(crate) async fn count_last_branches(stage: &Stage) {
+    let Servers { log_urls, bank_urls, .. } = &stage.servers;
+    let counting = async {
+        let mut log = PgConnection::connect(&log_urls[0]).await?;
+        sqlx::query_scalar::<_, i64>(COUNT_LAST_BRANCHES).fetch_one(&mut log).await
+    };
+    if log_urls[0] == bank_urls[0]
+        && let Ok(Ok(count)) = tokio::time::timeout(Duration::from_secs(2), counting).await
+    {
+        stage.tally.lock().last_branches = count.unsigned_abs();
+    }
+}
+
 /// Asks for unknown outcomes, reads the books and the log, and checks them.
 pub(crate) async fn audit(stage: &Stage, left_in_doubt: usize) -> anyhow::Result<Audit> {
     let mut history = History::default();
@@ -83,6 +99,7 @@ pub(crate) async fn audit(stage: &Stage, left_in_doubt: usize) -> anyhow::Result
         history.transfers.extend(journal::read(&application.directory)?);
     }
     read_decisions(stage, &mut history).await?;
+    count_last_branches(stage).await;
     settle(stage, &mut history).await?;
     for (place, books) in stage.servers.books.iter().enumerate() {
         let statement = books.statement().await.with_context(|| format!("the books of bank {place}"))?;

@@ -188,7 +188,10 @@ impl Keeper {
 
     fn spawn(&mut self, trap: Option<&str>) -> anyhow::Result<Life> {
         let log = OpenOptions::new().create(true).append(true).open(log_path(&self.plan.directory))?;
-        let mut command = Command::new(std::env::current_exe()?);
+        // `tests/checks/versions` names this program of a released version.
+        let released = std::env::var_os("PACTUM_GAUNTLET_RELEASED")
+            .filter(|_| matches!(self.plan.kind, Kind::Coordinator | Kind::Bank));
+        let mut command = Command::new(released.map_or_else(std::env::current_exe, |path| Ok(path.into()))?);
         command
             .args((self.plan.arguments)(self.lives))
             .arg("--directory")

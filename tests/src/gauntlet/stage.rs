@@ -33,6 +33,8 @@ use crate::majority;
 
 /// The log's servers, if it has one or several.
 pub(crate) const ONE: &[&str] = &["the log"];
+/// The log is in the first bank's database. The services' branches there commit with the decision.
+pub(crate) const IN_BANK: &[&str] = &[];
 pub(crate) const THREE: &[&str] = &["log-1", "log-2", "log-3"];
 
 const COORDINATORS: usize = 3;
@@ -250,6 +252,9 @@ impl Servers {
             bank_urls.push(url);
             books.push(book);
         }
+        if logs == 0 {
+            (all, log_urls) = (banks[..1].to_vec(), bank_urls[..1].to_vec());
+        }
         Ok(Self { logs: all, banks, log_urls, bank_urls, books })
     }
 
@@ -299,7 +304,7 @@ impl Stage {
         let (directory, temporary) = directory(keep)?;
         let tally = Arc::new(Tally::listing(&directory.join("faults"))?);
         let servers = Servers::start_mixed(logs, SETTINGS).await?;
-        let (mut fronts, mut log_links) = (Vec::new(), vec![Vec::new(); logs.len()]);
+        let (mut fronts, mut log_links) = (Vec::new(), vec![Vec::new(); servers.logs.len()]);
         let mut bank_links = vec![Vec::new(); BANKS.len()];
 
         let mut coordinator_plans = Vec::new();

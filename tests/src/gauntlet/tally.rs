@@ -36,6 +36,8 @@ pub(crate) struct LogFault {
 pub(crate) struct Counts {
     /// Commits that applications were told of.
     pub(crate) committed: u64,
+    /// Commits that a branch has written together with its work.
+    pub(crate) last_branches: u64,
     /// Transfers that were refused for their flaw, by the sort of application, the way and the flaw.
     pub(crate) refusals: BTreeMap<String, u64>,
     /// SIGKILLs of coordinators, banks and applications.
@@ -74,6 +76,7 @@ impl Counts {
         Counters::from([
             ("transactions", transactions),
             ("committed", committed),
+            ("last_branches", self.last_branches),
             ("refusals", self.refusals.values().sum()),
             ("refusal_kinds", self.refusals.len() as u64),
             ("kills", self.kills),

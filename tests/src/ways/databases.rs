@@ -107,10 +107,20 @@ impl Databases {
             };
             database.session().send(&sql).await?;
         }
+        if way.has_last_branch() {
+            let grant = |what| format!("ALTER DEFAULT PRIVILEGES GRANT ALL ON {what} TO {};", login.name);
+            databases.both[0].session().send(&["SCHEMAS", "TABLES"].map(grant).concat()).await?;
+        }
         let pool = PgPool::connect(&login.url(&databases.urls[0])).await?;
         Lease::install(&pool).await?;
         pool.close().await;
         Ok((databases, login))
+    }
+
+    /// Whether a branch has written a commit into the log in the first database.
+    pub(super) async fn had_last_branch(&self) -> anyhow::Result<bool> {
+        let mut log = PgConnection::connect(&self.urls[0]).await?;
+        Ok(sqlx::query_scalar::<_, i64>(postgres::COUNT_LAST_BRANCHES).fetch_one(&mut log).await? > 0)
     }
 
     /// Makes a login that is a member of this role at PostgreSQL.

@@ -93,7 +93,7 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
 
 impl Service {
     async fn start(setup: Setup) -> anyhow::Result<Self> {
-        let pactum = if setup.way == Way::Embedded {
+        let pactum = if setup.way.is_embedded() {
             Pactum::embedded(&setup.coordinator).await?
         } else {
             // It would find a way around the relay.
@@ -186,7 +186,7 @@ impl Service {
         part: &Part,
         end: End,
     ) -> anyhow::Result<()> {
-        if part.declared || self.setup.way == Way::AtCommit {
+        if part.declared || self.setup.way.declares() {
             let statements = part.statements.iter().map(|sql| {
                 let statement = sql.values.iter().fold(Statement::new(sql.numbered(|_| "")), Value::declare);
                 sql.rows.into_iter().fold(statement, Statement::rows)

@@ -170,6 +170,9 @@ pub async fn situations(way: Way) {
         }
         super::count("situations", 1);
     }
+    if way.is_embedded() {
+        assert_eq!(world.databases.had_last_branch().await.expect("the log answers"), way.has_last_branch());
+    }
 }
 
 /// Which situation runs on which way, in Markdown.

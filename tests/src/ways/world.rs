@@ -58,7 +58,7 @@ impl World {
         let log_servers = (way == Way::Majority).then(LogServers::start);
         let log = match &log_servers {
             Some(servers) => servers.url(),
-            None if way == Way::Embedded => databases.urls[0].clone(),
+            None if way.is_embedded() => databases.urls[0].clone(),
             None => postgres::database(postgres::shared(), "log"),
         };
         let ((tap, strikes), mut relays) = (Tap::new(), Vec::new());
@@ -72,8 +72,7 @@ impl World {
             all.join(" ")
         };
         let log = relayed(Link::Log, &log).await;
-        let coordinator =
-            if way == Way::Embedded { None } else { Some(process::coordinator(&log, None).await) };
+        let coordinator = if way.is_embedded() { None } else { Some(process::coordinator(&log, None).await) };
         let [first, second] = &databases.urls.each_ref().map(|url| login.url(url));
         let setup = Setup {
             way,

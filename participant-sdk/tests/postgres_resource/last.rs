@@ -1,0 +1,222 @@
+//! The branch in the log's database commits together with the decision (B19).
+
+use pactum::resource::{BeginOptions, PostgresResource};
+use pactum::{BoxError, Context, Pactum, Statement, TransactionError};
+use pactum_postgres_server::PostgresServer;
+
+use super::bank::{Bank, pool, until};
+
+/// A service with two databases. The log is in the first.
+struct Service {
+    pactum: Pactum,
+    banks: [Bank; 2],
+    resources: [PostgresResource; 2],
+}
+
+impl Service {
+    async fn start() -> Self {
+        Self::with(Bank::open().await, |resource| resource).await
+    }
+
+    async fn with(first: Bank, options: impl Fn(PostgresResource) -> PostgresResource) -> Self {
+        let (pactum, second) = (Pactum::embedded(&first.url).await.unwrap(), Bank::open().await);
+        let a = options(PostgresResource::new("a", pool(&first.url, 4)).unwrap());
+        pactum.attach(a.clone()).await.unwrap();
+        let b = pactum.postgres("b", pool(&second.url, 4)).await.unwrap();
+        Self { pactum, banks: [first, second], resources: [a, b] }
+    }
+
+    /// Writes the key into both databases. `first` runs before that in the first one.
+    async fn write(
+        &self,
+        tx: &Context,
+        key: i64,
+        declared: bool,
+        first: &'static str,
+    ) -> Result<(), BoxError> {
+        const INSERT: &str = "INSERT INTO ledger (key) VALUES ($1)";
+        let [a, b] = &self.resources;
+        if declared {
+            a.at_commit(tx, [Statement::new(first), Statement::new(INSERT).bind(key)]).await?;
+        } else {
+            let mut branch = a.begin(tx).await?;
+            sqlx::raw_sql(first).execute(&mut *branch).await?;
+            sqlx::query(INSERT).bind(key).execute(&mut *branch).await?;
+        }
+        Ok(b.at_commit(tx, Statement::new(INSERT).bind(key)).await?)
+    }
+
+    async fn commit(&self, key: i64, declared: bool, first: &'static str) -> Result<(), TransactionError> {
+        self.pactum.transaction(async |tx| self.write(&tx, key, declared, first).await).await
+    }
+
+    /// Whether one local transaction has written the key and a decision.
+    async fn was_last(&self, key: i64) -> bool {
+        assert!(self.banks[0].sees(key).await && self.banks[1].sees(key).await, "{key}");
+        self.holds(format!("FROM ledger l JOIN pactum.decisions d ON d.xmin = l.xmin WHERE key = {key}"))
+            .await
+    }
+
+    /// Whether the rest of this query finds a row in the first database.
+    async fn holds(&self, rest: String) -> bool {
+        let query = sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT EXISTS (SELECT {rest})")));
+        query.fetch_one(&self.banks[0].outside).await.unwrap()
+    }
+
+    /// Waits until the key is free in both databases, and checks that it is in neither.
+    async fn has_lost(&self, key: i64) {
+        for bank in &self.banks {
+            bank.run(&format!("INSERT INTO ledger (key) VALUES ({key})")).await;
+        }
+    }
+}
+
+async fn eventually<F: Future<Output = bool>>(what: &str, holds: impl Fn() -> F) {
+    until(what, async || holds().await.then_some(())).await;
+}
+
+const NOTHING: &str = "SELECT 1";
+
+#[tokio::test]
+async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
+    let service = Service::start().await;
+    let label = "it's \\'); -- \u{e9}\u{1f600}";
+    // The service's limit for idle sessions would end a branch that waits for a slow vote.
+    service.banks[0]
+        .run(
+            "CREATE FUNCTION patient() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                 ASSERT current_setting('idle_in_transaction_session_timeout')::interval > '11s'; RETURN NEW; END $$;
+             CREATE TRIGGER patient BEFORE INSERT ON pactum.decisions FOR EACH ROW WHEN (NEW.details <> '')
+                 EXECUTE FUNCTION patient()",
+        )
+        .await;
+    for (key, declared) in [(1, false), (2, true)] {
+        let first = "SELECT set_config('idle_in_transaction_session_timeout', '10s', true), \
+                     set_config('standard_conforming_strings', 'off', true)";
+        let begin = service.pactum.begin().timeout(super::bank::PATIENCE).label("note", label);
+        begin.run(async |tx| service.write(&tx, key, declared, first).await).await.unwrap();
+        assert!(service.was_last(key).await);
+    }
+    let stored = sqlx::query_scalar("SELECT details::json -> 'labels' ->> 'note' FROM pactum.decisions");
+    let stored: Vec<String> = stored.fetch_all(&service.banks[0].outside).await.unwrap();
+    assert_eq!(stored, [label; 2]);
+    let finished = || service.holds("FROM pactum.progress WHERE finished_through = 2".into());
+    eventually("the finish mark", finished).await;
+}
+
+#[tokio::test]
+async fn a_branch_that_does_not_fit_is_prepared() {
+    let service = Service::start().await;
+    service.banks[0].run("CREATE ROLE not_for_logs; GRANT ALL ON ledger TO not_for_logs").await;
+    let role = "SELECT set_config('role', 'not_for_logs', true)";
+    for (key, declared, first) in
+        [(1, false, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"), (2, false, role), (3, true, role)]
+    {
+        service.commit(key, declared, first).await.unwrap();
+        assert!(!service.was_last(key).await, "{first}");
+    }
+    let witnessed = Service::with(Bank::open_with_marker().await, PostgresResource::witnessed).await;
+    witnessed.commit(1, false, NOTHING).await.unwrap();
+    assert!(!witnessed.was_last(1).await);
+}
+
+#[tokio::test]
+async fn of_two_branches_in_the_logs_database_one_is_prepared() {
+    let service = Service::start().await;
+    let both = service.pactum.transaction(async |tx| {
+        let mut other = service.resources[0].begin_with(&tx, BeginOptions::new().separate()).await?;
+        sqlx::raw_sql("INSERT INTO ledger (key) VALUES (2)").execute(&mut *other).await?;
+        service.write(&tx, 1, false, NOTHING).await
+    });
+    both.await.unwrap();
+    service.banks[1].run("INSERT INTO ledger (key) VALUES (2)").await;
+    assert_ne!(service.was_last(1).await, service.was_last(2).await);
+}
+
+/// It has the same schema, and the row of the coordinator's incarnation.
+#[tokio::test]
+async fn a_copy_of_the_logs_database_gets_no_decision() {
+    let service = Service::start().await;
+    let [log, copy] = &service.banks;
+    Pactum::embedded(&copy.url).await.unwrap().shutdown().await;
+    let id: uuid::Uuid =
+        sqlx::query_scalar("SELECT id FROM pactum.incarnations").fetch_one(&log.outside).await.unwrap();
+    copy.run(&format!("INSERT INTO pactum.incarnations (id, address) VALUES ('{id}', '')")).await;
+    let only_there = service.pactum.transaction(async |tx| {
+        let mut branch = service.resources[1].begin(&tx).await?;
+        Ok(sqlx::raw_sql("INSERT INTO ledger (key) VALUES (1)").execute(&mut *branch).await.map(drop)?)
+    });
+    only_there.await.unwrap();
+    assert!(copy.sees(1).await && service.holds("FROM pactum.decisions".into()).await);
+}
+
+/// Each happens after the branch's vote, while the other branch waits for a lock.
+#[tokio::test]
+async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_out() {
+    let harms = [
+        "INSERT INTO pactum.decisions (gid, incarnation, number, decision, reason_kind, reason_message) \
+         VALUES (GID, OWNER, 0, 'abort', 'resolved', 'by hand')",
+        "UPDATE pactum.incarnations SET ended_at = now()",
+        "UPDATE pactum.log_state SET floor = GID",
+        "SELECT pg_terminate_backend(pid, 60000) WAITING",
+    ];
+    let waiting = "FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' \
+                   AND query LIKE '%SET CONSTRAINTS%'";
+    for (harm, declared) in harms.into_iter().flat_map(|harm| [(harm, false), (harm, true)]) {
+        let service = Service::start().await;
+        let mut blocker = service.banks[1].outside.begin().await.unwrap();
+        sqlx::raw_sql("LOCK ledger").execute(&mut *blocker).await.unwrap();
+        let (told, id) = tokio::sync::oneshot::channel();
+        let committing = service.pactum.transaction_once(async |tx| {
+            told.send(tx.id()).unwrap();
+            service.write(&tx, 1, declared, NOTHING).await.map_err(TransactionError::Failed)
+        });
+        let harming = async {
+            let id = id.await.unwrap();
+            eventually("the vote", || service.holds(waiting.into())).await;
+            let harm = harm.replace("GID", &format!("'{}'", id.gid.as_uuid())).replace("WAITING", waiting);
+            service.banks[0].run(&harm.replace("OWNER", &format!("'{}'", id.incarnation.as_uuid()))).await;
+            blocker.rollback().await.unwrap();
+        };
+        let (ended, ()) = tokio::join!(committing, harming);
+        assert!(matches!(ended, Err(TransactionError::Aborted { .. })), "{harm}: {ended:?}");
+        service.has_lost(1).await;
+    }
+}
+
+/// The commit is visible then, but a failover could lose it.
+#[tokio::test]
+async fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_told_before_it_is_replicated() {
+    let server = PostgresServer::start().unwrap();
+    let service = Service::with(Bank::open_on(&server).await, |resource| resource).await;
+    let waits =
+        |query| format!("FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '{query}'");
+    let cancel = async |query| {
+        let cancelled =
+            format!("FROM (SELECT pg_cancel_backend(pid) AS done {} OFFSET 0) it WHERE done", waits(query));
+        eventually("a wait for the standby", || service.holds(cancelled.clone())).await;
+    };
+    server.set("synchronous_standby_names", "missing").unwrap();
+    // The setting takes effect a moment after the server has read it.
+    let writes = async {
+        loop {
+            service.banks[0].run("SELECT pg_logical_emit_message(true, 'first', '')").await;
+        }
+    };
+    tokio::select! { () = writes => {}, () = cancel("%''first''%") => {} }
+    let cancelling = async {
+        cancel("%COMMIT AND CHAIN%").await;
+        eventually("the local commit", || service.banks[0].sees(1)).await;
+        // The log's own write, which must reach the standby first.
+        eventually("the barrier", || service.holds(waits("%pg_logical_emit_message%"))).await;
+        assert!(!service.banks[1].sees(1).await);
+        server.set("synchronous_standby_names", "").unwrap();
+    };
+    let mut committing = Box::pin(service.commit(1, false, NOTHING));
+    tokio::select! {
+        ended = &mut committing => panic!("without the standby it has ended: {ended:?}"),
+        () = cancelling => {}
+    }
+    committing.await.unwrap();
+    assert!(service.was_last(1).await);
+}

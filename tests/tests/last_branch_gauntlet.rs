@@ -1,0 +1,8 @@
+//! The gauntlet with the log in the first bank's database, where branches commit together with the decision (B19).
+
+use pactum_tests::gauntlet::Outcome;
+
+#[test]
+fn nothing_is_lost_while_branches_commit_with_the_decision() {
+    Outcome::of(env!("CARGO_BIN_EXE_gauntlet"), &["last-branch", "--seed", "7"]);
+}
