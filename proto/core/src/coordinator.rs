@@ -72,6 +72,8 @@ pub struct Coordinator {
     memory: Memory,
     /// Questions that wait for a look-up in the log.
     questions: Questions,
+    /// See [`Self::order_operations`].
+    ordered: BTreeSet<ResourceName>,
     commands: VecDeque<Command>,
     /// Shared by all transactions without details.
     nothing_said: Arc<Details>,
@@ -90,8 +92,19 @@ impl Coordinator {
             open: BTreeMap::new(),
             wakes: BTreeSet::new(),
             questions: Questions::default(),
+            ordered: BTreeSet::new(),
             commands: VecDeque::new(),
             nothing_said: Arc::default(),
+        }
+    }
+
+    /// Says whether the operations of a resource take locks, and so run in order with those of other such resources.
+    /// Call it before each [`Event::SubmitRequested`], since it is forgotten when an instance of the resource is lost.
+    pub fn order_operations(&mut self, resource: &ResourceName, is_ordered: bool) {
+        if is_ordered {
+            self.ordered.insert(resource.clone());
+        } else {
+            self.ordered.remove(resource);
         }
     }
 
@@ -170,6 +183,7 @@ impl Coordinator {
                 });
             }
             Event::InstanceLost { resource, instance } => {
+                self.ordered.remove(&resource);
                 self.with_each(now, |transaction, step| {
                     transaction.instance_lost(&resource, instance, step);
                 });

@@ -14,11 +14,16 @@
 //!
 //! The youngest transaction of the circle is aborted, if nothing was proposed for it (law 4). A wrong or late report can
 //! therefore abort a transaction, but never change an outcome.
+//!
+//! A wait for a connection is reported by way of a [`pool`]. It ends when any one of the holders ends. So it is part of a
+//! circle only if none of them can go on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+
+use uuid::Uuid;
 
 use crate::id::{BranchId, Gid, InstanceId, ResourceName};
 use crate::time::Timestamp;
@@ -31,6 +36,28 @@ const REPORT_VALID: Duration = Duration::from_secs(5);
 /// After a transaction was chosen, its waits are ignored for this long. Reports that were made before its end would
 /// otherwise cost another one.
 const CHOSEN_FOR: Duration = Duration::from_secs(3);
+
+/// The first half of the gid of a [`pool`]: version 8, at time zero. So it is older than every transaction.
+const POOL: u64 = 0x8000;
+
+/// How the reason begins if no other transaction is in the circle.
+const ITSELF: &str = "the transaction waits for itself in ";
+
+/// Stands for a pool whose connections are all held by branches. Report that it waits for each of their transactions, and
+/// that the branches which need a connection wait for it. Draw another number whenever the holders change.
+pub const fn pool(number: u64) -> Gid {
+    Gid::from_uuid(Uuid::from_u64_pair(POOL, number))
+}
+
+/// Whether this stands for a [`pool`].
+pub const fn is_pool(gid: Gid) -> bool {
+    gid.as_uuid().as_u64_pair().0 == POOL
+}
+
+/// Whether this is a deadlock of a transaction with itself, which another run would meet again.
+pub fn is_with_itself(reason: &AbortReason) -> bool {
+    reason.is_deadlock() && reason.message.contains(ITSELF)
+}
 
 /// A branch waits for a lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -55,6 +82,9 @@ pub enum LockHolder {
 impl fmt::Display for LockHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Transaction(gid) if is_pool(*gid) => {
+                f.write_str("the users of all connections of the pool")
+            }
             Self::Transaction(gid) => write!(f, "transaction {}", gid.as_uuid().simple()),
             Self::Session(session) => f.write_str(session),
         }
@@ -150,25 +180,33 @@ impl LockWaits {
     /// Chooses one transaction of each circle that a new report closes.
     fn resolve(&mut self, reported: &(InstanceId, ResourceName), now: Timestamp) -> Vec<Deadlock> {
         let mut found = Vec::new();
-        let edges = edges(&self.reports);
+        let mut edges = edges(&self.reports);
+        edges.retain(|gid, _| !self.chosen.contains_key(gid));
+        keep_stuck(&mut edges);
         let Some(report) = self.reports.get(reported) else { return found };
-        for wait in report.waits.keys() {
+        for wait in report.waits.keys().filter(|wait| !is_pool(wait.gid)) {
             let of_this = |edge: &&Edge<'_>| edge.wait == wait && *edge.resource == reported.1;
             let Some(edge) = edges.get(&wait.gid).into_iter().flatten().find(of_this) else { continue };
-            let Some(circle) = circle(&edges, *edge, &self.chosen) else { continue };
+            let Some(circle) = circle(&edges, *edge) else { continue };
             // Of two waits of one transaction, either will do.
-            if let Some(youngest) = circle.iter().max_by_key(|edge| edge.wait.gid) {
+            let of_transactions = circle.iter().filter(|edge| !is_pool(edge.wait.gid));
+            if let Some(youngest) = of_transactions.max_by_key(|edge| edge.wait.gid) {
                 self.chosen.insert(youngest.wait.gid, now);
-                found.push(youngest.deadlock(&circle));
+                found.push(youngest.deadlock(&circle, &edges));
+                edges.remove(&youngest.wait.gid);
+                keep_stuck(&mut edges);
             }
         }
         found
     }
 }
 
-/// The waits for other transactions that were reported twice, by the transaction that waits.
-fn edges(reports: &BTreeMap<(InstanceId, ResourceName), Report>) -> BTreeMap<Gid, Vec<Edge<'_>>> {
-    let mut edges: BTreeMap<Gid, Vec<Edge<'_>>> = BTreeMap::new();
+/// Waits, by the transaction or pool that waits.
+type Edges<'a> = BTreeMap<Gid, Vec<Edge<'a>>>;
+
+/// The waits for other transactions that were reported twice.
+fn edges(reports: &BTreeMap<(InstanceId, ResourceName), Report>) -> Edges<'_> {
+    let mut edges = Edges::new();
     for ((_, resource), report) in reports {
         for (wait, first) in &report.waits {
             if let LockHolder::Transaction(to) = wait.holder
@@ -182,15 +220,27 @@ fn edges(reports: &BTreeMap<(InstanceId, ResourceName), Report>) -> BTreeMap<Gid
     edges
 }
 
-/// The shortest circle that begins with this wait, if all of its waits lasted at a common moment.
-fn circle<'a>(
-    edges: &BTreeMap<Gid, Vec<Edge<'a>>>,
-    start: Edge<'a>,
-    chosen: &BTreeMap<Gid, Timestamp>,
-) -> Option<Vec<Edge<'a>>> {
-    if chosen.contains_key(&start.wait.gid) {
-        return None;
+/// Removes all that can go on sooner or later. A transaction needs all that it waits for to end, and a pool only one.
+fn keep_stuck(edges: &mut Edges<'_>) {
+    loop {
+        let is_stuck = |edge: &Edge<'_>| edges.contains_key(&edge.to);
+        let goes_on = |(gid, waits): (&Gid, &Vec<Edge<'_>>)| {
+            let stays = if is_pool(*gid) { waits.iter().all(is_stuck) } else { waits.iter().any(is_stuck) };
+            (!stays).then_some(*gid)
+        };
+        let free: Vec<Gid> = edges.iter().filter_map(goes_on).collect();
+        if free.is_empty() {
+            return;
+        }
+        for gid in free {
+            edges.remove(&gid);
+        }
     }
+}
+
+/// The shortest circle that begins with this wait, if all of its waits lasted at a common moment. It leaves a pool by the
+/// youngest holder, so that the oldest is not chosen for a circle that it seems to make alone.
+fn circle<'a>(edges: &Edges<'a>, start: Edge<'a>) -> Option<Vec<Edge<'a>>> {
     // Each path with the latest begin and the earliest end of its waits.
     let mut paths = vec![(vec![start], start.first, start.last)];
     let mut seen = BTreeSet::new();
@@ -201,10 +251,9 @@ fn circle<'a>(
             if to == start.wait.gid {
                 return Some(path);
             }
-            if chosen.contains_key(&to) || !seen.insert(to) {
-                continue;
-            }
-            for next in edges.get(&to).into_iter().flatten() {
+            let Some(waits) = edges.get(&to).filter(|_| seen.insert(to)) else { continue };
+            let youngest = if is_pool(to) { waits.iter().map(|edge| edge.to).max() } else { None };
+            for next in waits.iter().filter(|edge| youngest.is_none_or(|gid| gid == edge.to)) {
                 let (first, last) = (first.max(next.first), last.min(next.last));
                 if first <= last {
                     let mut path = path.clone();
@@ -219,13 +268,20 @@ fn circle<'a>(
 }
 
 impl Edge<'_> {
-    fn deadlock(&self, circle: &[Edge<'_>]) -> Deadlock {
+    fn deadlock(&self, circle: &[Edge<'_>], edges: &Edges<'_>) -> Deadlock {
         let resource = self.resource;
         let message = if self.to == self.wait.gid {
             format!(
-                "the transaction waits for itself in {resource}: two of its branches need the same lock; do its work \
-                 there in one branch"
+                "{ITSELF}{resource}: two of its branches need the same lock; do its work there in one branch"
             )
+        } else if is_pool(self.to) {
+            if edges.get(&self.to).into_iter().flatten().all(|edge| edge.to == self.wait.gid) {
+                format!("{ITSELF}{resource}: it needs more connections than the pool has")
+            } else {
+                format!(
+                    "it waited in {resource} for a connection, and all of the pool are held by transactions that wait"
+                )
+            }
         } else {
             let others: BTreeSet<&str> = circle
                 .iter()
@@ -243,8 +299,6 @@ impl Edge<'_> {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
 
     fn gid(number: u128) -> Gid {
@@ -332,5 +386,48 @@ mod tests {
         banks.report(0, &[wait(1, 1)], 1);
         let [deadlock] = banks.found(0, &[wait(1, 1)], 2).try_into().unwrap();
         assert!(deadlock.reason.message.contains("waits for itself in bank-a"), "{}", deadlock.reason);
+        assert!(is_with_itself(&deadlock.reason));
+    }
+
+    /// The holders have all connections of the pool of this bank.
+    fn full_pool(bank: u64, holders: &[u128], waiters: &[u128]) -> Vec<LockWait> {
+        let held = holders.iter().map(|holder| LockWait { gid: pool(bank), ..wait(0, *holder) });
+        let holder = LockHolder::Transaction(pool(bank));
+        held.chain(waiters.iter().map(|waiter| LockWait { holder: holder.clone(), ..wait(*waiter, 0) }))
+            .collect()
+    }
+
+    /// What is found if both banks report the same again and again.
+    fn lasting(at_a: &[LockWait], at_b: &[LockWait]) -> Vec<Deadlock> {
+        let mut banks = Banks::new();
+        (1..4)
+            .flat_map(|seconds| [banks.found(0, at_a, seconds), banks.found(1, at_b, seconds)])
+            .flatten()
+            .collect()
+    }
+
+    #[test]
+    fn of_two_full_pools_the_youngest_holder_aborts() {
+        let found = lasting(&full_pool(0, &[1, 4], &[2, 3, 5]), &full_pool(1, &[2, 3], &[1, 4, 6]));
+        let [deadlock] = found.try_into().unwrap();
+        assert_eq!(deadlock.gid, gid(4));
+        assert!(deadlock.reason.message.contains("in bank-b for a connection"), "{}", deadlock.reason);
+    }
+
+    #[test]
+    fn a_pool_is_in_no_circle_while_one_holder_can_go_on() {
+        let at_a = full_pool(0, &[1, 3], &[2]);
+        assert_eq!(lasting(&at_a, &[wait(3, 2)]), []);
+        assert_eq!(lasting(&at_a, &[wait(3, 2), wait(1, 7)]), []);
+        let [deadlock] = lasting(&at_a, &[wait(3, 2), wait(1, 3)]).try_into().unwrap();
+        assert_eq!(deadlock.gid, gid(3));
+    }
+
+    #[test]
+    fn only_the_sole_holder_of_a_pool_waits_for_itself() {
+        for (holders, victim, is_alone) in [(&[1][..], 1, true), (&[1, 2], 2, false)] {
+            let [deadlock] = lasting(&full_pool(0, holders, holders), &[]).try_into().unwrap();
+            assert_eq!((deadlock.gid, is_with_itself(&deadlock.reason)), (gid(victim), is_alone));
+        }
     }
 }

@@ -163,9 +163,24 @@ impl fmt::Debug for TransactionId {
 pub struct BranchId(u64);
 
 impl BranchId {
+    /// The first three bytes of an id that is made by [`Self::working_at_vote`].
+    const AT_VOTE: u64 = 0xa7c0_1700_0000_0000;
+    const DRAWN: u64 = (1 << 40) - 1;
+
     /// Wraps a number that the caller has drawn.
     pub const fn new(number: u64) -> Self {
         Self(number)
+    }
+
+    /// The id of a branch that takes its locks only when it is asked to vote. It has the last 40 bits of the number.
+    /// Resources with such a branch are asked one after the other, in the order of their names.
+    pub const fn working_at_vote(number: u64) -> Self {
+        Self(Self::AT_VOTE | (number & Self::DRAWN))
+    }
+
+    /// Whether it has the form of [`Self::working_at_vote`]. If that is by chance, the branch only votes later.
+    pub const fn works_at_vote(self) -> bool {
+        self.0 & !Self::DRAWN == Self::AT_VOTE
     }
 
     /// The number within.

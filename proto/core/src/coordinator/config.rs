@@ -89,4 +89,7 @@ pub enum Mutant {
     NothingFoundTakenForAborted,
     /// Aborts without asking the register after it has proposed, when an instance was lost (law 4).
     LostInstanceAbortsProposed,
+    /// Sends Prepare also to ordered branches whose turn has not come (D15).
+    #[cfg(pactum_mutants)]
+    AsksOutOfTurn,
 }

@@ -165,11 +165,13 @@ impl Coordinator {
                 self.reply(request, Answer::Refused(Refusal::LogUnavailable));
             }
             None => {
+                let ordered = std::mem::take(&mut self.ordered);
                 self.start(now, |step| {
                     let mut transaction = Transaction::begin(id, details, timeout, step);
-                    transaction.submit(branches, wait, request, step);
+                    transaction.submit(branches, &ordered, wait, request, step);
                     transaction
                 });
+                self.ordered = ordered;
             }
         }
     }

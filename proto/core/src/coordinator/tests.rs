@@ -6,6 +6,7 @@ mod doubt;
 mod finishing;
 mod instances;
 mod late;
+mod order;
 mod questions;
 mod registers;
 mod voting;

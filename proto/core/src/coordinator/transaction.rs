@@ -13,13 +13,15 @@
 //! *Proposed* is `OnePhase`, `Proposing` and everything after: from there on only the register says what the
 //! outcome is (law 4). If the log went back in time, a closing is *held*: see [`Doubt`]. The transitions are in
 //! [`voting`] (up to the proposal), [`deciding`] (the register's answers), [`finishing`] (phase 2) and
-//! [`instances`] (participants that come and go). [`answers`] has the replies to requests and inquiries.
+//! [`instances`] (participants that come and go). [`answers`] has the replies to requests and inquiries, and
+//! [`order`] says which branch is asked when.
 
 mod answers;
 mod branches;
 mod deciding;
 mod finishing;
 mod instances;
+mod order;
 mod voting;
 
 use std::collections::VecDeque;

@@ -6,7 +6,7 @@ use pactum_core_checked::participant::Mutant as ParticipantFault;
 
 use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
-use crate::scopes::{NONE, ONE, PAIR, forgetful, marker, two_instances};
+use crate::scopes::{NONE, ONE, PAIR, forgetful, marker, ordered, two_instances};
 use crate::world::{DatabaseMutant, LogMutant};
 
 #[test]
@@ -19,6 +19,7 @@ fn faults_of_the_coordinator_are_caught() {
         (Fault::CommitBeforeRecorded, Explorer::new(1, PAIR, NONE)),
         (Fault::FinishedBeforeLastAck, Explorer::new(1, PAIR, NONE)),
         (Fault::AbortToInquiryWhileVoting, Explorer::new(1, PAIR, Trouble { scans: 1, ..NONE })),
+        (Fault::AsksOutOfTurn, Explorer::new(1, PAIR, NONE).with(ordered)),
         (Fault::DeadlineAfterProposed, Explorer::new(1, PAIR, late)),
         (Fault::UnknownTakenForAborted, Explorer::new(1, PAIR, Trouble { lost_answers: 1, ..late })),
         (Fault::StartsTwice, Explorer::new(1, PAIR, Trouble { retries: 1, refusals: 1, ..late })),

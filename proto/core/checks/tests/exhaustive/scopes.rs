@@ -44,6 +44,11 @@ pub fn two_instances(scope: &mut Scope) {
     scope.homes = vec![0, 1, 0];
 }
 
+/// The first two participants work at their vote.
+pub fn ordered(scope: &mut Scope) {
+    scope.ordered = vec![0, 1];
+}
+
 /// A participant that forgets a branch as soon as it has ended.
 pub fn forgetful(scope: &mut Scope) {
     scope.participant.remembered_max = 0;
@@ -65,6 +70,18 @@ fn votes_of_every_kind() {
     Explorer::new(1, PAIR, sized(trouble, whole))
         .sees(&[Sight::CommittedReported, Sight::ReadOnlyReported, Sight::AbortedReported])
         .explore("two branches, refusals, read-only");
+}
+
+/// D15: two branches work at their vote, as statements beside a third branch, or as submitted operations.
+#[test]
+fn ordered_branches() {
+    let sights = [Sight::CommittedReported, Sight::AbortedReported];
+    Explorer::new(1, THREE, NONE).with(ordered).sees(&sights[..1]).explore("ordered branches, no trouble");
+    let trouble = Trouble { refusals: 1, read_only: 1, timeouts: 1, participant_crashes: 1, ..NONE };
+    let whole = Trouble { repeats: 1, lost_instances: 1, ..trouble };
+    let explorer = Explorer::new(1, PAIR, sized(trouble, whole)).with(ordered).sees(&sights);
+    explorer.clone().explore("ordered branches");
+    explorer.with(|scope| scope.one_shot = true).explore("ordered operations");
 }
 
 /// C11: a resource votes no and stays prepared. A scan finds the branch, and Prepare is repeated.

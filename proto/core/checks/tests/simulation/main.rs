@@ -191,6 +191,7 @@ fn mutants_are_caught() {
         Mutant::CommitBeforeRecorded,
         Mutant::FinishedBeforeLastAck,
         Mutant::AbortToInquiryWhileVoting,
+        Mutant::AsksOutOfTurn,
         Mutant::DeadlineAfterProposed,
         Mutant::UnknownTakenForAborted,
         Mutant::StartsTwice,

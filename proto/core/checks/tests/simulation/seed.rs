@@ -57,6 +57,7 @@ impl Simulation {
             marker: random.chance(500),
             one_shot: random.chance(200),
             homes,
+            ordered: if seed % 4 == 3 { (0..resources.min(3)).collect() } else { Vec::new() },
             talkative: true,
             goes_back: trouble.goes_back > 0,
             log_mutant: faults.log,

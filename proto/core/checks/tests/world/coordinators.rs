@@ -113,6 +113,7 @@ impl World {
         let run = self.coordinators[place].run;
         match command {
             Command::SendPrepare { id, branch, operation, one_phase, .. } => {
+                self.check_turn(id, &branch);
                 // To the instance that enlisted and to no other.
                 let to =
                     self.participants.iter().position(|node| node.instance() == branch.instance && node.up());

@@ -22,6 +22,7 @@ pub mod invariants;
 pub mod log;
 pub mod message;
 pub mod network;
+mod order;
 pub mod participants;
 pub mod rare_events;
 pub mod scope;
@@ -99,6 +100,8 @@ pub struct World {
     pub broken: Option<String>,
     /// Requests that are not answered yet, by the coordinator's place and their id.
     pending: BTreeMap<(usize, RequestId), Pending>,
+    /// The branches of ordered resources that have voted yes or read-only.
+    consented: BTreeSet<(TransactionId, BranchId)>,
     /// Which message arrived in which state, if that is counted.
     pub encounters: Encounters,
 }
@@ -116,6 +119,7 @@ impl World {
             transactions: Vec::new(),
             broken: None,
             pending: BTreeMap::new(),
+            consented: BTreeSet::new(),
             encounters: Encounters::default(),
             scope: scope.clone(),
         };
@@ -139,7 +143,7 @@ impl World {
         let id = TransactionId { incarnation: incarnation(run), gid: gid(number) };
         let mut branches = BTreeSet::new();
         for place in self.scope.transactions[number % self.scope.transactions.len()].clone() {
-            let branch = self.participants[place].branch(number, self.scope.marker);
+            let branch = self.declared(self.participants[place].branch(number, self.scope.marker));
             if self.scope.one_shot {
                 branches.insert(branch);
                 continue;
@@ -201,5 +205,5 @@ pub fn branch_id(transaction: usize, place: usize) -> BranchId {
 
 /// The participant of a branch.
 pub fn place_of(branch: BranchId) -> usize {
-    usize::try_from(branch.number()).unwrap() % 100
+    usize::try_from(branch.number() & 0xffff_ffff).unwrap() % 100
 }

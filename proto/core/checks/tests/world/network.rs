@@ -55,6 +55,7 @@ impl World {
             Message::Commit { to, transaction } => {
                 let request = self.ask(to, Pending::Commit { transaction });
                 let event = self.request(transaction, request);
+                self.order_operations(to);
                 self.tell_coordinator(to, event, now);
             }
             Message::Ask { to, transaction, what } => {

@@ -179,6 +179,9 @@ impl World {
     fn carry_out_at_participant(&mut self, place: usize, command: Command, _now: Timestamp) {
         match command {
             Command::SendVote { to, id, branch, vote } => {
+                if !matches!(vote, Vote::Abort(_)) {
+                    self.note_consent(id, &branch);
+                }
                 let body = match vote {
                     Vote::Commit(evidence) => ToCoordinator::Yes { id, branch, evidence },
                     Vote::ReadOnly => ToCoordinator::ReadOnly { id, branch },

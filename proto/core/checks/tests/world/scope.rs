@@ -21,6 +21,8 @@ pub struct Scope {
     /// For each participant, the one whose resource it works with. If that is another one, it is a second
     /// instance. Participants that are not listed have a resource of their own.
     pub homes: Vec<usize>,
+    /// The participants whose branches work at their vote. None is a second instance.
+    pub ordered: Vec<usize>,
     /// Whether to send messages that usually change nothing, too: enlistments, since Commit names all
     /// branches, and the answer *wait* to inquiries.
     pub talkative: bool,
@@ -43,6 +45,7 @@ impl Default for Scope {
             marker: false,
             one_shot: false,
             homes: Vec::new(),
+            ordered: Vec::new(),
             talkative: false,
             goes_back: false,
             log_mutant: None,

@@ -22,6 +22,8 @@ pub(super) struct BranchState {
     pub(super) outcome: Option<BranchOutcome>,
     /// No session could take its Prepare so far.
     pub(super) not_attached: bool,
+    /// It is asked to vote only in its turn (`order.rs`).
+    pub(super) is_ordered: bool,
 }
 
 /// A vote or, until it is there, the operation to execute.
@@ -41,6 +43,7 @@ impl BranchState {
             attempts: 0,
             outcome: None,
             not_attached: false,
+            is_ordered: false,
         }
     }
 

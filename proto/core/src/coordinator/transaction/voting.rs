@@ -12,7 +12,7 @@ use super::{BranchState, State, Step, Transaction};
 use crate::coordinator::command::{Command, Refusal};
 use crate::coordinator::event::{RequestId, SubmittedBranch, Wait};
 use crate::coordinator::{IllegalEvent, Mutant};
-use crate::id::{Branch, BranchId, TransactionId};
+use crate::id::{Branch, BranchId, ResourceName, TransactionId};
 use crate::outcome::{BranchOutcome, DecidedBranch, Details};
 use crate::vote::{AbortKind, AbortReason, Vote};
 
@@ -80,6 +80,7 @@ impl Transaction {
             self.abort(AbortReason::new(AbortKind::BranchSetDiffers, &message), step);
             return;
         }
+        self.order_branches(&BTreeSet::new());
         self.start_voting(step);
     }
 
@@ -103,6 +104,7 @@ impl Transaction {
     pub(in crate::coordinator) fn submit(
         &mut self,
         branches: Vec<SubmittedBranch>,
+        ordered: &BTreeSet<ResourceName>,
         wait: Wait,
         request: RequestId,
         step: &mut Step<'_>,
@@ -112,6 +114,7 @@ impl Transaction {
         }
         self.enter(State::Preparing);
         self.wait_for_outcome(request, wait, step);
+        self.order_branches(ordered);
         self.start_voting(step);
     }
 
@@ -131,12 +134,22 @@ impl Transaction {
         self.count_votes(step);
     }
 
-    /// Sends Prepare to every branch that has not voted, and only to its own instance (H3).
+    /// Sends Prepare to every branch whose vote is awaited now.
     pub(super) fn send_prepares(&mut self, step: &mut Step<'_>) {
         self.schedule_retry(step);
+        let turn = self.turn();
+        #[cfg(pactum_mutants)]
+        if step.config.plays(Mutant::AsksOutOfTurn) {
+            return self.ask(|state| !state.has_voted(), self.attempts, step);
+        }
+        self.ask(|state| state.is_asked_in(turn.as_ref()), self.attempts, step);
+    }
+
+    /// Sends Prepare to these branches, and only to their own instances (H3).
+    fn ask(&mut self, is_asked: impl Fn(&BranchState) -> bool, attempt: u32, step: &mut Step<'_>) {
         let time_left = self.time_left(step.now);
         let one_phase = matches!(self.state, State::OnePhase { .. });
-        for state in self.branches.iter().filter(|state| !state.has_voted()) {
+        for state in self.branches.iter().filter(|state| is_asked(state)) {
             if let State::OnePhase { handed_over } = &mut self.state {
                 *handed_over = handed_over.saturating_add(1);
             }
@@ -147,7 +160,7 @@ impl Transaction {
                 one_phase,
                 time_left,
                 details: Arc::clone(&self.details),
-                attempt: self.attempts,
+                attempt,
             });
         }
     }
@@ -159,6 +172,7 @@ impl Transaction {
         vote: Vote,
         step: &mut Step<'_>,
     ) -> Result<(), IllegalEvent> {
+        let turn = self.turn();
         let Some(state) = self.branches.get_mut(voter.id) else {
             return self.vote_of_stranger(voter, &vote, step);
         };
@@ -179,6 +193,10 @@ impl Transaction {
                     Some(_) => return Err(self.illegal("another vote")),
                 }
                 self.count_votes(step);
+                let next = self.turn();
+                if next != turn && self.state == State::Preparing {
+                    self.ask(|state| state.is_ordered && state.is_asked_in(next.as_ref()), 1, step);
+                }
                 Ok(())
             }
             // A one-phase branch reports what its register holds, and does not vote. A plain no may come from an
@@ -367,11 +385,12 @@ impl Transaction {
         if self.branches.iter().all(BranchState::has_voted) {
             return AbortReason::new(AbortKind::Deadline, "the last vote came after the deadline");
         }
+        let turn = self.turn();
         let missing = |kept: &dyn Fn(&BranchState) -> bool| {
             let names: Vec<_> = self
                 .branches
                 .iter()
-                .filter(|state| !state.has_voted() && kept(state))
+                .filter(|state| state.is_asked_in(turn.as_ref()) && kept(state))
                 .map(|state| state.branch.resource.as_str())
                 .collect();
             names.join(", ")
