@@ -192,6 +192,7 @@ fn mutants_are_caught() {
         Mutant::CommitBeforeRecorded,
         Mutant::FinishedBeforeLastAck,
         Mutant::AbortToInquiryWhileVoting,
+        Mutant::AsksOutOfTurn,
         Mutant::DeadlineAfterProposed,
         Mutant::UnknownTakenForAborted,
         Mutant::StartsTwice,
