@@ -28,12 +28,8 @@
 //!
 //! # The log in one of the service's databases
 //! This is the fastest choice. The branch in that database is not prepared: it writes the decision in its own commit, after
-//! the others have voted. That saves two of five forced writes. It happens by itself if the branch
-//! * runs at READ COMMITTED,
-//! * has a role that may write the log, as the log's own login does,
-//! * and is not of a [witnessed](crate::PostgresResource::witnessed) resource or a submitted operation.
-//!
-//! Otherwise it is prepared like any other. So do not use what cannot be prepared there, even if it seems to work.
+//! the others have voted. That saves two of five forced writes. It happens by itself if the branch runs at READ
+//! COMMITTED, and its role may write the log. `docs/databases.md` has the details.
 //!
 //! # Several copies of a service
 //! Each copy has its own coordinator on the same log. If one dies, the others finish its transactions after the lease
