@@ -40,11 +40,28 @@ macro_rules! may_insert_record {
     };
 }
 
-/// The statement that inserts a commit record, or fails. Only the log makes it.
-#[derive(Debug)]
-pub struct Insert(pub String);
+/// A condition: whether the session has prepared the statement of an [`Insert`]. A service may deallocate it at any time.
+#[macro_export]
+macro_rules! knows_insert {
+    () => {
+        "EXISTS (SELECT FROM pg_catalog.pg_prepared_statement() WHERE name = 'pactum_decide')"
+    };
+}
 
-impl fmt::Display for Insert {
+/// The commands that insert a commit record, or fail. Only the log makes them.
+#[derive(Debug)]
+pub struct Insert {
+    /// Prepares the statement `pactum_decide`. Planning it for each record would cost more than running it.
+    pub prepare: &'static str,
+    /// What follows its name in `EXECUTE`.
+    pub arguments: Arguments,
+}
+
+/// SQL text in which all values are quoted.
+#[derive(Debug)]
+pub struct Arguments(pub String);
+
+impl fmt::Display for Arguments {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }

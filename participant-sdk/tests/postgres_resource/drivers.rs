@@ -164,6 +164,15 @@ async fn a_pool_behind_a_pooler_in_transaction_mode_is_refused_although_the_url_
     assert!(error.to_string().contains("session mode"), "{error}");
 }
 
+#[tokio::test]
+async fn the_pool_is_checked_even_if_the_first_check_was_refused_for_another_reason() {
+    let (bank, other) = (Bank::open().await, Bank::open().await);
+    let resource = PostgresResource::with_driver("bank", pool(&other.url, 1), &bank.url).unwrap().witnessed();
+    assert!(resource.check().await.unwrap_err().to_string().contains("marker tables are missing"));
+    PostgresResource::install(&bank.outside).await.unwrap();
+    assert!(resource.check().await.unwrap_err().to_string().contains("both must lead to the same"));
+}
+
 /// Its commit could never be carried out.
 #[tokio::test]
 async fn a_branch_votes_no_if_the_connections_that_end_it_lead_elsewhere() {

@@ -104,6 +104,27 @@ async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
     eventually("the finish mark", finished).await;
 }
 
+#[cfg(feature = "tokio-postgres")]
+#[tokio::test]
+async fn a_service_may_deallocate_the_statement_of_the_record() {
+    let bank = Bank::open().await;
+    let mut config = deadpool_postgres::Config::new();
+    (config.url, config.pool) = (Some(bank.url.clone()), Some(deadpool_postgres::PoolConfig::new(1)));
+    let (pactum, pool) = (
+        Pactum::embedded(&bank.url).await.unwrap(),
+        config.create_pool(None, tokio_postgres::NoTls).unwrap(),
+    );
+    let resource = pactum.postgres_with("a", pool.clone(), &bank.url).await.unwrap();
+    for key in 0..4 {
+        let insert = format!("INSERT INTO ledger (key) VALUES ({key})");
+        let work = async |tx| Ok(resource.begin(&tx).await?.batch_execute(&insert).await?);
+        pactum.transaction(work).await.unwrap();
+        if key == 1 {
+            pool.get().await.unwrap().batch_execute("DEALLOCATE pactum_decide").await.unwrap();
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_branch_that_does_not_fit_is_prepared() {
     let service = Service::start().await;

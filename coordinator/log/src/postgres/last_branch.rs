@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::ProposalResult;
-use pactum_guards::last_branch::{Insert, LastBranch, LastBranches};
+use pactum_guards::last_branch::{Arguments, Insert, LastBranch, LastBranches};
 
 use super::session::Server;
 use super::writer::written;
@@ -68,17 +68,20 @@ async fn commit(
 
 const NOT_NULL: &str = "23502";
 
-/// `now()` would be the begin of the branch.
+/// `$1` the incarnation, `$2` the gid, `$3` to `$6` the columns. `now()` would be the begin of the branch.
+const PREPARE: &str = "\
+PREPARE pactum_decide (uuid, uuid, int8, text, text, int2) AS
+INSERT INTO pactum.decisions (incarnation, gid, number, decision, branches, details, format, decided_at)
+VALUES ((SELECT id FROM pactum.incarnations WHERE id = $1 AND ended_at IS NULL FOR SHARE),
+        (SELECT $2 FROM pactum.log_state WHERE floor < $2 FOR SHARE),
+        $3, 'commit', $4, $5, $6, pg_catalog.statement_timestamp())";
+
 fn insert(id: TransactionId, columns: &DecisionColumns) -> Insert {
     let (gid, owner) = (id.gid.as_uuid(), id.incarnation.as_uuid());
     let DecisionColumns { number, format, .. } = columns;
     let (branches, details) = (Json(columns.branches.as_deref().unwrap_or_default()), Json(&columns.details));
-    Insert(format!(
-        "INSERT INTO pactum.decisions (incarnation, gid, number, decision, branches, details, format, decided_at) VALUES (\
-         (SELECT id FROM pactum.incarnations WHERE id = '{owner}' AND ended_at IS NULL FOR SHARE), \
-         (SELECT '{gid}'::uuid FROM pactum.log_state WHERE floor < '{gid}' FOR SHARE), \
-         {number}, 'commit', {branches}, {details}, {format}, pg_catalog.statement_timestamp())"
-    ))
+    let arguments = Arguments(format!("('{owner}', '{gid}', '{number}', {branches}, {details}, '{format}')"));
+    Insert { prepare: PREPARE, arguments }
 }
 
 /// JSON as a literal that means the same with all settings and encodings of a service's session. So it has only ASCII.

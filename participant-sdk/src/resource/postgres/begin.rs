@@ -60,9 +60,10 @@ fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -
     };
     let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
     let sql = limit(sql, "lock_timeout", usual_lock, options.lock_time_max(left));
-    let sql = limit(sql, "statement_timeout", usual.statement, left);
     // The database must end the transaction if this process is paused or disconnected.
-    limit(sql, "idle_in_transaction_session_timeout", usual.idle, left.saturating_add(GRACE))
+    let sql = limit(sql, "idle_in_transaction_session_timeout", usual.idle, left.saturating_add(GRACE));
+    // Last, since the server sets a timer for each command that follows.
+    limit(sql, "statement_timeout", usual.statement, left)
 }
 
 /// An open local transaction. It is rolled back when dropped.

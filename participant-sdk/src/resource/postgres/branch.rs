@@ -114,6 +114,7 @@ impl<D: Driver> PostgresBranch<D> {
             other_role: false,
             settings_changed: false,
             may_be_last_in: None,
+            knows_insert: false,
         });
     }
 }

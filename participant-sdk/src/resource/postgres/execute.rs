@@ -175,7 +175,7 @@ impl Trial {
         }
         let Self { reservation, place, permit } = self;
         if let [.., promise, fits] = answers.rows.as_slice()
-            && let Ok(xid) = promise.get(0)
+            && let (Ok(xid), Ok(knows_insert)) = (promise.get(0), fits.get(1))
             && fits.get::<String>(0).is_ok_and(|found| found == place)
         {
             let (system, timeline) = &session.control.known().statements.server;
@@ -184,7 +184,7 @@ impl Trial {
                 reservation,
                 branch,
                 evidence,
-                Last { session, _permit: permit },
+                Last { session, knows_insert, _permit: permit },
             )));
         }
         tokio::spawn(async move {
@@ -206,13 +206,14 @@ impl Trial {
 /// A last branch of statements.
 struct Last {
     session: Session,
+    knows_insert: bool,
     _permit: OwnedSemaphorePermit,
 }
 
 impl LastBranch for Last {
     fn commit(mut self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
         Box::pin(async move {
-            let sql = last::commit(&insert).text("; COMMIT; EXECUTE pactum_position");
+            let sql = last::commit(&insert, self.knows_insert).text("; COMMIT; EXECUTE pactum_position");
             // After an error the session is closed.
             let answers = bounded(unwarned(self.session.control.session(), sql)).await?;
             self.session.release(&answers);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! vote:      SET CONSTRAINTS ALL IMMEDIATE; <time limits>      -- all that can refuse the work, or wait for its locks
-//! decision:  INSERT <the commit record>; COMMIT AND CHAIN      -- fails outside of a transaction, and so undoes the insert
+//! decision:  EXECUTE <insert the record>; COMMIT AND CHAIN     -- fails outside of a transaction, and so undoes the insert
 //! ```
 //! The log makes the insert, and judges the result. A branch that does not fit is prepared.
 
@@ -33,9 +33,11 @@ pub(super) fn hold(sql: Sql, branch: &BranchContext) -> Sql {
         .splice(&idle)
 }
 
-/// The beginning of the message that commits. It leaves an empty transaction open.
-pub(super) fn commit(insert: &Insert) -> Sql {
-    Sql::default().splice(insert).text("; COMMIT AND CHAIN")
+/// The beginning of the message that commits. It leaves an empty transaction open. `is_known`: the session
+/// [knows](pactum_guards::knows_insert) the statement.
+pub(super) fn commit(insert: &Insert, is_known: bool) -> Sql {
+    let sql = if is_known { Sql::default() } else { Sql::default().text(insert.prepare).text("; ") };
+    sql.text("EXECUTE pactum_decide").splice(&insert.arguments).text("; COMMIT AND CHAIN")
 }
 
 /// No commit is proposed after the deadline.
@@ -105,7 +107,11 @@ impl LastBranch for OnPool {
     fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
         let Self { mut local, probe, usual } = *self;
         Box::pin(async move {
-            let answer = bounded(unwarned(local.session(), ask_settings_left(commit(&insert), &probe))).await;
+            let answer = bounded(unwarned(
+                local.session(),
+                ask_settings_left(commit(&insert, probe.knows_insert), &probe),
+            ))
+            .await;
             match answer.and_then(|answer| read_settings(&probe, &answer)) {
                 Ok(settings) => {
                     local.let_go(&usual, settings);

@@ -4,6 +4,7 @@
 //! or setting, cost extra only when they occur.
 
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::{knows_insert, may_insert_record};
 
 use super::begin::LocalTransaction;
 use super::driver::Answer;
@@ -30,6 +31,8 @@ pub(super) struct Probe {
     pub(super) settings_changed: bool,
     /// Its [place](pactum_guards::place), if it could insert a commit record there.
     pub(super) may_be_last_in: Option<String>,
+    /// See [`pactum_guards::knows_insert`].
+    pub(super) knows_insert: bool,
 }
 
 /// Always the same text, so that the server plans it once for each session. The guard comes first, and the rest
@@ -68,7 +71,8 @@ SELECT (1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int)
 const PROBE: &str = probe!();
 
 /// The same in the log's database.
-const PROBE_BESIDE_LOG: &str = concat!(probe!(), ", ", pactum_guards::may_insert_record!(), "::text");
+const PROBE_BESIDE_LOG: &str =
+    concat!(probe!(), ", ", may_insert_record!(), "::text, ", knows_insert!(), "::text");
 
 /// Assigns an xid if a write through a foreign server may have left none.
 const XID_IF_FOREIGN: &str = "\
@@ -103,6 +107,7 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
         let may_be_last = is_beside_log && row.optional(11)? == Some(true);
         let probe = Probe {
             may_be_last_in: may_be_last.then(|| place.clone()),
+            knows_insert: may_be_last && row.get(12)?,
             xid,
             pid: row.get(5)?,
             server: server.and_then(|server| {

@@ -14,7 +14,7 @@ use crate::resource::errors::describe;
 pub(super) use crate::resource::sql::{Splice, Sql};
 
 impl Splice for Name {}
-impl Splice for pactum_guards::last_branch::Insert {}
+impl Splice for pactum_guards::last_branch::Arguments {}
 
 /// A role's name. It is quoted when written into SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -35,7 +35,9 @@ macro_rules! own_statements {
             pactum_guards::may_insert_record!(),
             " THEN ",
             pactum_guards::place!(),
-            " END; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
+            " END, ",
+            pactum_guards::knows_insert!(),
+            "::text; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
             session_settings!()
         )
     };

@@ -40,7 +40,9 @@ impl<'a> Message<'a> {
         for command in self.sql.commands() {
             let sql = &text[command.clone()];
             let is_asked = self.sql.asks(&command);
-            if !is_asked && !sql.starts_with("EXECUTE ") {
+            // A message that prepares or commits must arrive in one piece, and its counts are not read.
+            let is_counted = !self.needs_warnings && sql.starts_with("EXECUTE ");
+            if !is_asked && !is_counted {
                 unsent.get_or_insert(command.start);
                 answer.add_count(0);
                 continue;
@@ -171,5 +173,8 @@ mod tests {
         assert_eq!(calls.0, expected);
         assert_eq!(answer.counts, [0, 0, 7, 0, 0]);
         assert_eq!(answer.last_row().unwrap().get::<u8>(0).unwrap(), 3);
+        let commit = Sql::default().text("EXECUTE a; COMMIT");
+        calls.run(Message::new(&commit, true)).now_or_never().unwrap().unwrap();
+        assert_eq!(calls.0[expected.len()..], ["execute EXECUTE a; COMMIT"]);
     }
 }
