@@ -20,6 +20,7 @@ pub(crate) mod connector;
 mod details;
 mod drivers;
 pub(crate) mod endpoint;
+mod gates;
 mod gid;
 pub(crate) mod here;
 mod injection;
@@ -48,6 +49,7 @@ use self::ask::{Ask, Asked, Whom, query};
 use self::claims::Claims;
 pub use self::connector::Connector;
 pub use self::endpoint::Tls;
+use self::gates::Gates;
 use self::gid::GidMaker;
 use self::here::Calls;
 use self::local::Local;
@@ -281,6 +283,7 @@ impl Builder {
             pipelines: RwLock::new(pipelines.collect()),
             changes,
             gids: GidMaker::default(),
+            gates: Gates::default(),
             connect_timeout: self.connect_timeout,
             grace: self.grace,
             local: Mutex::new(local),
@@ -303,6 +306,7 @@ pub(crate) struct Shared {
     /// Incremented whenever the state of a pipeline changes.
     changes: watch::Sender<u64>,
     gids: GidMaker,
+    gates: Gates,
     connect_timeout: Duration,
     grace: Duration,
     local: Mutex<Local>,
@@ -372,8 +376,8 @@ impl Shared {
     /// Makes the id of a new transaction: a gid above every floor, and the coordinator that will own it. All
     /// processes choose the owner by the same function.
     ///
-    /// Returns `None` if no gid is left above the floor.
-    async fn name_new(&self) -> Result<Option<TransactionId>, Unreachable> {
+    /// It has the age of `earlier`, as far as that is possible. Returns `None` if no gid is left above the floor.
+    async fn name_new(&self, earlier: Option<Gid>) -> Result<Option<TransactionId>, Unreachable> {
         let usable = || {
             let pipelines = self.pipelines();
             let states = pipelines.iter().filter_map(|pipeline| pipeline.takes_new());
@@ -387,6 +391,7 @@ impl Shared {
         let log_clock = usable.iter().find_map(|takes| takes.log_clock);
         let mark = usable.iter().find_map(|takes| takes.mark);
         let Some(gid) = self.gids.make(floor, log_clock, mark) else { return Ok(None) };
+        let gid = earlier.map_or(gid, |earlier| gid::as_old_as(earlier, gid, floor));
         let owner = rendezvous::winner(gid, usable.into_iter().map(|takes| takes.incarnation));
         Ok(owner.map(|incarnation| TransactionId { incarnation, gid }))
     }

@@ -54,6 +54,7 @@ use crate::resource::DynResource;
 use crate::resource::{Registration, Resource};
 use crate::session::driver::Driver;
 use crate::session::members::{Follower, Sessions};
+use crate::session::reported::Reported;
 use crate::session::wire::Clock;
 use crate::session::{Input, Shared, check, scan, waits};
 use crate::testing::throwaway::first_checks;
@@ -355,6 +356,7 @@ impl ParticipantBuilder {
             draining: watch::Sender::new(false),
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
+            reported: Reported::default(),
             observer: self.observer.clone(),
             stop: CancellationToken::new(),
         });

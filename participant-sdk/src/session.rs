@@ -21,6 +21,7 @@ pub(crate) mod members;
 mod operators;
 mod owners;
 mod peers;
+pub(crate) mod reported;
 pub(crate) mod scan;
 mod stream;
 pub(crate) mod waits;
@@ -40,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use self::batch::Outgoing;
 pub(crate) use self::checks::check;
 use self::enlists::Reply;
+use self::reported::Reported;
 use self::wire::{Incoming, Welcome};
 use crate::members::Member;
 use crate::observe::Observer;
@@ -105,6 +107,7 @@ pub(crate) struct Shared {
     /// The transactions that committed last, newest at the end. From these a coordinator notices that its log went
     /// back in time.
     pub(crate) committed: Mutex<VecDeque<TransactionId>>,
+    pub(crate) reported: Reported,
     pub(crate) observer: Observer,
     /// Cancelled when all tasks should end.
     pub(crate) stop: CancellationToken,

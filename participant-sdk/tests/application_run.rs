@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::script::{Coordinator, LONG, Reply, aborted, branch, committed, gid};
-use pactum::{AbortKind, Certainty, CommitError, Pactum, TransactionError};
+use pactum::{AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, Pactum, TransactionError};
+use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::v1::pipeline_call::Call;
 
 const SHORT: Duration = Duration::from_millis(300);
@@ -61,6 +62,46 @@ async fn a_conflict_that_lasts_ends_after_five_runs() {
     let error = end.unwrap_err();
     assert_eq!(error.certainty(), Certainty::DidNotHappen);
     assert!(matches!(error, TransactionError::Aborted { .. }), "{error}");
+}
+
+fn deadlock(message: &str) -> Reply {
+    let reason = AbortReason::deadlock(message);
+    Reply::Outcome(TransactionOutcome::Aborted { reason, unfinished: Vec::new(), heuristic: None })
+}
+
+async fn with_one_branch(tx: Context) -> Result<(), BoxError> {
+    tx.record_enlisted(branch(1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn runs_that_lose_a_deadlock_keep_their_age_and_do_not_count() {
+    let coordinator =
+        Coordinator::start(|number, _| if number < 12 { deadlock("it waited") } else { committed() }).await;
+    connect(&coordinator).await.transaction(with_one_branch).await.unwrap();
+    let gids: BTreeSet<_> = coordinator.calls().iter().map(gid).collect();
+    let ages: BTreeSet<_> = gids.iter().map(|gid| gid.as_uuid().as_u64_pair().0).collect();
+    assert_eq!((gids.len(), ages.len()), (13, 1));
+}
+
+#[tokio::test]
+async fn deadlocks_without_end_count_after_the_timeout() {
+    let coordinator = Coordinator::start(|_, _| deadlock("it waited")).await;
+    let (_, end) = run(&coordinator).await;
+    assert_eq!(end.unwrap_err().certainty(), Certainty::DidNotHappen);
+}
+
+#[tokio::test]
+async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repeated() {
+    let coordinator = Coordinator::start(|number, _| {
+        deadlock(if number == 0 { "it waited" } else { "the transaction waits for itself in bank-a" })
+    })
+    .await;
+    let pactum = connect(&coordinator).await;
+    pactum.transaction_once(with_one_branch).await.unwrap_err();
+    assert_eq!(coordinator.calls().len(), 1);
+    pactum.transaction(with_one_branch).await.unwrap_err();
+    assert_eq!(coordinator.calls().len(), 6);
 }
 
 #[tokio::test]

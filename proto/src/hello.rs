@@ -21,6 +21,9 @@ pub const SETTINGS_MAX: usize = 32;
 pub const SETTING_KEY_BYTES_MAX: usize = 64;
 /// Longest value of a resource's setting, in bytes.
 pub const SETTING_VALUE_BYTES_MAX: usize = 256;
+/// The setting, with its value, of a resource whose submitted operations take locks. Coordinators run the operations of
+/// such resources one after the other.
+pub const ORDERED_OPERATIONS: (&str, &str) = ("operations", "ordered");
 /// Most committed transactions that a participant names when it introduces itself.
 const COMMITTED_MAX: usize = 32;
 
@@ -35,6 +38,14 @@ pub struct Registration {
     pub settings: BTreeMap<String, String>,
     /// Prefixes of the identities of databases that this one has permanently replaced.
     pub replaces: Vec<String>,
+}
+
+impl Registration {
+    /// Whether it has [`ORDERED_OPERATIONS`].
+    pub fn orders_operations(&self) -> bool {
+        let (name, value) = ORDERED_OPERATIONS;
+        self.settings.get(name).is_some_and(|set| set == value)
+    }
 }
 
 /// A participant's first message.

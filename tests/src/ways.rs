@@ -88,6 +88,11 @@ impl Way {
         }
     }
 
+    /// Why a transaction does not run again by itself after a conflict.
+    fn lacks_repetition(self) -> Option<&'static str> {
+        matches!(self, Self::Http | Self::Python).then_some("the caller repeats a transaction")
+    }
+
     /// Why a user of this way cannot write the program.
     fn lacks(self, program: &Program) -> Option<&'static str> {
         let parts = || program.parts.iter();
@@ -102,9 +107,7 @@ impl Way {
             Self::Python if leaves() || parts().any(|part| part.declared || part.lost_lease) => {
                 Some("Python has no `leave`, `at_commit` or leases")
             }
-            Self::Http | Self::Python if program.needs_second_run() => {
-                Some("the caller repeats a transaction")
-            }
+            _ if program.needs_second_run() => self.lacks_repetition(),
             Self::Connection
             | Self::AtCommit
             | Self::Embedded

@@ -2,15 +2,20 @@
 //!
 //! Each transaction has a minute. A test that ends before that has not waited for a timeout.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::{join_all, try_join_all};
+use pactum::application::Submit;
 use pactum::resource::Statement;
-use pactum::{Context, Outcome, Pactum, Transaction};
-use pactum_tests::bank::{Bank, Entry, Teller as _};
+use pactum::{AbortReason, Context, Outcome, Pactum, PostgresResource, Transaction};
+use pactum_tests::bank::{APPLY, Bank, Entry, OPENING, Teller as _};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
+use pactum_tests::postgres;
 use pactum_tests::wait::until_ok;
+use sqlx::postgres::PgPoolOptions;
 use tokio::sync::Barrier;
 use tokio::time::timeout;
 
@@ -103,40 +108,138 @@ async fn a_closure_runs_again_after_a_deadlock() {
     town.nothing_is_left().await;
 }
 
+fn add(account: &'static str) -> Statement {
+    Statement::new("UPDATE accounts SET balance = balance + 1 WHERE id = $1").bind(account).rows(1)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_that_are_sent_with_the_vote_take_part() {
     let town = Town::new().await;
-    let add = |account: &'static str| {
-        Statement::new("UPDATE accounts SET balance = balance + 1 WHERE id = $1").bind(account).rows(1)
-    };
-    // The first one is held up at bank b, until the second one has its lock there.
-    let mut gate = town.b.books.pool().begin().await.unwrap();
-    sqlx::query("SELECT FROM accounts WHERE id = '9' FOR UPDATE").execute(&mut *gate).await.unwrap();
-    let (first, second) = (town.begin().await, town.begin().await);
-    town.a.resource.at_commit(first.context(), add("1")).await.unwrap();
-    town.b.resource.at_commit(first.context(), [add("9"), add("1")]).await.unwrap();
-    town.b.resource.at_commit(second.context(), add("1")).await.unwrap();
-    let first = tokio::spawn(async move { first.commit().await });
-    until_ok("the first branch of the first", || async {
+    let (older, younger) = (town.begin().await, town.begin().await);
+    town.b.apply(older.context(), &entry("1")).await.unwrap();
+    for bank in [&town.a, &town.b] {
+        bank.resource.at_commit(younger.context(), add("1")).await.unwrap();
+    }
+    let younger = tokio::spawn(async move { younger.commit().await });
+    until_ok("the first branch of the younger one", || async {
         let prepared = town.a.books.prepared().await.unwrap().len();
         if prepared == 1 { Ok(()) } else { Err(format!("{prepared} prepared")) }
     })
     .await;
-    town.a.resource.at_commit(second.context(), add("1")).await.unwrap();
-    let second = tokio::spawn(async move { second.commit().await });
-    until_ok("the first branch of the second", || async {
-        let prepared = town.b.books.prepared().await.unwrap().len();
-        if prepared == 1 { Ok(()) } else { Err(format!("{prepared} prepared")) }
-    })
-    .await;
-    gate.rollback().await.unwrap();
-
-    let both = async { (first.await.unwrap().unwrap(), second.await.unwrap().unwrap()) };
-    let (one, two) = timeout(SOON, both).await.expect("the deadlock is noticed");
-    assert!(matches!(one, Outcome::Committed { .. }), "{one:?}");
-    let Outcome::Aborted { reason, .. } = two else { panic!("the younger one aborts: {two:?}") };
-    assert!(reason.is_deadlock(), "{reason}");
+    timeout(SOON, town.a.apply(older.context(), &entry("1"))).await.expect("it is noticed").unwrap();
+    assert!(older.commit().await.unwrap().is_committed());
+    let outcome = younger.await.unwrap().unwrap();
+    assert!(outcome.abort_reason().is_some_and(AbortReason::is_deadlock), "{outcome:?}");
     town.nothing_is_left().await;
+}
+
+/// All change the same two rows, and none runs twice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn work_that_runs_at_the_vote_causes_no_deadlock_in_whatever_order_it_was_given() {
+    let town = Town::new().await;
+    let transfer = async |number: usize| {
+        let mut banks = [("bank-a", &town.a), ("bank-b", &town.b)];
+        banks.rotate_left(number % 2);
+        if number.is_multiple_of(3) {
+            let add = |submit: Submit, (name, _)| submit.operation(name, APPLY, entry("1").payload());
+            return banks.into_iter().fold(town.pactum.submit(), add).await.unwrap();
+        }
+        let tx = town.begin().await;
+        for (_, bank) in banks {
+            // Every second one works as a called service does.
+            let called = Context::new(tx.id(), tx.time_left());
+            let context = if number % 3 == 1 { tx.context() } else { &called };
+            if number.is_multiple_of(5) {
+                bank.apply(context, &entry(&(2 + number / 5).to_string())).await.unwrap();
+            }
+            bank.resource.at_commit(context, add("1")).await.unwrap();
+            called.enlisted().into_iter().for_each(|branch| tx.context().record_enlisted(branch));
+        }
+        tx.commit().await.unwrap()
+    };
+    for _ in 0..4 {
+        // Not more than fit into the pools.
+        let outcomes = join_all((0..15).map(transfer)).await;
+        assert!(outcomes.iter().all(Outcome::is_committed), "{outcomes:?}");
+    }
+    assert_eq!(town.b.books.balance("1").await.unwrap(), OPENING + 60);
+    town.nothing_is_left().await;
+}
+
+/// There are more clients than connections, and far more than rows.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_hot_rows_every_closure_commits_and_most_runs_do() {
+    let (town, runs) = (Town::new().await, AtomicUsize::new(0));
+    let client = async |client: usize| {
+        for number in 0..12 {
+            let mut work = [(&town.a, (client + number) % 4), (&town.b, (client / 4 + number) % 4)];
+            work.rotate_left((client / 2 + number) % 2);
+            let transfer = town.pactum.begin().timeout(Duration::from_mins(5)).run(async |tx| {
+                runs.fetch_add(1, Ordering::Relaxed);
+                for (bank, account) in work {
+                    drop(bank.work(&tx, &entry(&account.to_string())).await?);
+                }
+                Ok(())
+            });
+            transfer.await.unwrap();
+        }
+    };
+    join_all((0..32).map(client)).await;
+    assert_eq!(town.b.books.ledger().await.unwrap().len(), 32 * 12);
+    let runs = runs.into_inner();
+    assert!(runs < 32 * 12 * 3 / 2, "{runs} runs");
+    town.nothing_is_left().await;
+}
+
+impl Town {
+    /// A database of the application, with a pool of this size.
+    async fn small(&self, name: &str, connections: u32) -> PostgresResource {
+        let url = postgres::database(postgres::shared(), name);
+        let pool = PgPoolOptions::new().max_connections(connections).acquire_timeout(SOON * 2);
+        self.pactum.postgres(name, pool.connect_lazy(&url).unwrap()).await.unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pools_of_one_connection_that_are_taken_in_opposite_order_serve_all() {
+    let town = Town::new().await;
+    let pools = [town.small("one", 1).await, town.small("two", 1).await];
+    let both = |first: usize| {
+        let pools = &pools;
+        town.pactum.begin().timeout(Duration::from_mins(1)).run(move |tx| async move {
+            drop((pools[first].begin(&tx).await?, pools[1 - first].begin(&tx).await?));
+            Ok(())
+        })
+    };
+    let all = try_join_all((0..20).map(|number| both(number % 2)));
+    timeout(SOON, all).await.expect("the deadlocks are noticed").unwrap();
+}
+
+/// The youngest waits for a connection. One of its holders waits for the youngest, and the other is only slow at first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_for_a_connection_is_a_deadlock_only_if_no_holder_can_go_on() {
+    let town = Town::new().await;
+    let small = town.small("small", 2).await;
+    let (blocked, slow, youngest) = (town.begin().await, town.begin().await, town.begin().await);
+    for holder in [&blocked, &slow] {
+        small.begin(holder.context()).await.unwrap().enlist().await.unwrap();
+    }
+    let [one, two] = ["1", "2"].map(entry);
+    town.a.apply(youngest.context(), &one).await.unwrap();
+    town.a.apply(youngest.context(), &two).await.unwrap();
+    let mut waiting =
+        pin!(async { tokio::join!(small.begin(youngest.context()), town.a.apply(blocked.context(), &one)) });
+    // Nothing shows that a coordinator has chosen not to abort.
+    assert!(timeout(Duration::from_secs(3), &mut waiting).await.is_err());
+    let all = async { tokio::join!(waiting, town.a.apply(slow.context(), &two)) };
+    let ((connection, first), second) = timeout(SOON, all).await.expect("the deadlock is noticed");
+    connection.unwrap_err();
+    first.and(second).unwrap();
+    let standing = town.pactum.outcome(youngest.id(), []).await.unwrap();
+    assert!(
+        format!("{standing:?}").contains("deadlock: it waited in small for a connection"),
+        "{standing:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use pactum_core::deadlock::{self, Deadlock, LockHolder, LockWait};
+use pactum_core::deadlock::{self, Deadlock, LockHolder, LockWait, is_pool};
 use pactum_core::id::{Gid, InstanceId, ResourceName};
 use pactum_core::time::Timestamp;
 
@@ -63,10 +63,17 @@ impl LockWaits {
         let waited = |(resource, wait, first): (&ResourceName, &LockWait, Timestamp)| LockWaited {
             resource: resource.clone(),
             waiting: wait.gid,
-            holder: wait.holder.clone(),
+            holder: match wait.holder {
+                LockHolder::Transaction(gid) if is_pool(gid) => {
+                    LockHolder::Session(wait.holder.to_string().into())
+                }
+                LockHolder::Transaction(_) | LockHolder::Session(_) => wait.holder.clone(),
+            },
             known_for: now.since(first),
         };
-        let mut all: Vec<LockWaited> = waits.of(gid, now).map(waited).collect();
+        // A pool is no transaction that an operator could look up.
+        let of_transactions = waits.of(gid, now).filter(|(_, wait, _)| !is_pool(wait.gid));
+        let mut all: Vec<LockWaited> = of_transactions.map(waited).collect();
         // Several participants of one database report the same.
         all.sort();
         all.dedup_by(|a, b| (&a.resource, a.waiting, &a.holder) == (&b.resource, b.waiting, &b.holder));

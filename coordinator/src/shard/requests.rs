@@ -8,6 +8,7 @@ use super::{Request, Shard};
 use crate::error::ServiceError;
 use crate::metrics::Shed;
 use crate::reply::Waiting;
+use crate::wire::Registration;
 
 impl Shard {
     /// Handles a request, unless it is refused or shed.
@@ -41,6 +42,11 @@ impl Shard {
         for SubmittedBranch { branch, .. } in branches {
             let chosen = sessions.for_new(&branch.resource, turn);
             branch.instance = chosen.map_or(InstanceId::NIL, |session| session.instance);
+            let registration = chosen.and_then(|session| session.resources.get(&branch.resource));
+            self.core.order_operations(
+                &branch.resource,
+                registration.is_some_and(Registration::orders_operations),
+            );
         }
     }
 

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::future::Future;
 
 use super::Pactum;
+use super::gates::Site;
 use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
@@ -161,6 +162,10 @@ impl Begin {
     /// * After a lock timeout, a deadlock, a serialization failure or an overload the closure runs again, up to five
     ///   times in all. So do nothing in it that must not be repeated, except as part of the transaction. If the
     ///   outcome is unknown, the closure never runs again.
+    /// * Runs that Pactum aborts to end a deadlock do not count, until the timeout of the first run has passed. The next
+    ///   run is as old as the first, and the youngest transaction of a deadlock aborts. So each one gets through.
+    /// * While a closure often ends in deadlocks, fewer calls of it run at once. The others wait before their transaction
+    ///   begins, oldest first, and at most for as long as their timeout.
     /// * Inside another transaction this begins an independent one, which commits even if the outer one aborts. The
     ///   first time, a warning is logged. To take part in the outer one, use [`Pactum::join`].
     ///
@@ -204,13 +209,13 @@ impl Begin {
 }
 
 /// Runs the closure in at most `max` transactions. The inner result is that of its last run.
-async fn repeat<T, E, W: Future<Output = Result<T, E>>>(
+async fn repeat<T, E, W: Future<Output = Result<T, E>>, F: FnMut(Context) -> W>(
     begin: Begin,
     max: usize,
-    mut work: impl FnMut(Context) -> W,
+    mut work: F,
     judge: fn(&E) -> Failure,
 ) -> Result<Result<T, E>, TransactionError> {
-    let mut runs = Runs::new(begin, max)?;
+    let mut runs = Runs::new(begin, max, Site::of::<F, W>())?;
     loop {
         let transaction = runs.begin().await?;
         let result = inside(transaction.context(), &mut work).await;

@@ -98,6 +98,14 @@ impl GidMaker {
     }
 }
 
+/// The `new` gid with the time of an `earlier` one, so that it is as old when a deadlock is resolved. The floor may rise
+/// before it is used, so it goes back by at most half of the way to that.
+pub(super) fn as_old_as(earlier: Gid, new: Gid, floor: Gid) -> Gid {
+    let halfway = (floor.millis() + new.millis()).div_ceil(2) << 16 | 0x7000;
+    let ((then, _), (now, random)) = (earlier.as_uuid().as_u64_pair(), new.as_uuid().as_u64_pair());
+    Gid::from_uuid(Uuid::from_u64_pair(then.max(halfway).min(now), random))
+}
+
 fn drawn_counter(random: u128) -> u16 {
     u16::try_from((random >> 100) & 0x7ff).unwrap_or(0)
 }
@@ -168,6 +176,19 @@ mod tests {
         assert!(third > higher && third > second);
         let fourth = maker.make_at(9_000, Gid::NIL, 0).unwrap();
         assert_eq!(fourth.as_uuid().as_u128() >> 80, 9_000);
+    }
+
+    #[test]
+    fn a_repeated_run_keeps_its_age_well_above_the_floor() {
+        let maker = GidMaker::default();
+        let [first, second, new] = [(5_000, 1), (5_000, 2), (9_000, 3)]
+            .map(|(now, random)| maker.make_at(now, Gid::NIL, random).unwrap());
+        let again = as_old_as(first, new, floor(500));
+        assert!(again != first && again < second);
+        for (floor_millis, millis) in [(4_000, 6_500), (7_000, 8_000), (8_999, 9_000)] {
+            let again = as_old_as(first, new, floor(floor_millis));
+            assert_eq!((again.millis(), again.as_uuid().get_version_num()), (millis, 7));
+        }
     }
 
     #[test]

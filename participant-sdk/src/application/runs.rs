@@ -4,20 +4,26 @@
 //! lock, a serialization failure, a coordinator that ended or was overloaded. If the outcome is unknown it
 //! never runs again, because the work might be done twice (law 5).
 //!
+//! A run that is aborted to end a deadlock has lost only to an older transaction. So it is repeated soon, with the age of the
+//! first run, until that run's timeout has passed. `gates.rs` keeps such deadlocks rare.
+//!
 //! Nothing here is generic and the futures are boxed, so a service does not compile this again for each closure.
 
 use std::error::Error;
 use std::fmt::Display;
 use std::future::{Ready, ready};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use backon::BackoffBuilder as _;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
+use pactum_core::deadlock::is_with_itself;
+use pactum_core::id::Gid;
 use pactum_core::vote::{AbortKind, AbortReason};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::gates::{Place, Site, Ticket};
 use super::outcome::Outcome;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
@@ -32,6 +38,9 @@ pub(super) const RUNS_MAX: usize = 5;
 /// transactions do not meet again.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
+/// The longest pause after a deadlock. The other transaction has got its lock by then.
+const PAUSE_AFTER_DEADLOCK: Duration = Duration::from_millis(2);
+
 /// The runs of one closure. Each is a transaction of its own.
 pub(super) struct Runs {
     begin: Begin,
@@ -41,6 +50,15 @@ pub(super) struct Runs {
     pauses: backon::ExponentialBackoff,
     /// The pause before the next run. `None` before the first.
     pause: Option<Duration>,
+    may_repeat: bool,
+    /// `None` inside another transaction, which must not wait at a gate with its locks.
+    ticket: Option<Ticket>,
+    /// That of the present run.
+    place: Option<Place>,
+    /// The gid and the deadline of the first run, once it has ended.
+    first: Option<(Gid, Instant)>,
+    /// The gid whose age the next run has.
+    age: Option<Gid>,
 }
 
 /// What the rules need to know of a closure's error.
@@ -63,9 +81,11 @@ type Begun = Result<Transaction, BeginError>;
 
 impl Runs {
     /// Allows 1 to `max` runs.
-    pub(super) fn new(begin: Begin, max: usize) -> Result<Self, BeginError> {
+    pub(super) fn new(begin: Begin, max: usize, site: Site) -> Result<Self, BeginError> {
         let running = begin.shared.admit()?;
-        if let Some(outer) = Context::current()
+        let outer = Context::current();
+        let ticket = outer.is_none().then(|| begin.shared.gates.ticket(site));
+        if let Some(outer) = outer
             && !begin.shared.warned_of_nesting.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
@@ -80,35 +100,61 @@ impl Runs {
             .with_max_times(max - 1)
             .with_jitter()
             .build();
-        Ok(Self { begin, running, pauses, pause: None })
+        Ok(Self {
+            begin,
+            running,
+            pauses,
+            pause: None,
+            may_repeat: max > 1,
+            ticket,
+            place: None,
+            first: None,
+            age: None,
+        })
     }
 
     /// Begins the transaction of the next run.
-    pub(super) fn begin(&self) -> Either<Ready<Begun>, BoxFuture<'static, Begun>> {
-        let begin = || self.begin.clone().begin_admitted(self.running.clone());
+    pub(super) fn begin(&mut self) -> Either<Ready<Begun>, BoxFuture<'_, Begun>> {
         // Usually a coordinator is connected, and there is nothing to wait for and no box.
-        if self.pause.is_none()
-            && let Some(begun) = begin().now_or_never()
-        {
-            return Either::Left(ready(begun));
+        if self.pause.is_none() {
+            self.place = self.ticket.as_ref().and_then(Ticket::try_enter);
+            if self.place.is_some() == self.ticket.is_some()
+                && let Some(begun) =
+                    self.begin.clone().begin_admitted(self.running.clone(), None).now_or_never()
+            {
+                return Either::Left(ready(begun));
+            }
         }
-        let (pause, begin) = (self.pause, begin());
         Either::Right(Box::pin(async move {
-            if let Some(pause) = pause {
+            if let Some(pause) = self.pause {
                 tokio::time::sleep(pause).await;
             }
-            begin.await
+            if let (Some(ticket), None) = (&self.ticket, &self.place) {
+                self.place = Some(ticket.enter(self.begin.details.timeout).await);
+            }
+            self.begin.clone().begin_admitted(self.running.clone(), self.age).await
         }))
     }
 
     /// Commits the transaction of a run, or aborts it if the closure has failed.
     pub(super) fn end(&mut self, transaction: Transaction, failure: Option<Failure>) -> BoxFuture<'_, Next> {
         Box::pin(async move {
+            let (first, deadline) = *self.first.get_or_insert((transaction.id().gid, transaction.deadline()));
             let (error, again) = match &failure {
                 None => commit(transaction).await,
                 Some(failure) => abort(transaction, failure).await,
             };
-            let (Some(after), Some(pause)) = (again, self.pauses.next()) else {
+            let has_lost = error.as_ref().is_some_and(has_lost_deadlock);
+            if let Some(place) = self.place.take() {
+                place.leave(has_lost);
+            }
+            let pause = if has_lost && self.may_repeat && tokio::time::Instant::now() < deadline.into() {
+                self.age = Some(first);
+                Some(PAUSE_AFTER_DEADLOCK.mul_f32(rand::random()))
+            } else {
+                self.pauses.next()
+            };
+            let (Some(after), Some(pause)) = (again, pause) else {
                 return error.map_or(Next::Return, Next::Fail);
             };
             let cause = error.map(|error| error.to_string()).or(failure.map(|failure| failure.message));
@@ -117,6 +163,11 @@ impl Runs {
             Next::Repeat
         })
     }
+}
+
+/// Whether the transaction was aborted so that another one can go on.
+fn has_lost_deadlock(error: &TransactionError) -> bool {
+    matches!(error, TransactionError::Aborted { reason, .. } if reason.is_deadlock() && !is_with_itself(reason))
 }
 
 /// Pactum's own error, and how long to wait before the next run if there may be one.

@@ -151,7 +151,7 @@ impl Submit {
     }
 
     async fn draw(&self) -> Result<TransactionId, CommitError> {
-        self.shared.name_new().await?.ok_or(CommitError::FloorTooHigh)
+        self.shared.name_new(None).await?.ok_or(CommitError::FloorTooHigh)
     }
 }
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pactum_core::id::{Branch, TransactionId};
+use pactum_core::id::{Branch, Gid, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
@@ -34,7 +34,7 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 #[must_use = "nothing is begun unless this is awaited"]
 pub struct Begin {
     pub(super) shared: Arc<Shared>,
-    details: Details,
+    pub(super) details: Details,
 }
 
 impl Begin {
@@ -46,13 +46,17 @@ impl Begin {
 
     async fn begin(self) -> Result<Transaction, BeginError> {
         let running = self.shared.admit()?;
-        self.begin_admitted(running).await
+        self.begin_admitted(running, None).await
     }
 
-    /// Begins it even during a shutdown, which waits for `running`.
-    pub(super) async fn begin_admitted(self, running: TaskTrackerToken) -> Result<Transaction, BeginError> {
+    /// Begins it even during a shutdown, which waits for `running`. It has the age of `earlier`.
+    pub(super) async fn begin_admitted(
+        self,
+        running: TaskTrackerToken,
+        earlier: Option<Gid>,
+    ) -> Result<Transaction, BeginError> {
         self.details.check()?;
-        let id = self.shared.name_new().await?.ok_or(BeginError::FloorTooHigh)?;
+        let id = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
         Ok(Transaction {
             shared: self.shared,

@@ -1,66 +1,262 @@
-//! Tells whether a local transaction has been open for long, at almost no cost for each.
+//! The branches that have a session of the database or wait for one, and since when.
+//!
+//! This tells when to ask the database for lock waits, so that transactions which do not wait cost no query. It also shows
+//! the waits that no database knows of: those for a connection of the service's pool.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-/// Counts open local transactions, and those of them that began in this period: since the last look. If one begins or ends
-/// during a look, it may be counted for the wrong period.
+use pactum_core::deadlock::{self, LockHolder, LockWait};
+use pactum_core::id::PreparedName;
+use tokio::sync::oneshot;
+
+use super::waits::{Named, SessionName};
+
+/// A branch may be stuck if it has been open since the last look, or for this long.
+const PERIOD_MAX: Duration = Duration::from_millis(250);
+
+/// While other branches end, a younger one is probably not stuck.
+const AGE_MIN_IN_FLOW: Duration = Duration::from_millis(50);
+
+/// The branches of one resource.
 #[derive(Debug, Default)]
-pub(super) struct Ages {
-    period: AtomicUsize,
-    open: AtomicIsize,
-    young: AtomicIsize,
+pub(super) struct Ages(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// By a number that grows.
+    branches: BTreeMap<u64, Entry>,
+    next: u64,
+    looked: Option<Instant>,
+    /// Whether a branch has given up its session since then.
+    has_moved: bool,
+    /// Tells this pool from those of other resources and processes. Drawn at its first report.
+    pool: Option<u64>,
 }
 
-/// One open local transaction.
+#[derive(Debug)]
+struct Entry {
+    name: Named,
+    since: Instant,
+    session: Session,
+    is_aborted: bool,
+}
+
+#[derive(Debug)]
+enum Session {
+    /// It waits for a connection of the service's pool, until the sender is dropped.
+    Awaited(Option<oneshot::Sender<()>>),
+    OfPool,
+    Other,
+}
+
+/// A branch has a session or waits for one, until this is dropped.
 #[derive(Debug)]
 pub(super) struct Age {
     ages: Arc<Ages>,
-    period: usize,
+    number: u64,
+}
+
+/// What is known here when a branch may be stuck.
+#[derive(Debug)]
+pub(super) struct Look {
+    /// Younger waits probably end soon.
+    pub(super) wait_min: Duration,
+    /// The branches that have a session, oldest first.
+    pub(super) open: Vec<Named>,
+    aborted: Vec<Named>,
+    /// If the pool is stuck: its waits for the holders of its connections, and those of branches for it.
+    pool: (Vec<LockWait>, Vec<LockWait>),
 }
 
 impl Ages {
-    /// A local transaction begins. It ends when this is dropped.
-    pub(super) fn begin(self: &Arc<Self>) -> Age {
-        self.open.fetch_add(1, Relaxed);
-        self.young.fetch_add(1, Relaxed);
-        Age { period: self.period.load(Relaxed), ages: Arc::clone(self) }
+    /// A local transaction begins.
+    pub(super) fn begin(self: &Arc<Self>, name: &PreparedName) -> Age {
+        self.add(name, Session::Other)
     }
 
-    /// Whether a local transaction is open that was open at the last look.
-    pub(super) fn look(&self) -> bool {
-        self.period.fetch_add(1, Relaxed);
-        self.open.load(Relaxed) > self.young.swap(0, Relaxed)
+    /// The local transaction that has just begun has a connection of the service's pool.
+    pub(super) fn is_of_pool(&self, name: &PreparedName) {
+        let name = SessionName::new(name).0;
+        if let Some(entry) = self.lock().branches.values_mut().rev().find(|entry| entry.name == name) {
+            entry.session = Session::OfPool;
+        }
+    }
+
+    /// A branch begins to wait for the service's pool. The receiver ends if the branch is [aborted](Self::abort).
+    pub(super) fn wait(self: &Arc<Self>, name: &PreparedName) -> (Age, oneshot::Receiver<()>) {
+        let (abort, aborted) = oneshot::channel();
+        (self.add(name, Session::Awaited(Some(abort))), aborted)
+    }
+
+    /// The branch is not needed any more. Ends its wait for the pool.
+    pub(super) fn abort(&self, name: &PreparedName) {
+        let name = SessionName::new(name).0;
+        for entry in self.lock().branches.values_mut().filter(|entry| entry.name == name) {
+            entry.is_aborted = true;
+            if let Session::Awaited(abort) = &mut entry.session {
+                *abort = None;
+            }
+        }
+    }
+
+    /// `None` if no branch can be stuck. The service's pool has this many connections at most.
+    pub(super) fn look(&self, connections_max: u32) -> Option<Look> {
+        self.lock().look(connections_max as usize, Instant::now())
+    }
+
+    fn add(self: &Arc<Self>, name: &PreparedName, session: Session) -> Age {
+        let entry =
+            Entry { name: SessionName::new(name).0, since: Instant::now(), session, is_aborted: false };
+        let mut state = self.lock();
+        let number = state.next;
+        state.next += 1;
+        state.branches.insert(number, entry);
+        Age { ages: Arc::clone(self), number }
+    }
+
+    /// No panic is possible while the lock is held.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entry {
+    fn has_session(&self) -> bool {
+        !matches!(self.session, Session::Awaited(_))
+    }
+}
+
+impl State {
+    fn look(&mut self, connections_max: usize, now: Instant) -> Option<Look> {
+        let passed = |since: Instant| now.saturating_duration_since(since);
+        let period = self.looked.replace(now).map_or(PERIOD_MAX, passed).min(PERIOD_MAX);
+        let age_min = if std::mem::take(&mut self.has_moved) { period.max(AGE_MIN_IN_FLOW) } else { period };
+        let open = || self.branches.values().filter(|entry| entry.has_session());
+        if passed(open().next()?.since) < age_min {
+            return None;
+        }
+        Some(Look {
+            wait_min: AGE_MIN_IN_FLOW.min(period / 2),
+            open: open().map(|entry| entry.name).collect(),
+            aborted: open().filter(|entry| entry.is_aborted).map(|entry| entry.name).collect(),
+            pool: self.pool_waits(connections_max, |entry| passed(entry.since) >= period).unwrap_or_default(),
+        })
+    }
+
+    /// `None` unless branches wait, and old branches hold all connections. Any other user may give one back.
+    fn pool_waits(
+        &mut self,
+        connections_max: usize,
+        is_old: impl Fn(&Entry) -> bool,
+    ) -> Option<(Vec<LockWait>, Vec<LockWait>)> {
+        let holders = || self.branches.iter().filter(|(_, entry)| matches!(entry.session, Session::OfPool));
+        if holders().count() < connections_max || !holders().all(|(_, entry)| is_old(entry)) {
+            return None;
+        }
+        // A new holder has a greater number than the one that it replaces, so the sum changes.
+        let own = *self.pool.get_or_insert_with(rand::random);
+        let pool = deadlock::pool(holders().fold(own, |sum, (number, _)| sum.wrapping_add(*number)));
+        let held = holders().map(|(_, Entry { name: (gid, branch), .. })| LockWait {
+            gid: pool,
+            branch: *branch,
+            holder: LockHolder::Transaction(*gid),
+        });
+        let waiters = self.branches.values().filter(|entry| !entry.has_session());
+        let mut waits: Vec<LockWait> = waiters
+            .map(|entry| LockWait {
+                gid: entry.name.0,
+                branch: entry.name.1,
+                holder: LockHolder::Transaction(pool),
+            })
+            .collect();
+        // Old transactions are those that hold something, and a long report is cut.
+        waits.sort();
+        (!waits.is_empty()).then(|| (held.collect(), waits))
+    }
+}
+
+impl Look {
+    /// The aborted branches that still wait for a lock. A cancellation misses a branch that is between two waits.
+    pub(super) fn to_cancel(&self, waits: &[LockWait]) -> Vec<Named> {
+        let is_waiting = |name: &Named| waits.iter().any(|wait| (wait.gid, wait.branch) == *name);
+        self.aborted.iter().copied().filter(is_waiting).collect()
+    }
+
+    /// Adds the waits for the pool. Its holders come first, since a part of them would show a deadlock where there is none.
+    pub(super) fn report(self, for_locks: Vec<LockWait>) -> Vec<LockWait> {
+        let (held, for_pool) = self.pool;
+        [held, for_locks, for_pool].into_iter().flatten().collect()
     }
 }
 
 impl Drop for Age {
     fn drop(&mut self) {
-        self.ages.open.fetch_sub(1, Relaxed);
-        if self.ages.period.load(Relaxed) == self.period {
-            self.ages.young.fetch_sub(1, Relaxed);
-        }
+        let mut state = self.ages.lock();
+        let entry = state.branches.remove(&self.number);
+        state.has_moved |= entry.is_some_and(|entry| entry.has_session());
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use pactum_core::id::Cluster;
+
     use super::*;
+    use crate::testing::branch_context;
+
+    fn name() -> PreparedName {
+        branch_context(&Cluster::new("test").unwrap(), Duration::ZERO).name
+    }
+
+    /// Looks as if this much time had passed, with a pool of two.
+    fn look_after(ages: &Ages, millis: u64) -> Option<Look> {
+        let (mut state, passed) = (ages.lock(), Duration::from_millis(millis));
+        let before = *state.looked.get_or_insert_with(Instant::now);
+        state.branches.values_mut().for_each(|entry| entry.since = entry.since.min(before));
+        state.look(2, before + passed)
+    }
 
     #[test]
-    fn only_what_is_open_at_two_looks_counts() {
+    fn only_a_branch_that_may_be_stuck_costs_a_query() {
         let ages = Arc::new(Ages::default());
-        for _ in 0..3 {
-            drop(ages.begin());
-            assert!(!ages.look());
-        }
-        let open = ages.begin();
-        assert!(!ages.look());
-        let young = ages.begin();
-        assert!(ages.look() && ages.look());
-        drop(open);
-        assert!(ages.look());
-        drop(young);
-        assert!(!ages.look() && !ages.look());
+        drop(ages.begin(&name()));
+        let _waiting = ages.wait(&name());
+        assert!(look_after(&ages, 500).is_none());
+        let ages = Arc::new(Ages::default());
+        assert!(look_after(&ages, 0).is_none());
+        let _open = ages.begin(&name());
+        assert!(look_after(&ages, 5).is_some(), "nothing moves");
+        drop(ages.begin(&name()));
+        assert!(look_after(&ages, 5).is_none(), "others end");
+        drop(ages.begin(&name()));
+        assert!(look_after(&ages, 45).is_some(), "it is old");
+    }
+
+    #[test]
+    fn a_wait_for_the_pool_is_reported_only_if_branches_hold_all_of_it() {
+        let ages = Arc::new(Ages::default());
+        let hold = || {
+            let name = name();
+            let age = ages.begin(&name);
+            ages.is_of_pool(&name);
+            age
+        };
+        let report = || look_after(&ages, 500).unwrap().report(Vec::new());
+        let waiter = name();
+        let (first, _other, (_waiting, mut aborted)) = (hold(), ages.begin(&name()), ages.wait(&waiter));
+        assert_eq!(report(), []);
+        let _second = hold();
+        let [one, two, wait] = report().try_into().unwrap();
+        assert!(deadlock::is_pool(one.gid) && one.gid == two.gid);
+        assert_eq!((wait.gid, &wait.holder), (waiter.id.gid, &LockHolder::Transaction(one.gid)));
+        assert_eq!(report()[2], wait);
+        drop(first);
+        let _third = hold();
+        assert_ne!(report()[2], wait, "with other holders it is another wait");
+        assert_eq!(aborted.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        ages.abort(&waiter);
+        assert_eq!(aborted.try_recv(), Err(oneshot::error::TryRecvError::Closed));
     }
 }

@@ -17,7 +17,6 @@ use super::errors::BranchError;
 use super::hooks::BranchContext;
 use super::options::BeginOptions;
 use crate::context::Context;
-use crate::error::Refusal;
 use crate::participant::{EnlistError, Enlister};
 
 /// A branch that its service works on. It derefs to the connection.
@@ -266,7 +265,7 @@ impl<D: Database> Work<D> {
                 let finished = Finished { local: self.local, checked: Some(checked) };
                 let Err(late) = self.place.finish(finished) else { return Ok(()) };
                 late.local.roll_back().await;
-                Err(BranchError::NotEnlisted(EnlistError::Refused(Refusal::transaction_ended())))
+                Err(BranchError::ended())
             }
             Err(reason) => Err(self.fail(reason).await),
         }

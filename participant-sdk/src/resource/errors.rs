@@ -9,6 +9,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use super::hooks::HookError;
 use super::postgres::driver::SqlError;
 use super::postgres::sql as postgres;
+use crate::error::Refusal;
 use crate::participant::EnlistError;
 
 /// A branch could not be begun or enlisted. It has no effect.
@@ -33,6 +34,13 @@ pub enum BranchError {
     Ended(AbortReason),
     /// The coordinator did not accept the branch.
     NotEnlisted(EnlistError),
+}
+
+impl BranchError {
+    /// The transaction has ended. Its application learns why from the coordinator.
+    pub(super) fn ended() -> Self {
+        Self::NotEnlisted(EnlistError::Refused(Refusal::transaction_ended()))
+    }
 }
 
 impl fmt::Display for BranchError {

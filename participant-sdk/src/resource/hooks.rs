@@ -180,8 +180,9 @@ pub trait Resource: Send + Sync + 'static {
     /// Reports which branches wait for locks at this resource now, and for whom. From this coordinators recognise a
     /// deadlock that leads through another resource, and abort one of its transactions. At most 256 waits are sent.
     ///
-    /// Called twice a second, and up to twenty times a second after the waits have changed. It should do nothing if no
-    /// branch has been open for half a second. Runs at the same time as other hooks. By default nothing is reported.
+    /// Called twice a second, up to twenty times a second after the waits have changed, and every few milliseconds after a
+    /// transaction of a reported wait has aborted. It should do nothing if no branch has been open since the last call. Runs
+    /// at the same time as other hooks. By default nothing is reported.
     ///
     /// # Errors
     /// It is not known. Say why.
@@ -245,6 +246,14 @@ impl Registration {
     pub fn with_setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.insert(name.into(), value.into());
         self
+    }
+
+    /// Says that submitted operations take locks here. A transaction's operations at such resources run one after the other,
+    /// in the order of the resources' names, so that they cause no deadlock across them.
+    #[must_use]
+    pub fn with_ordered_operations(self) -> Self {
+        let (name, value) = pactum_proto::hello::ORDERED_OPERATIONS;
+        self.with_setting(name, value)
     }
 
     /// Adds the identity of a resource that this one has replaced, or the beginning of such identities.

@@ -100,7 +100,7 @@ impl MysqlResource {
                 owners: sessions::Owners::default(),
                 begun: Arc::default(),
                 held: HeldBranches::default(),
-                own_sessions: Arc::default(),
+                ages: Arc::default(),
                 cancelling: Arc::default(),
                 telling: Telling::default(),
                 passed: OnceLock::new(),

@@ -2,14 +2,17 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use pactum_core::id::PreparedName;
 use sqlx::pool::PoolConnection;
 use sqlx::{Database, Pool};
 use tokio::runtime::Handle;
 use tokio::time::{timeout, timeout_at};
 
+use super::ages::Ages;
 use super::errors::{BranchError, describe};
 
 /// How long to wait for the answer to a test. A healthy server under load is faster.
@@ -76,24 +79,35 @@ impl<D: Database> Closable for PoolConnection<D> {
     }
 }
 
-/// Takes a connection and begins a local transaction on it.
+/// Takes a connection and begins the branch's local transaction on it. The wait for the connection may be part of a
+/// deadlock, and ends when the branch is aborted.
 pub(super) async fn begin<S: Source + ?Sized, L, F>(
     pool: &S,
+    ages: &Arc<Ages>,
+    name: &PreparedName,
     deadline: Instant,
     begin_on: impl Fn(S::Taken) -> F,
 ) -> Result<L, BranchError>
 where
     F: Future<Output = Result<L, BranchError>>,
 {
+    let take = || async {
+        let (_waiting, aborted) = ages.wait(name);
+        tokio::select! {
+            biased;
+            taken = connection(pool, deadline) => taken,
+            _ = aborted => Err(if Instant::now() < deadline { BranchError::ended() } else { BranchError::DeadlinePassed }),
+        }
+    };
     // If the pool does not test its connections, the first one may be dead. Then try the next.
     if !pool.status().tests {
-        let beginning = begin_on(connection(pool, deadline).await?);
+        let beginning = begin_on(take().await?);
         match timeout(IDLE_ANSWER_TIME_MAX, beginning).await {
-            Ok(begun) => return begun,
+            Ok(begun) => return begun.inspect(|_| ages.is_of_pool(name)),
             Err(_silence) => pool.drop_idle(),
         }
     }
-    begin_on(connection(pool, deadline).await?).await
+    begin_on(take().await?).await.inspect(|_| ages.is_of_pool(name))
 }
 
 /// Takes a connection of the service's pool before the deadline. Nothing was sent if this is dropped while waiting.

@@ -283,6 +283,8 @@ impl Driver {
             Incoming::Fact(event) => {
                 if let Event::CommitReceived { id, .. } = &event {
                     self.shared.note_committed(*id);
+                } else if let Event::AbortReceived { id, branch, .. } = &event {
+                    self.shared.reported.aborted(&branch.resource, id.gid);
                 }
                 if self.observer.looks() {
                     self.see_fact(&event);

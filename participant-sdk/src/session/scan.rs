@@ -179,6 +179,7 @@ mod tests {
             draining: watch::Sender::new(false),
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
+            reported: crate::session::reported::Reported::default(),
             observer: Observer::default(),
             stop: CancellationToken::new(),
         })

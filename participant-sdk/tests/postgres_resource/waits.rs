@@ -66,3 +66,21 @@ async fn a_serializable_reader_keeps_no_writer_waiting() {
     }
     bank.by_hand("ROLLBACK", &prepared).await;
 }
+
+/// Its abort finds no statement to cancel.
+#[tokio::test]
+async fn a_wait_that_begins_after_the_abort_is_cancelled_too() {
+    let bank = Bank::open().await;
+    let ((holder, _), aborted) = (bank.prepared(1).await, bank.branch());
+    let mut work = bank.begin(&aborted).await;
+    bank.resource.abort(&aborted, None).await.unwrap();
+    let look = until("the end of the wait", async || bank.resource.lock_waits().await.ok().and(None::<()>));
+    tokio::select! {
+        locked = sqlx::raw_sql("LOCK TABLE ledger").execute(&mut *work) => {
+            let error = locked.unwrap_err().to_string();
+            assert!(error.contains("due to user request"), "{error}");
+        }
+        () = look => {}
+    }
+    bank.by_hand("ROLLBACK", &holder).await;
+}

@@ -34,6 +34,8 @@ pub(super) struct Setup {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
     Run(Program),
+    /// Runs them all at once. The answer is that of the first one that does not commit.
+    Together(Vec<Program>),
     /// Drops the future of the running program, if there is one.
     Drop,
     /// Gives the pools the URLs for their next connections.
@@ -71,6 +73,12 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
         while let Some(order) = orders.recv().await {
             let program = match order {
                 Order::Run(program) => program,
+                Order::Together(programs) => {
+                    let answers = futures::future::join_all(programs.iter().map(|it| service.run(it))).await;
+                    let other = answers.into_iter().find(|answer| *answer != Answer::Committed);
+                    println!("{}", serde_json::to_string(&other.unwrap_or(Answer::Committed))?);
+                    continue;
+                }
                 Order::Drop => continue,
                 Order::Connect(urls) => {
                     service

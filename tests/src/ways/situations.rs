@@ -15,17 +15,19 @@ struct Situation {
     title: &'static str,
     /// Programs that run one after the other, and whether each commits. Their rows must be those of local transactions.
     runs: Vec<(Program, bool)>,
+    /// Programs that then run at once, and all commit.
+    together: Vec<Program>,
     event: Option<Event>,
     /// The way on which it cannot happen, and why.
     not_on: Option<(Way, &'static str)>,
 }
 
 fn all() -> Vec<Situation> {
-    [of_programs(), of_sessions(), of_events()].into_iter().flatten().collect()
+    [of_programs(), of_sessions(), of_crowds(), of_events()].into_iter().flatten().collect()
 }
 
 fn of(title: &'static str, runs: &[(Program, bool)]) -> Situation {
-    Situation { title, runs: runs.to_vec(), event: None, not_on: None }
+    Situation { title, runs: runs.to_vec(), together: Vec::new(), event: None, not_on: None }
 }
 
 fn of_programs() -> Vec<Situation> {
@@ -108,6 +110,22 @@ fn of_sessions() -> Vec<Situation> {
     ]
 }
 
+fn of_crowds() -> Vec<Situation> {
+    let opposed = |title, count: u64, program: fn(u64) -> Program| {
+        let turned = |id| {
+            let mut program = program(id);
+            program.parts.rotate_left(usize::from(u64::is_multiple_of(id, 2)));
+            program
+        };
+        Situation { together: (1..=count).map(turned).collect(), ..of(title, &[]) }
+    };
+    let inserts = |id| Program::new([0, 1].map(|database| Part::new(database, [Sql::insert(id)])));
+    vec![
+        opposed("transfers in opposite order need the same rows", 4, Program::transfer),
+        opposed("transfers in opposite order use up both pools", 22, inserts),
+    ]
+}
+
 fn of_events() -> Vec<Situation> {
     let of = |title, event| Situation { event: Some(event), ..of(title, &[]) };
     let no_pooler = "it needs a pooler, and the tests start none for MariaDB";
@@ -139,6 +157,7 @@ impl Situation {
     /// Why it does not apply to this way.
     fn excuse(&self, way: Way) -> Option<&'static str> {
         let own = self.not_on.filter(|(not_on, _)| *not_on == way).map(|(_, why)| why);
+        let own = own.or_else(|| way.lacks_repetition().filter(|_| !self.together.is_empty()));
         own.or_else(|| self.runs.iter().find_map(|(program, _)| way.lacks(program)))
     }
 
@@ -146,6 +165,9 @@ impl Situation {
         world.databases.send("DELETE FROM items WHERE id <> 0").await?;
         for (program, commits) in &self.runs {
             ensure!(world.compare(program).await? == *commits, "it should commit: {commits}");
+        }
+        if !self.together.is_empty() {
+            world.commit_together(self.together.clone()).await?;
         }
         if let Some(event) = self.event {
             event.happen(world, server).await?;

@@ -172,6 +172,16 @@ impl World {
         Ok(commits)
     }
 
+    /// Runs the programs at once. All must commit.
+    pub(super) async fn commit_together(&mut self, programs: Vec<Program>) -> anyhow::Result<()> {
+        let all = Program::new(programs.iter().flat_map(|program| program.parts.clone()));
+        let expected = self.databases.locally(&all).await?.context("they cannot commit")?;
+        self.driver.order(&Order::Together(programs))?;
+        let answer = self.answer().await?;
+        ensure!(answer == Answer::Committed, "{answer:?}");
+        self.expect(&expected).await
+    }
+
     /// Runs a transfer again until it commits. A failed one must have changed nothing.
     pub(super) async fn until_committed(&mut self, id: u64) -> anyhow::Result<()> {
         let (program, deadline) = (Program::transfer(id), Instant::now() + SOON);

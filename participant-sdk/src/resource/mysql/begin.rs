@@ -24,7 +24,8 @@ use super::names::Xid;
 use super::server::{Kind, Server};
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
-use super::waits::{self, HasSession};
+use super::waits;
+use crate::resource::ages::Age;
 use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
@@ -140,7 +141,7 @@ pub(super) struct LocalTransaction {
     pub(super) xid: Xid,
     pub(super) server: Arc<Server>,
     options: BeginOptions,
-    has_session: HasSession,
+    age: Age,
     /// The sum of [`WRITES`] before the present part, if that is read-only.
     writes_before: Option<u64>,
 }
@@ -158,7 +159,7 @@ impl LocalTransaction {
         let server =
             server.map_err(|error| BranchError::NoConnection { message: error.to_string().into() })?;
         let begin_on = |connection| begin_on(inner, &server, connection, name, deadline, options);
-        pool::begin(&inner.pool, deadline, begin_on).await
+        pool::begin(&inner.pool, &inner.ages, name, deadline, begin_on).await
     }
 
     /// Ends the service's last part of the work. The server cannot make a running transaction read-only, so a read-only
@@ -188,8 +189,8 @@ impl LocalTransaction {
     }
 
     /// Takes the connection, whose branch has been prepared and keeps it.
-    pub(super) fn into_held(self) -> (PoolConnection<MySql>, HasSession) {
-        (self.session.ended(), self.has_session)
+    pub(super) fn into_held(self) -> (PoolConnection<MySql>, Age) {
+        (self.session.ended(), self.age)
     }
 
     /// Rolls back. Returns whether the server has answered that it did.
@@ -292,7 +293,7 @@ async fn begin_on(
         xid,
         server: Arc::clone(server),
         options,
-        has_session: inner.own_sessions.add(name),
+        age: inner.ages.begin(name),
         writes_before: None,
     })
 }

@@ -74,7 +74,7 @@ impl Resource for Inner {
     }
 
     async fn check(&self) -> Result<Registration, HookError> {
-        checks::check(self).await
+        checks::check(self).await.map(Registration::with_ordered_operations)
     }
 
     fn bind(&self, enlister: Enlister) {

@@ -25,7 +25,7 @@ use super::names::Xid;
 use super::server::Kind;
 use super::sql::{Sql, abort_reason, is_lost, is_on, send};
 use super::state::{Inner, Open};
-use super::waits::HasSession;
+use crate::resource::ages::Age;
 use crate::resource::database::Local as _;
 use crate::resource::ending::{self, Verb};
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
@@ -63,7 +63,7 @@ pub(super) struct Held {
     evidence: Evidence,
     /// Whether the branch left the session's settings as they were.
     reusable: bool,
-    _has_session: HasSession,
+    _age: Age,
 }
 
 impl HeldBranches {
@@ -162,14 +162,14 @@ pub(super) async fn prepare(
         Ok((reusable, anchor)) => {
             let (evidence, xid) = (evidence(execution, &anchor), local.xid.clone());
             if server.kind == Kind::MariaDb {
-                let (connection, has_session) = local.into_held();
+                let (connection, age) = local.into_held();
                 let held = Held {
                     connection: Doubtful::new(connection),
                     since: Instant::now(),
                     xid,
                     evidence: evidence.clone(),
                     reusable,
-                    _has_session: has_session,
+                    _age: age,
                 };
                 inner.held.keep(name, held);
             } else if reusable {

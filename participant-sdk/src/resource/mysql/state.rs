@@ -12,8 +12,8 @@ use super::marker::Anchor;
 use super::prepare::HeldBranches;
 use super::server::{Connections, Control, Purpose, Server};
 use super::sessions;
-use super::waits::OwnSessions;
 use crate::participant::Enlister;
+use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
 use crate::resource::hooks::HookError;
@@ -44,7 +44,8 @@ pub(super) struct Inner {
     pub(super) begun: Arc<BegunBranches<Finished>>,
     /// Branches that this process has prepared.
     pub(super) held: HeldBranches,
-    pub(super) own_sessions: Arc<OwnSessions>,
+    /// The branches that have a session, or wait for one.
+    pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
     pub(super) telling: Telling,
     /// Set by the first check that found no fault.

@@ -8,9 +8,7 @@
 //! At MySQL, prepared branches have no session. They are recognised by their rows in the marker table: a locking read that
 //! skips the row makes the server list the row's lock.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::collections::HashMap;
 
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::PreparedName;
@@ -26,10 +24,8 @@ use super::state::Inner;
 use super::{examine, holders};
 use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
+use crate::resource::pool::Source as _;
 use crate::resource::waits::{Edge, Named, SessionName, by_branch};
-
-/// Waits matter only if they last. Branches that have just begun are not looked for.
-const AGE_MIN: Duration = Duration::from_millis(250);
 
 /// How many branches of this process one query looks for, oldest first.
 const OWN_MAX: usize = 1000;
@@ -43,70 +39,42 @@ const OTHERS: &str = "SELECT threads.processlist_id, locks.object_name FROM perf
      JOIN performance_schema.threads AS threads ON threads.thread_id = locks.owner_thread_id \
      WHERE locks.object_type = 'USER LEVEL LOCK' AND locks.lock_status = 'GRANTED' AND locks.object_name LIKE 'pactum %'";
 
-/// The branches of this process that have a session of the server.
-#[derive(Debug, Default)]
-pub(super) struct OwnSessions(Mutex<BTreeMap<PreparedName, Instant>>);
-
-/// A branch has a session, until this is dropped.
-#[derive(Debug)]
-pub(super) struct HasSession {
-    all: Arc<OwnSessions>,
-    name: PreparedName,
-}
-
-impl OwnSessions {
-    pub(super) fn add(self: &Arc<Self>, name: &PreparedName) -> HasSession {
-        self.lock().insert(name.clone(), Instant::now());
-        HasSession { all: Arc::clone(self), name: name.clone() }
-    }
-
-    /// Those that began some time ago.
-    fn old(&self) -> Vec<PreparedName> {
-        let all = self.lock();
-        let mut old: Vec<_> = all.iter().filter(|(_, since)| since.elapsed() >= AGE_MIN).collect();
-        old.sort_by_key(|(_, since)| **since);
-        old.into_iter().take(OWN_MAX).map(|(name, _)| name.clone()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for HasSession {
-    fn drop(&mut self) {
-        self.all.lock().remove(&self.name);
-    }
-}
-
 /// An expression that takes the lock by which a branch's session is found.
 pub(super) fn take_name(sql: Sql, name: &PreparedName) -> Sql {
     sql.text("GET_LOCK('").splice(&SessionName::new(name)).text("', 0)")
 }
 
 /// An expression for the session of a branch. NULL if it has none.
-fn session_of(sql: Sql, name: &PreparedName) -> Sql {
-    sql.text("IS_USED_LOCK('").splice(&SessionName::new(name)).text("')")
+fn session_of(sql: Sql, name: &SessionName) -> Sql {
+    sql.text("IS_USED_LOCK('").splice(name).text("')")
 }
 
 /// The hook `lock_waits`.
 pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
-    let own = inner.own_sessions.old();
-    if own.is_empty() {
-        return Ok(Vec::new());
-    }
+    let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
+    let own = &look.open[..look.open.len().min(OWN_MAX)];
     let server = inner.server().await?;
     let mut control = inner.looking().acquire().await?;
-    let edges = match prompt(edges(inner, control.session(), &server, &own)).await {
+    let edges = match prompt(edges(inner, control.session(), &server, own)).await {
         // Without the right to see waits, there are none.
         Err(error) if is_denied(&error) => Ok(Vec::new()),
         edges => edges,
     };
-    Ok(by_branch(&control.conclude(edges, "looking for lock waits")?))
+    let waits = by_branch(&control.conclude(edges, "looking for lock waits")?);
+    drop(control);
+    for name in look.to_cancel(&waits) {
+        cancel(inner, &SessionName(name)).await;
+    }
+    Ok(look.report(waits))
 }
 
 /// The hook `stop_waiting`.
 pub(super) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
+    inner.ages.abort(name);
+    cancel(inner, &SessionName::new(name)).await;
+}
+
+async fn cancel(inner: &Inner, name: &SessionName) {
     let Ok(mut control) = inner.looking().acquire().await else { return };
     let _cancelling = inner.cancelling.begin().await;
     let session = control.session();
@@ -150,7 +118,7 @@ async fn edges(
     inner: &Inner,
     session: &mut MySqlConnection,
     server: &Server,
-    own: &[PreparedName],
+    own: &[Named],
 ) -> Result<Vec<Edge<u64>>, sqlx::Error> {
     let waiting = send(session, Sql::default().text(ANY_WAITS)).await?;
     if waiting.first().map_or(Ok(0), |row| count(row, 1))? == 0 {
@@ -205,11 +173,11 @@ async fn edges(
 /// The sessions of these branches.
 async fn own_branches(
     session: &mut MySqlConnection,
-    own: &[PreparedName],
+    own: &[Named],
 ) -> Result<HashMap<u64, Named>, sqlx::Error> {
     let mut sql = Sql::default().text("SELECT 0");
     for name in own {
-        sql = session_of(sql.text(", "), name);
+        sql = session_of(sql.text(", "), &SessionName(*name));
     }
     let rows = send(session, sql).await?;
     let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
@@ -218,7 +186,7 @@ async fn own_branches(
         // 0 if the service has released the lock.
         let session = count(row, index + 1)?;
         if session != 0 {
-            found.insert(session, SessionName::new(name).0);
+            found.insert(session, *name);
         }
     }
     Ok(found)

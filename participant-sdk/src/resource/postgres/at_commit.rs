@@ -13,7 +13,6 @@ use super::driver::Driver;
 use super::state::{Handler, Inner};
 use super::statement::Statement;
 use crate::context::Context;
-use crate::error::Refusal;
 use crate::participant::EnlistError;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
@@ -44,6 +43,9 @@ impl<D: Driver> PostgresResource<D> {
     /// has the database's error. If the transaction has also
     /// [begun](Self::begin) work in this database, the statements run after that work, on its connection.
     ///
+    /// The statements of several databases run one database after the other, in the order of the resources' names. So
+    /// transactions that use only `at_commit` cause no deadlock across databases, in whatever order they call it.
+    ///
     /// If the hooks of your pool send statements (`before_acquire`, `after_release`), for example to set a tenant's
     /// `search_path`, the first call of a transaction takes a connection with these hooks. The statements then run on
     /// it, which takes more round trips. As with `begin`, call the resources in the same order everywhere. So it is with
@@ -67,7 +69,6 @@ fn declare<'a>(
     context: &'a Context,
     statements: Vec<Statement>,
 ) -> BoxFuture<'a, Result<(), BranchError>> {
-    let ended = || BranchError::NotEnlisted(EnlistError::Refused(Refusal::transaction_ended()));
     Box::pin(async move {
         let enlister = inner.settings().enlister.clone().ok_or(BranchError::NotStarted)?;
         if enlister.is_draining() {
@@ -98,10 +99,10 @@ fn declare<'a>(
             declared.hold(&branch.key, connection);
             // The coordinator must know this branch, so that an abort frees the connection before the deadline.
             let added = enlister.add(context, name, id).await.map_err(BranchError::NotEnlisted)?;
-            context.record_declared(added).then_some(()).ok_or_else(ended)
+            context.record_declared(added).then_some(()).ok_or_else(BranchError::ended)
         };
         branch.enlisted.get_or_try_init(enlist).await?;
-        inner.declared.add(&branch.key, statements).then_some(()).ok_or_else(ended)
+        inner.declared.add(&branch.key, statements).then_some(()).ok_or_else(BranchError::ended)
     })
 }
 

@@ -100,7 +100,7 @@ impl LocalTransaction {
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
         let begin_on = |connection| begin_on(inner, connection, name.clone(), deadline, options);
-        pool::begin(&*inner.pool, deadline, begin_on).await
+        pool::begin(&*inner.pool, &inner.ages, name, deadline, begin_on).await
     }
 
     /// Ends the service's last part of the work. The marker must not belong to a subtransaction.
@@ -263,7 +263,7 @@ pub(super) async fn begin_on(
                 guard,
                 is_spoiled: false,
             };
-            let session = InTransaction::new(beginning, how);
+            let (session, age) = (InTransaction::new(beginning, how), inner.ages.begin(&name));
             return Ok(LocalTransaction {
                 session,
                 name,
@@ -275,7 +275,7 @@ pub(super) async fn begin_on(
                 declared: Vec::new(),
                 is_placeholder: false,
                 in_part: false,
-                _age: inner.ages.begin(),
+                _age: age,
             });
         }
         Ok(Err(error)) => describe(&error.into()).into(),

@@ -88,7 +88,7 @@ impl Declared {
         let (key, enlisted) = if let Some((key, work)) = mine {
             (*key, Arc::clone(&work.enlisted))
         } else {
-            let (key, enlisted) = ((id, BranchId::new(rand::random())), Arc::default());
+            let (key, enlisted) = ((id, BranchId::working_at_vote(rand::random())), Arc::default());
             let work = Work {
                 context: context.clone(),
                 enlisted: Arc::clone(&enlisted),

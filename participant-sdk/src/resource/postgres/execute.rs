@@ -197,7 +197,7 @@ impl Session {
         };
         inner.ending().connections.role().await.map_err(local)?;
         let control = inner.working().acquire_by(branch.deadline).await.map_err(local)?;
-        Ok(Self { control, _age: inner.ages.begin() })
+        Ok(Self { control, _age: inner.ages.begin(&branch.name) })
     }
 
     fn pid(&self) -> i32 {

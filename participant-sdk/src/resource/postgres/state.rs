@@ -47,7 +47,7 @@ pub(super) struct Inner {
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
     /// connection.
     pub(super) begun: Arc<BegunBranches<Finished>>,
-    /// Tells whether a local transaction has been open for long.
+    /// The branches that have a session, or wait for one.
     pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
     /// The usual settings of the pool's connections.

@@ -21,27 +21,29 @@ use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::waits::{Edge, SessionName, by_branch};
 
-/// Reads the branch of a session from `application_name` and `query`.
+/// Reads the branch of a session from `application_name` and `query`. A regular expression would take most of the query's
+/// time.
 macro_rules! branch_of_session {
     () => {
-        "coalesce(substring(application_name FROM '^pactum ([0-9a-f]{32} [0-9a-f]{16})$'), \
-                  substring(query FROM '^/[*]pactum ([0-9a-f]{32} [0-9a-f]{16})[*]/'))"
+        "CASE WHEN starts_with(application_name, 'pactum ') AND length(application_name) = 56 \
+              THEN substr(application_name, 8) \
+              WHEN starts_with(query, '/*pactum ') AND substr(query, 59, 2) = '*/' THEN substr(query, 10, 49) END"
     };
 }
 
 /// The server tells which sessions block another: those that hold the lock, and those that wait ahead of it. It does not tell
-/// which prepared transactions do, so these are found by their locks. Waits that have just begun are left out: most end soon.
+/// which prepared transactions do, so these are found by their locks. Waits shorter than `$1` are left out: most end soon.
 const WAITS: &str = concat!(
     "WITH locks AS MATERIALIZED ( \
         SELECT *, concat_ws(' ', locktype, database, relation, page, tuple, transactionid, classid, objid, objsubid) AS object \
-          FROM pg_catalog.pg_locks), \
+          FROM pg_catalog.pg_locks WHERE NOT granted OR pid IS NULL), \
      sessions AS MATERIALIZED ( \
         SELECT pid, usename::text, application_name, ",
     branch_of_session!(),
     " AS branch FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
      blocked AS MATERIALIZED ( \
         SELECT pid, object, mode, unnest(pg_blocking_pids(pid)) AS by FROM locks \
-         WHERE NOT granted AND waitstart < clock_timestamp() - interval '50 milliseconds' \
+         WHERE NOT granted AND waitstart < clock_timestamp() - make_interval(secs => $1) \
            AND pid IN (SELECT pid FROM sessions)), \
      edges AS ( \
         SELECT pid, by, NULL AS prepared FROM blocked WHERE by <> 0 \
@@ -81,22 +83,30 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.
 
 /// The hook `lock_waits`.
 pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
-    // Waits matter only if they last.
-    if !inner.ages.look() {
-        return Ok(Vec::new());
-    }
+    let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
     let mut control = inner.looking().acquire().await?;
-    let rows = prompt(sqlx::query(WAITS).fetch_all(control.session())).await;
+    let rows =
+        prompt(sqlx::query(WAITS).bind(look.wait_min.as_secs_f64()).fetch_all(control.session())).await;
     let edges = rows.and_then(|rows| rows.iter().map(edge).collect());
     let edges: Vec<Edge<i32>> = control.conclude(edges, "looking for lock waits")?;
-    Ok(by_branch(&edges))
+    drop(control);
+    let waits = by_branch(&edges);
+    for name in look.to_cancel(&waits) {
+        cancel(inner, SessionName(name)).await;
+    }
+    Ok(look.report(waits))
 }
 
 /// The hook `stop_waiting`.
 pub(super) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
+    inner.ages.abort(name);
+    cancel(inner, SessionName::new(name)).await;
+}
+
+async fn cancel(inner: &Inner, name: SessionName) {
     let Ok(mut control) = inner.looking().acquire().await else { return };
     let _cancelling = inner.cancelling.begin().await;
-    let cancel = sqlx::query(CANCEL).bind(SessionName::new(name).to_string()).execute(control.session());
+    let cancel = sqlx::query(CANCEL).bind(name.to_string()).execute(control.session());
     let cancelled = prompt(cancel).await;
     // Its lock timeout ends the wait later.
     if let Err(error) = control.conclude(cancelled, "cancelling a lock wait").map_err(HookError::from) {

@@ -1,0 +1,275 @@
+//! Limits how many closures of one kind run at once, while they often end in deadlocks.
+//!
+//! The more transactions wait for the same rows, the more of them are in a circle, until hardly any commits. Those that wait
+//! here hold no lock and no connection.
+//!
+//! * Each closure in the program's text has its own gate, so that others are not held up.
+//! * There is no limit until two deadlocks follow each other closely. Each further one cuts it, and runs without one raise
+//!   it. It goes away when there was none for a while.
+//! * The oldest closure comes first, so a repeated run does not queue again.
+//! * A gate never blocks. Running closures may be slow, or wait for one that is still here. So the limit rises whenever none
+//!   has ended for a while.
+
+use std::any::type_name;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+/// Deadlocks are frequent if fewer runs than this end between two of them.
+const RUNS_BETWEEN_MAX: usize = 100;
+
+/// After this many runs without a deadlock the limit grows by an eighth. It settles where a few runs in a hundred are lost.
+const RUNS_PER_GROWTH: usize = 24;
+
+/// After this time without a deadlock, and with nobody waiting, there is no limit.
+const CALM: Duration = Duration::from_secs(10);
+
+/// If no run ends for this long, more are let in.
+const STANDSTILL_MAX: Duration = Duration::from_millis(250);
+
+/// A closure in the program's text. Those of one function have the same name, but mostly futures of different sizes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Site(&'static str, usize);
+
+impl Site {
+    /// Of the closure `F`, which returns `W`.
+    pub(super) fn of<F, W>() -> Self {
+        Self(type_name::<F>(), size_of::<W>())
+    }
+}
+
+/// The gates of one application. A program has a fixed number of sites.
+#[derive(Debug, Default)]
+pub(super) struct Gates(Mutex<HashMap<Site, Arc<Gate>>>);
+
+#[derive(Debug, Default)]
+struct Gate(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    tickets: u64,
+    running: usize,
+    limit: Option<usize>,
+    waiting: BTreeMap<u64, oneshot::Sender<()>>,
+    last_deadlock: Option<Instant>,
+    /// The runs that have ended since then.
+    calm_runs: usize,
+    /// Since when closures wait and nothing has moved.
+    still_since: Option<Instant>,
+    /// How many were let in at the standstill, since the last run has ended.
+    relieved: usize,
+}
+
+/// A closure's rank at its gate, for all of its runs.
+#[derive(Clone, Debug)]
+pub(super) struct Ticket {
+    gate: Arc<Gate>,
+    number: u64,
+}
+
+/// A run that is let in, or its place in the queue. It ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct Place(Ticket);
+
+/// No panic is possible while one of the locks is held.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Gates {
+    pub(super) fn ticket(&self, site: Site) -> Ticket {
+        let gate = Arc::clone(lock(&self.0).entry(site).or_default());
+        let number = {
+            let mut state = lock(&gate.0);
+            state.tickets += 1;
+            state.tickets
+        };
+        Ticket { gate, number }
+    }
+}
+
+impl Ticket {
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.gate.0)
+    }
+
+    /// Lets a run in, unless it would have to wait.
+    pub(super) fn try_enter(&self) -> Option<Place> {
+        let mut state = self.state();
+        if state.limit.is_some() && state.waiting.is_empty() && state.is_calm() {
+            state.limit = None;
+        }
+        if !state.has_room() {
+            return None;
+        }
+        state.running += 1;
+        Some(Place(self.clone()))
+    }
+
+    /// Waits until the run is let in, but not much longer than `patience`.
+    pub(super) async fn enter(&self, patience: Duration) -> Place {
+        if let Some(place) = self.try_enter() {
+            return place;
+        }
+        let ((call, mut called), began) = (oneshot::channel(), Instant::now());
+        {
+            let mut state = self.state();
+            state.still_since.get_or_insert(began);
+            state.waiting.insert(self.number, call);
+            state.fill();
+        }
+        let place = Place(self.clone());
+        while timeout(STANDSTILL_MAX.min(patience), &mut called).await.is_err() {
+            let mut state = self.state();
+            if began.elapsed() >= patience {
+                state.call(self.number);
+            }
+            state.relieve();
+        }
+        place
+    }
+}
+
+impl Place {
+    /// Notes how the run has ended.
+    pub(super) fn leave(self, was_deadlock: bool) {
+        let mut state = self.0.state();
+        if was_deadlock {
+            if !state.is_calm() && state.calm_runs < RUNS_BETWEEN_MAX {
+                let used = state.limit.unwrap_or(usize::MAX).min(state.running);
+                state.limit = Some((used * 3 / 4).max(1));
+            }
+            (state.last_deadlock, state.calm_runs) = (Some(Instant::now()), 0);
+        } else {
+            state.calm_runs = state.calm_runs.saturating_add(1);
+            if state.calm_runs.is_multiple_of(RUNS_PER_GROWTH) {
+                state.limit = state.limit.and_then(|limit| limit.checked_add((limit / 8).max(1)));
+            }
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut state = self.0.state();
+        if state.waiting.remove(&self.0.number).is_none() {
+            state.running -= 1;
+            state.relieved = 0;
+            state.still_since = (!state.waiting.is_empty()).then(Instant::now);
+            state.fill();
+        }
+    }
+}
+
+impl State {
+    fn is_calm(&self) -> bool {
+        self.last_deadlock.is_none_or(|last| last.elapsed() >= CALM)
+    }
+
+    fn has_room(&self) -> bool {
+        self.limit.is_none_or(|limit| self.running < limit)
+    }
+
+    fn fill(&mut self) {
+        while self.has_room()
+            && let Some(&oldest) = self.waiting.keys().next()
+        {
+            self.call(oldest);
+        }
+    }
+
+    fn call(&mut self, number: u64) {
+        if let Some(call) = self.waiting.remove(&number) {
+            self.running += 1;
+            // If it has gone, its place is dropped next.
+            call.send(()).ok();
+        }
+    }
+
+    /// Ends a standstill. While it lasts, twice as many are let in each time.
+    fn relieve(&mut self) {
+        if self.still_since.is_some_and(|since| since.elapsed() >= STANDSTILL_MAX) {
+            let more = (self.relieved + 1).min(self.waiting.len());
+            self.limit = self.limit.map(|limit| limit.max(self.running + more));
+            (self.relieved, self.still_since) = (self.relieved + more, Some(Instant::now()));
+            self.fill();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+
+    use super::*;
+
+    const SITE: Site = Site("transfer", 0);
+    const LONG: Duration = Duration::from_hours(1);
+
+    /// How many runs are let in at once, up to 100.
+    fn room(gates: &Gates, site: Site) -> usize {
+        (0..100).map_while(|_| gates.ticket(site).try_enter()).collect::<Vec<_>>().len()
+    }
+
+    /// Of so many running closures, so many are lost to deadlocks.
+    fn after_deadlocks(running: usize, lost: usize) -> Gates {
+        let gates = Gates::default();
+        let places: Vec<Place> = (0..running).map(|_| gates.ticket(SITE).try_enter().unwrap()).collect();
+        places.into_iter().take(lost).for_each(|place| place.leave(true));
+        gates
+    }
+
+    fn commit(gates: &Gates, runs: usize) {
+        (0..runs).for_each(|_| gates.ticket(SITE).try_enter().unwrap().leave(false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_frequent_deadlocks_set_a_limit_and_only_for_their_site() {
+        let rare = after_deadlocks(9, 1);
+        commit(&rare, RUNS_BETWEEN_MAX);
+        rare.ticket(SITE).try_enter().unwrap().leave(true);
+        assert_eq!(room(&rare, SITE), 100);
+        let gates = after_deadlocks(9, 3);
+        assert_eq!((room(&gates, SITE), room(&gates, Site("other", 0))), (4, 100));
+        commit(&gates, RUNS_PER_GROWTH);
+        assert_eq!(room(&gates, SITE), 5);
+        tokio::time::sleep(CALM).await;
+        assert_eq!(room(&gates, SITE), 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_oldest_comes_first_and_a_cancelled_one_leaves_nothing() {
+        let gates = after_deadlocks(2, 2);
+        let [running, repeated, cancelled, new] = [(); 4].map(|()| gates.ticket(SITE));
+        let running = running.try_enter().unwrap();
+        let mut waiting = [&new, &cancelled, &repeated].map(|ticket| ticket.enter(LONG).boxed());
+        assert!(waiting.iter_mut().all(|waiting| waiting.now_or_never().is_none()));
+        let [mut new, cancelled, repeated] = waiting;
+        drop(running);
+        assert!((&mut new).now_or_never().is_none());
+        drop(repeated.now_or_never().unwrap());
+        // It was called, and has not noticed.
+        drop(cancelled);
+        drop(new.now_or_never().unwrap());
+        assert_eq!(room(&gates, SITE), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn closures_that_wait_for_each_other_are_all_let_in() {
+        let gates = after_deadlocks(2, 2);
+        let tickets: Vec<Ticket> = (0..100).map(|_| gates.ticket(SITE)).collect();
+        let all = join_all(tickets.iter().map(|ticket| ticket.enter(LONG)));
+        timeout(STANDSTILL_MAX * 8, all).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nobody_waits_much_longer_than_its_patience() {
+        let gates = after_deadlocks(2, 2);
+        let _running = gates.ticket(SITE).try_enter().unwrap();
+        timeout(STANDSTILL_MAX / 2, gates.ticket(SITE).enter(STANDSTILL_MAX / 4)).await.unwrap();
+    }
+}
