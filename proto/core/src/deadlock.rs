@@ -34,8 +34,8 @@ use crate::vote::AbortReason;
 const REPORT_VALID: Duration = Duration::from_secs(5);
 
 /// After a transaction was chosen, its waits are ignored for this long. Reports that were made before its end would
-/// otherwise cost another one.
-const CHOSEN_FOR: Duration = Duration::from_secs(3);
+/// otherwise cost another one. It is short, since the transaction's own coordinator may have chosen differently.
+const CHOSEN_FOR: Duration = Duration::from_millis(200);
 
 /// The first half of the gid of a [`pool`]: version 8, at time zero. So it is older than every transaction.
 const POOL: u64 = 0x8000;
@@ -397,10 +397,10 @@ mod tests {
             .collect()
     }
 
-    /// What is found if both banks report the same again and again.
+    /// What is found if both banks report the same twice.
     fn lasting(at_a: &[LockWait], at_b: &[LockWait]) -> Vec<Deadlock> {
         let mut banks = Banks::new();
-        (1..4)
+        (1..3)
             .flat_map(|seconds| [banks.found(0, at_a, seconds), banks.found(1, at_b, seconds)])
             .flatten()
             .collect()
