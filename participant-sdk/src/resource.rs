@@ -20,6 +20,7 @@ mod ending;
 mod erased;
 mod errors;
 mod examine;
+mod full_pool;
 mod hooks;
 mod limits;
 mod lookup;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use pactum::application::Submit;
 use pactum::resource::Statement;
-use pactum::{AbortReason, Context, Outcome, Pactum, PostgresResource, Transaction};
-use pactum_tests::bank::{APPLY, Bank, Entry, OPENING, Teller as _};
+use pactum::{AbortReason, BoxError, Context, Outcome, Pactum, PostgresResource, Transaction};
+use pactum_tests::bank::{APPLY, Bank, Entry, OPENING, Teller as _, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
 use pactum_tests::postgres;
@@ -18,6 +18,8 @@ use pactum_tests::wait::until_ok;
 use sqlx::postgres::PgPoolOptions;
 use tokio::sync::Barrier;
 use tokio::time::timeout;
+
+use crate::embedded::Databases;
 
 /// Well below the lock timeout, and long enough for a busy machine.
 const SOON: Duration = Duration::from_secs(30);
@@ -281,4 +283,41 @@ async fn a_deadlock_by_way_of_a_session_without_a_global_transaction_is_noticed(
     let Outcome::Aborted { reason, .. } = younger.abort().await.unwrap() else { panic!("it has aborted") };
     assert!(reason.is_deadlock(), "{reason}");
     town.nothing_is_left().await;
+}
+
+/// Each copy has one connection for each database. A coordinator hears only from the participants of its own copy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deadlock_through_the_pools_of_two_embedded_copies_is_noticed() {
+    let databases = Databases::create().await;
+    let copy = async || {
+        let pactum = Pactum::embedded(databases.log()).await.unwrap();
+        let mut banks = Vec::new();
+        for (name, url) in ["bank-a", "bank-b"].into_iter().zip(databases.urls()) {
+            let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(SOON * 2);
+            banks.push(pactum.postgres(name, pool.connect_lazy(url).unwrap()).await.unwrap());
+        }
+        (pactum, banks)
+    };
+    let copies = [copy().await, copy().await];
+    let begin = async |copy: usize| copies[copy].0.begin().timeout(Duration::from_mins(1)).await.unwrap();
+    let work = async |copy: usize, bank: usize, tx: &Transaction, account| {
+        let mut branch = copies[copy].1[bank].begin(tx.context()).await?;
+        apply(&mut branch, &entry(account)).await?;
+        Ok::<_, BoxError>(branch.enlist().await?)
+    };
+    // In each copy one transaction has a row in its home database, and another one the connection for the other database.
+    let (holders, blocked) = ([begin(0).await, begin(1).await], [begin(0).await, begin(1).await]);
+    for copy in [0, 1] {
+        work(copy, copy, &holders[copy], "1").await.unwrap();
+        work(copy, 1 - copy, &blocked[copy], "2").await.unwrap();
+    }
+    let finish = async |(copy, tx, account)| {
+        work(copy, 1 - copy, &tx, account).await.ok();
+        tx.commit().await.unwrap()
+    };
+    let ([first, second], [third, youngest]) = (holders, blocked);
+    let all = join_all([(0, third, "1"), (1, youngest, "1"), (0, first, "3"), (1, second, "3")].map(finish));
+    let outcomes = timeout(SOON, all).await.expect("the deadlock is noticed");
+    let lost: Vec<_> = outcomes.iter().filter_map(Outcome::abort_reason).collect();
+    assert!(matches!(lost[..], [reason] if reason.is_deadlock()), "{outcomes:?}");
 }

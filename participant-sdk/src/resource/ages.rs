@@ -2,15 +2,19 @@
 //!
 //! This tells when to ask the database for lock waits, so that transactions which do not wait cost no query. It also shows
 //! the waits that no database knows of: those for a connection of the service's pool.
+//!
+//! When a deadlock frees a connection of a full pool, a new transaction would take it, and close the next circle. So the
+//! young waiters then go to the end of the pool's queue.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use pactum_core::deadlock::{self, LockHolder, LockWait};
+use pactum_core::deadlock::LockWait;
 use pactum_core::id::PreparedName;
 use tokio::sync::oneshot;
 
+use super::full_pool::FullPool;
 use super::waits::{Named, SessionName};
 
 /// A branch may be stuck if it has been open since the last look, or for this long.
@@ -33,6 +37,8 @@ struct State {
     has_moved: bool,
     /// Tells this pool from those of other resources and processes. Drawn at its first report.
     pool: Option<u64>,
+    /// If the pool was full at the last look: the waiters beyond as many as it has connections, sorted.
+    young_waiters: Vec<Named>,
 }
 
 #[derive(Debug)]
@@ -45,7 +51,7 @@ struct Entry {
 
 #[derive(Debug)]
 enum Session {
-    /// It waits for a connection of the service's pool, until the sender is dropped.
+    /// It waits for a connection of the service's pool. See [`Age::signal`].
     Awaited(Option<oneshot::Sender<()>>),
     OfPool,
     Other,
@@ -66,8 +72,7 @@ pub(super) struct Look {
     /// The branches that have a session, oldest first.
     pub(super) open: Vec<Named>,
     aborted: Vec<Named>,
-    /// If the pool is stuck: its waits for the holders of its connections, and those of branches for it.
-    pool: (Vec<LockWait>, Vec<LockWait>),
+    pub(super) pool: Option<FullPool>,
 }
 
 impl Ages {
@@ -84,19 +89,28 @@ impl Ages {
         }
     }
 
-    /// A branch begins to wait for the service's pool. The receiver ends if the branch is [aborted](Self::abort).
-    pub(super) fn wait(self: &Arc<Self>, name: &PreparedName) -> (Age, oneshot::Receiver<()>) {
-        let (abort, aborted) = oneshot::channel();
-        (self.add(name, Session::Awaited(Some(abort))), aborted)
+    /// A branch begins to wait for the service's pool.
+    pub(super) fn wait(self: &Arc<Self>, name: &PreparedName) -> Age {
+        self.add(name, Session::Awaited(None))
     }
 
     /// The branch is not needed any more. Ends its wait for the pool.
     pub(super) fn abort(&self, name: &PreparedName) {
-        let name = SessionName::new(name).0;
-        for entry in self.lock().branches.values_mut().filter(|entry| entry.name == name) {
+        let (name, mut state, mut young) = (SessionName::new(name).0, self.lock(), Vec::new());
+        let State { branches, young_waiters, .. } = &mut *state;
+        for entry in branches.values_mut().filter(|entry| entry.name == name) {
             entry.is_aborted = true;
-            if let Session::Awaited(abort) = &mut entry.session {
-                *abort = None;
+            match &mut entry.session {
+                Session::Awaited(signal) => *signal = None,
+                Session::OfPool => young.append(young_waiters),
+                Session::Other => {}
+            }
+        }
+        for entry in branches.values_mut().filter(|entry| young.binary_search(&entry.name).is_ok()) {
+            if let Session::Awaited(signal) = &mut entry.session
+                && let Some(signal) = signal.take()
+            {
+                signal.send(()).ok();
             }
         }
     }
@@ -133,47 +147,35 @@ impl State {
         let passed = |since: Instant| now.saturating_duration_since(since);
         let period = self.looked.replace(now).map_or(PERIOD_MAX, passed).min(PERIOD_MAX);
         let age_min = if std::mem::take(&mut self.has_moved) { period.max(AGE_MIN_IN_FLOW) } else { period };
-        let open = || self.branches.values().filter(|entry| entry.has_session());
-        if passed(open().next()?.since) < age_min {
+        self.young_waiters.clear();
+        if passed(self.branches.values().find(|entry| entry.has_session())?.since) < age_min {
             return None;
         }
+        let pool = self.full_pool(connections_max, |entry| passed(entry.since) >= period);
+        self.young_waiters.extend(pool.iter().flat_map(|pool| pool.waiters.iter().skip(connections_max)));
+        let open = || self.branches.values().filter(|entry| entry.has_session());
         Some(Look {
             wait_min: AGE_MIN_IN_FLOW.min(period / 2),
             open: open().map(|entry| entry.name).collect(),
             aborted: open().filter(|entry| entry.is_aborted).map(|entry| entry.name).collect(),
-            pool: self.pool_waits(connections_max, |entry| passed(entry.since) >= period).unwrap_or_default(),
+            pool,
         })
     }
 
     /// `None` unless branches wait, and old branches hold all connections. Any other user may give one back.
-    fn pool_waits(
-        &mut self,
-        connections_max: usize,
-        is_old: impl Fn(&Entry) -> bool,
-    ) -> Option<(Vec<LockWait>, Vec<LockWait>)> {
+    fn full_pool(&mut self, connections_max: usize, is_old: impl Fn(&Entry) -> bool) -> Option<FullPool> {
         let holders = || self.branches.iter().filter(|(_, entry)| matches!(entry.session, Session::OfPool));
         if holders().count() < connections_max || !holders().all(|(_, entry)| is_old(entry)) {
             return None;
         }
         // A new holder has a greater number than the one that it replaces, so the sum changes.
         let own = *self.pool.get_or_insert_with(rand::random);
-        let pool = deadlock::pool(holders().fold(own, |sum, (number, _)| sum.wrapping_add(*number)));
-        let held = holders().map(|(_, Entry { name: (gid, branch), .. })| LockWait {
-            gid: pool,
-            branch: *branch,
-            holder: LockHolder::Transaction(*gid),
-        });
+        let number = holders().fold(own, |sum, (number, _)| sum.wrapping_add(*number));
         let waiters = self.branches.values().filter(|entry| !entry.has_session());
-        let mut waits: Vec<LockWait> = waiters
-            .map(|entry| LockWait {
-                gid: entry.name.0,
-                branch: entry.name.1,
-                holder: LockHolder::Transaction(pool),
-            })
-            .collect();
-        // Old transactions are those that hold something, and a long report is cut.
-        waits.sort();
-        (!waits.is_empty()).then(|| (held.collect(), waits))
+        let mut waiters: Vec<Named> = waiters.map(|entry| entry.name).collect();
+        waiters.sort_unstable();
+        let holders = holders().map(|(_, entry)| entry.name.0).collect();
+        (!waiters.is_empty()).then_some(FullPool { number, holders, waiters })
     }
 }
 
@@ -183,11 +185,17 @@ impl Look {
         let is_waiting = |name: &Named| waits.iter().any(|wait| (wait.gid, wait.branch) == *name);
         self.aborted.iter().copied().filter(is_waiting).collect()
     }
+}
 
-    /// Adds the waits for the pool. Its holders come first, since a part of them would show a deadlock where there is none.
-    pub(super) fn report(self, for_locks: Vec<LockWait>) -> Vec<LockWait> {
-        let (held, for_pool) = self.pool;
-        [held, for_locks, for_pool].into_iter().flatten().collect()
+impl Age {
+    /// For a branch that waits for the pool: gets a value if it should queue again, and an error if it is aborted.
+    pub(super) fn signal(&self) -> oneshot::Receiver<()> {
+        let (signal, signalled) = oneshot::channel();
+        if let Some(entry) = self.ages.lock().branches.get_mut(&self.number).filter(|entry| !entry.is_aborted)
+        {
+            entry.session = Session::Awaited(Some(signal));
+        }
+        signalled
     }
 }
 
@@ -234,29 +242,44 @@ mod tests {
         assert!(look_after(&ages, 45).is_some(), "it is old");
     }
 
+    fn hold(ages: &Arc<Ages>, name: &PreparedName) -> Age {
+        let age = ages.begin(name);
+        ages.is_of_pool(name);
+        age
+    }
+
     #[test]
     fn a_wait_for_the_pool_is_reported_only_if_branches_hold_all_of_it() {
         let ages = Arc::new(Ages::default());
-        let hold = || {
-            let name = name();
-            let age = ages.begin(&name);
-            ages.is_of_pool(&name);
-            age
-        };
-        let report = || look_after(&ages, 500).unwrap().report(Vec::new());
-        let waiter = name();
-        let (first, _other, (_waiting, mut aborted)) = (hold(), ages.begin(&name()), ages.wait(&waiter));
-        assert_eq!(report(), []);
-        let _second = hold();
-        let [one, two, wait] = report().try_into().unwrap();
-        assert!(deadlock::is_pool(one.gid) && one.gid == two.gid);
-        assert_eq!((wait.gid, &wait.holder), (waiter.id.gid, &LockHolder::Transaction(one.gid)));
-        assert_eq!(report()[2], wait);
+        let pool = || look_after(&ages, 500).unwrap().pool;
+        let (first, _other, _waiting) = (hold(&ages, &name()), ages.begin(&name()), ages.wait(&name()));
+        assert_eq!(pool(), None);
+        let _second = hold(&ages, &name());
+        let full = pool().unwrap();
+        assert_eq!((full.holders.len(), full.waiters.len()), (2, 1));
+        assert_eq!(pool().unwrap(), full);
         drop(first);
-        let _third = hold();
-        assert_ne!(report()[2], wait, "with other holders it is another wait");
-        assert_eq!(aborted.try_recv(), Err(oneshot::error::TryRecvError::Empty));
-        ages.abort(&waiter);
-        assert_eq!(aborted.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        let _third = hold(&ages, &name());
+        assert_ne!(pool().unwrap().number, full.number);
+    }
+
+    #[test]
+    fn an_abort_ends_its_own_wait_and_sends_young_waiters_back() {
+        use oneshot::error::TryRecvError::{Closed, Empty};
+        let (ages, victim) = (Arc::new(Ages::default()), name());
+        let mut waiters = [(); 3].map(|()| name());
+        waiters.sort_by_key(|name| name.id.gid);
+        let _held = (hold(&ages, &victim), hold(&ages, &name()));
+        let waiting = waiters.each_ref().map(|name| ages.wait(name));
+        let mut signals = waiting.each_ref().map(Age::signal);
+        look_after(&ages, 500).unwrap();
+        ages.abort(&waiters[0]);
+        assert_eq!(
+            signals.each_mut().map(oneshot::Receiver::try_recv),
+            [Err(Closed), Err(Empty), Err(Empty)]
+        );
+        assert_eq!(waiting[0].signal().try_recv(), Err(Closed));
+        ages.abort(&victim);
+        assert_eq!((signals[1].try_recv(), signals[2].try_recv()), (Err(Empty), Ok(())));
     }
 }

@@ -14,6 +14,7 @@ use pactum_core::coordinator::Operation;
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
+use super::ages::Ages;
 use super::begun::{BegunBranches, Unfinished, Work};
 use super::errors::BranchError;
 use super::hooks::BranchContext;
@@ -34,6 +35,9 @@ pub(super) trait Database: Send + Sync + Sized + 'static {
 
     /// The branches that have not been asked to vote.
     fn begun(&self) -> &Arc<BegunBranches<Finished<Self>>>;
+
+    /// The branches that have a session, or wait for one.
+    fn ages(&self) -> &Ages;
 
     /// The handler of this operation, if it works on a connection.
     fn handler(&self, operation: &str) -> Option<Handler<Self::Connection>>;
@@ -167,6 +171,7 @@ pub(super) async fn checked<D: Database>(database: &D, mut local: D::Local) -> R
 
 /// Ends the branch without effect if it has not been asked to vote. Returns false if it is not known here.
 pub(super) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> bool {
+    database.ages().abort(name);
     match database.begun().take(name) {
         Some(Work::Finished(finished)) => finished.local.roll_back().await,
         // The service rolls its work back.

@@ -92,12 +92,15 @@ where
     F: Future<Output = Result<L, BranchError>>,
 {
     let take = || async {
-        let (_waiting, aborted) = ages.wait(name);
-        tokio::select! {
-            biased;
-            taken = connection(pool, deadline) => taken,
-            _ = aborted => Err(if Instant::now() < deadline { BranchError::ended() } else { BranchError::DeadlinePassed }),
+        let waiting = ages.wait(name);
+        loop {
+            tokio::select! {
+                biased;
+                taken = connection(pool, deadline) => return taken,
+                signal = waiting.signal() => if signal.is_err() { break },
+            }
         }
+        Err(if Instant::now() < deadline { BranchError::ended() } else { BranchError::DeadlinePassed })
     };
     // If the pool does not test its connections, the first one may be dead. Then try the next.
     if !pool.status().tests {

@@ -15,6 +15,7 @@ use super::sql::abort_reason;
 use super::state::{Finished, Inner};
 use super::{checks, examine, prepare, waits};
 use crate::participant::Enlister;
+use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
 use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
@@ -40,6 +41,10 @@ impl Database for Inner {
 
     fn begun(&self) -> &Arc<BegunBranches<Finished>> {
         &self.begun
+    }
+
+    fn ages(&self) -> &Ages {
+        &self.ages
     }
 
     fn handler(&self, operation: &str) -> Option<operation::Handler<MySqlConnection>> {

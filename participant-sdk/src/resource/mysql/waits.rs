@@ -22,6 +22,7 @@ use super::sessions::{MARKERS_MAX, RENEWED_AFTER, after_renewal, is_denied, list
 use super::sql::{Sql, column, count, send};
 use super::state::Inner;
 use super::{examine, holders};
+use crate::resource::full_pool::report;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::pool::Source as _;
@@ -65,7 +66,7 @@ pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError
     for name in look.to_cancel(&waits) {
         cancel(inner, &SessionName(name)).await;
     }
-    Ok(look.report(waits))
+    Ok(report(look.pool.as_slice(), waits))
 }
 
 /// The hook `stop_waiting`.

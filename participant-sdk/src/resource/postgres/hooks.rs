@@ -15,6 +15,7 @@ use super::probe::{self, Probe};
 use super::state::{Finished, Handler, Inner};
 use super::{checks, examine, execute, inside, marker, prepare, recover, waits};
 use crate::participant::Enlister;
+use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
 use crate::resource::database::{Database, Ready, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
@@ -38,6 +39,10 @@ impl Database for Inner {
 
     fn begun(&self) -> &Arc<BegunBranches<Finished>> {
         &self.begun
+    }
+
+    fn ages(&self) -> &Ages {
+        &self.ages
     }
 
     fn handler(&self, operation: &str) -> Option<operation::Handler<Box<dyn Pooled>>> {

@@ -6,17 +6,22 @@
 //!
 //! A branch can also wait for a session that is no branch, which waits for another branch. This is reported as waiting for
 //! both.
+//!
+//! Copies of a service with embedded coordinators share nothing but their databases. So a process whose pool is full tells
+//! the others in the text of a query, which the server shows until the session's next one.
 
 use std::time::{Duration, Instant};
 
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::PreparedName;
-use sqlx::Row as _;
 use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row as _};
 
 use super::connections::Connections;
-use super::sql::conflicts;
+use super::sql::{Sql, conflicts, simple};
 use super::state::Inner;
+use crate::resource::ages::Look;
+use crate::resource::full_pool::{FullPool, report};
 use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::waits::{Edge, SessionName, by_branch};
@@ -31,8 +36,12 @@ macro_rules! branch_of_session {
     };
 }
 
+/// How the query begins that tells of a [`FullPool`].
+const POOL: &str = "SELECT 'pactum pool ";
+
 /// The server tells which sessions block another: those that hold the lock, and those that wait ahead of it. It does not tell
 /// which prepared transactions do, so these are found by their locks. Waits shorter than `$1` are left out: most end soon.
+/// Rows without a process have the recent queries that begin with `$2`.
 const WAITS: &str = concat!(
     "WITH locks AS MATERIALIZED ( \
         SELECT *, concat_ws(' ', locktype, database, relation, page, tuple, transactionid, classid, objid, objsubid) AS object \
@@ -40,7 +49,10 @@ const WAITS: &str = concat!(
      sessions AS MATERIALIZED ( \
         SELECT pid, usename::text, application_name, ",
     branch_of_session!(),
-    " AS branch FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
+    " AS branch, \
+               CASE WHEN starts_with(query, $2) AND query_start > clock_timestamp() - interval '1.5 seconds' \
+                    THEN substr(query, length($2) + 1) END AS pool \
+          FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
      blocked AS MATERIALIZED ( \
         SELECT pid, object, mode, unnest(pg_blocking_pids(pid)) AS by FROM locks \
          WHERE NOT granted AND waitstart < clock_timestamp() - make_interval(secs => $1) \
@@ -61,6 +73,7 @@ const WAITS: &str = concat!(
              AND own.locktype = 'transactionid' \
        LEFT JOIN pg_catalog.pg_prepared_xacts AS xacts ON xacts.transaction = own.transactionid \
       WHERE edges.by IS NOT NULL OR xacts.gid IS NOT NULL \
+      UNION ALL SELECT NULL, pool, NULL, NULL, NULL, NULL FROM sessions WHERE pool IS NOT NULL \
       LIMIT 2000"
 );
 
@@ -85,16 +98,38 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.
 pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
     let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
     let mut control = inner.looking().acquire().await?;
-    let rows =
-        prompt(sqlx::query(WAITS).bind(look.wait_min.as_secs_f64()).fetch_all(control.session())).await;
-    let edges = rows.and_then(|rows| rows.iter().map(edge).collect());
-    let edges: Vec<Edge<i32>> = control.conclude(edges, "looking for lock waits")?;
+    let asked = prompt(ask(control.session(), &look)).await;
+    let (edges, pools) = control.conclude(asked, "looking for lock waits")?;
     drop(control);
     let waits = by_branch(&edges);
     for name in look.to_cancel(&waits) {
         cancel(inner, SessionName(name)).await;
     }
-    Ok(look.report(waits))
+    Ok(report(&pools, waits))
+}
+
+/// Reads the waits for locks and the full pools of all processes, and tells of this one's.
+async fn ask(
+    session: &mut PgConnection,
+    look: &Look,
+) -> Result<(Vec<Edge<i32>>, Vec<FullPool>), sqlx::Error> {
+    let rows =
+        sqlx::query(WAITS).bind(look.wait_min.as_secs_f64()).bind(POOL).fetch_all(&mut *session).await?;
+    let (mut edges, mut pools) = (Vec::new(), Vec::from_iter(look.pool.clone()));
+    for row in &rows {
+        if row.try_get::<Option<i32>, _>(0)?.is_some() {
+            edges.push(edge(row)?);
+        } else {
+            pools.extend(FullPool::read(row.try_get::<&str, _>(1)?.trim_end_matches('\'')));
+        }
+    }
+    // The sort is stable, so of this process's pool the newest state stays.
+    pools.sort_by_key(|pool| pool.number);
+    pools.dedup_by_key(|pool| pool.number);
+    if let Some(text) = look.pool.as_ref().and_then(FullPool::text) {
+        simple(session, Sql::default().text(POOL).splice(&text).text("'")).await?;
+    }
+    Ok((edges, pools))
 }
 
 /// The hook `stop_waiting`.
@@ -156,11 +191,10 @@ fn edge(row: &PgRow) -> Result<Edge<i32>, sqlx::Error> {
 #[cfg(test)]
 mod tests {
     use pactum_core::id::Cluster;
-    use sqlx::{Connection as _, PgConnection, PgPool};
+    use sqlx::{Connection as _, PgPool};
 
     use super::super::PostgresResource;
     use super::super::plans::Message;
-    use super::super::sql::simple;
     use super::*;
     use crate::testing::branch_context;
 
