@@ -2,9 +2,6 @@
 //!
 //! This tells when to ask the database for lock waits, so that transactions which do not wait cost no query. It also shows
 //! the waits that no database knows of: those for a connection of the service's pool.
-//!
-//! When a deadlock frees a connection of a full pool, a new transaction would take it, and close the next circle. So the
-//! young waiters then go to the end of the pool's queue.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,8 +34,8 @@ struct State {
     has_moved: bool,
     /// Tells this pool from those of other resources and processes. Drawn at its first report.
     pool: Option<u64>,
-    /// If the pool was full at the last look: the waiters beyond as many as it has connections, sorted.
-    young_waiters: Vec<Named>,
+    /// Whether the pool was full at the last look, and no holder was aborted since.
+    is_full: bool,
 }
 
 #[derive(Debug)]
@@ -96,20 +93,14 @@ impl Ages {
 
     /// The branch is not needed any more. Ends its wait for the pool.
     pub(super) fn abort(&self, name: &PreparedName) {
-        let (name, mut state, mut young) = (SessionName::new(name).0, self.lock(), Vec::new());
-        let State { branches, young_waiters, .. } = &mut *state;
-        for entry in branches.values_mut().filter(|entry| entry.name == name) {
+        let (name, mut state, mut is_holder) = (SessionName::new(name).0, self.lock(), false);
+        for entry in state.branches.values_mut().filter(|entry| entry.name == name) {
             entry.is_aborted = true;
-            match &mut entry.session {
-                Session::Awaited(signal) => *signal = None,
-                Session::OfPool => young.append(young_waiters),
-                Session::Other => {}
-            }
+            is_holder |= matches!(entry.session, Session::OfPool);
+            drop(entry.signal());
         }
-        for entry in branches.values_mut().filter(|entry| young.binary_search(&entry.name).is_ok()) {
-            if let Session::Awaited(signal) = &mut entry.session
-                && let Some(signal) = signal.take()
-            {
+        if is_holder && std::mem::take(&mut state.is_full) {
+            for signal in state.branches.values_mut().filter_map(Entry::signal) {
                 signal.send(()).ok();
             }
         }
@@ -137,6 +128,10 @@ impl Ages {
 }
 
 impl Entry {
+    fn signal(&mut self) -> Option<oneshot::Sender<()>> {
+        if let Session::Awaited(signal) = &mut self.session { signal.take() } else { None }
+    }
+
     fn has_session(&self) -> bool {
         !matches!(self.session, Session::Awaited(_))
     }
@@ -147,12 +142,12 @@ impl State {
         let passed = |since: Instant| now.saturating_duration_since(since);
         let period = self.looked.replace(now).map_or(PERIOD_MAX, passed).min(PERIOD_MAX);
         let age_min = if std::mem::take(&mut self.has_moved) { period.max(AGE_MIN_IN_FLOW) } else { period };
-        self.young_waiters.clear();
+        self.is_full = false;
         if passed(self.branches.values().find(|entry| entry.has_session())?.since) < age_min {
             return None;
         }
         let pool = self.full_pool(connections_max, |entry| passed(entry.since) >= period);
-        self.young_waiters.extend(pool.iter().flat_map(|pool| pool.waiters.iter().skip(connections_max)));
+        self.is_full = pool.is_some();
         let open = || self.branches.values().filter(|entry| entry.has_session());
         Some(Look {
             wait_min: AGE_MIN_IN_FLOW.min(period / 2),
@@ -188,7 +183,8 @@ impl Look {
 }
 
 impl Age {
-    /// For a branch that waits for the pool: gets a value if it should queue again, and an error if it is aborted.
+    /// For a branch that waits for the pool: gets an error if it is aborted, and a value if a holder of the full
+    /// pool is.
     pub(super) fn signal(&self) -> oneshot::Receiver<()> {
         let (signal, signalled) = oneshot::channel();
         if let Some(entry) = self.ages.lock().branches.get_mut(&self.number).filter(|entry| !entry.is_aborted)
@@ -264,22 +260,19 @@ mod tests {
     }
 
     #[test]
-    fn an_abort_ends_its_own_wait_and_sends_young_waiters_back() {
+    fn an_abort_ends_its_own_wait_and_that_of_a_holder_is_told_to_the_others() {
         use oneshot::error::TryRecvError::{Closed, Empty};
-        let (ages, victim) = (Arc::new(Ages::default()), name());
-        let mut waiters = [(); 3].map(|()| name());
-        waiters.sort_by_key(|name| name.id.gid);
-        let _held = (hold(&ages, &victim), hold(&ages, &name()));
+        let (ages, holder, waiters) = (Arc::new(Ages::default()), name(), [name(), name()]);
+        let _held = (hold(&ages, &holder), hold(&ages, &name()));
         let waiting = waiters.each_ref().map(|name| ages.wait(name));
-        let mut signals = waiting.each_ref().map(Age::signal);
+        let [mut aborted, mut other] = waiting.each_ref().map(Age::signal);
+        ages.abort(&holder);
+        assert_eq!(other.try_recv(), Err(Empty), "the pool is not known to be full");
         look_after(&ages, 500).unwrap();
         ages.abort(&waiters[0]);
-        assert_eq!(
-            signals.each_mut().map(oneshot::Receiver::try_recv),
-            [Err(Closed), Err(Empty), Err(Empty)]
-        );
+        assert_eq!((aborted.try_recv(), other.try_recv()), (Err(Closed), Err(Empty)));
         assert_eq!(waiting[0].signal().try_recv(), Err(Closed));
-        ages.abort(&victim);
-        assert_eq!((signals[1].try_recv(), signals[2].try_recv()), (Err(Empty), Ok(())));
+        ages.abort(&holder);
+        assert_eq!(other.try_recv(), Ok(()));
     }
 }

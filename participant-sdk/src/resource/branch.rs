@@ -16,7 +16,7 @@ use super::database::{Database, Finished, Local as _};
 use super::errors::BranchError;
 use super::hooks::BranchContext;
 use super::options::BeginOptions;
-use crate::context::Context;
+use crate::context::{Context, WithTransaction as _};
 use crate::participant::{EnlistError, Enlister};
 
 /// A branch that its service works on. It derefs to the connection.
@@ -83,7 +83,8 @@ impl<D: Database> Branch<D> {
         let (begun, abandoned) = (Arc::clone(database.begun()), name.clone());
         context.at_end(move || begun.abandon(&abandoned));
         let added = add(Arc::clone(database), context.clone(), name.clone(), enlister.clone());
-        let local = database.begin(name, deadline, options);
+        // A wait for the pool depends on the transaction's other branches.
+        let local = database.begin(name, deadline, options).with(context);
         // Wait for both: the coordinator may know the branch even if the database failed.
         match tokio::try_join!(added, async { Ok(local.await) }) {
             Ok((_branch, local)) => Ok(Self::new(local?, place, Arc::clone(database), global)),

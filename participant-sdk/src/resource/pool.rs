@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use tokio::time::{timeout, timeout_at};
 
 use super::ages::Ages;
 use super::errors::{BranchError, describe};
+use crate::context::Context;
 
 /// How long to wait for the answer to a test. A healthy server under load is faster.
 pub(super) const IDLE_ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
@@ -79,8 +81,7 @@ impl<D: Database> Closable for PoolConnection<D> {
     }
 }
 
-/// Takes a connection and begins the branch's local transaction on it. The wait for the connection may be part of a
-/// deadlock, and ends when the branch is aborted.
+/// Takes a connection and begins the branch's local transaction on it.
 pub(super) async fn begin<S: Source + ?Sized, L, F>(
     pool: &S,
     ages: &Arc<Ages>,
@@ -91,17 +92,7 @@ pub(super) async fn begin<S: Source + ?Sized, L, F>(
 where
     F: Future<Output = Result<L, BranchError>>,
 {
-    let take = || async {
-        let waiting = ages.wait(name);
-        loop {
-            tokio::select! {
-                biased;
-                taken = connection(pool, deadline) => return taken,
-                signal = waiting.signal() => if signal.is_err() { break },
-            }
-        }
-        Err(if Instant::now() < deadline { BranchError::ended() } else { BranchError::DeadlinePassed })
-    };
+    let take = || connection_of_branch(pool, ages, name, deadline);
     // If the pool does not test its connections, the first one may be dead. Then try the next.
     if !pool.status().tests {
         let beginning = begin_on(take().await?);
@@ -111,6 +102,33 @@ where
         }
     }
     begin_on(take().await?).await.inspect(|_| ages.is_of_pool(name))
+}
+
+/// Takes a connection. The wait may be part of a deadlock, and ends when the branch is aborted.
+///
+/// When a deadlock frees a connection, a transaction that has just begun would take it, and close the next circle. So those
+/// without another branch then go to the end of the pool's queue.
+async fn connection_of_branch<S: Source + ?Sized>(
+    pool: &S,
+    ages: &Arc<Ages>,
+    name: &PreparedName,
+    deadline: Instant,
+) -> Result<S::Taken, BranchError> {
+    let has_other_branch =
+        |context: Context| context.enlisted().iter().any(|branch| branch.id != name.branch);
+    let (waiting, mut taking) = (ages.wait(name), pin!(connection(pool, deadline)));
+    loop {
+        tokio::select! {
+            biased;
+            taken = &mut taking => return taken,
+            signal = waiting.signal() => match signal {
+                Ok(()) if Context::current().is_some_and(has_other_branch) => {}
+                Ok(()) => taking.set(connection(pool, deadline)),
+                Err(_) if Instant::now() < deadline => return Err(BranchError::ended()),
+                Err(_) => return Err(BranchError::DeadlinePassed),
+            },
+        }
+    }
 }
 
 /// Takes a connection of the service's pool before the deadline. Nothing was sent if this is dropped while waiting.

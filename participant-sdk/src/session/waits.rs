@@ -1,7 +1,7 @@
 //! Reports to all coordinators which branches wait for locks.
 //!
 //! A look can cost the database a query. So looks are rare, unless deadlocks are frequent: the pause between them is a
-//! small part of the time since the last one. It also doubles while the same waits last.
+//! small part of the time since the last one. It also grows while the same waits last.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +84,8 @@ impl Pace {
         let usual = usual.max(INTERVAL_AFTER_CHANGE.min(took * 2));
         let interval = match (has_waits, is_new) {
             (true, true) => usual.min(INTERVAL_AFTER_CHANGE),
-            (true, false) => self.interval * 2,
+            // It grows slowly, since a circle that closes at another resource needs one more report from here.
+            (true, false) => self.interval * 5 / 4,
             (false, _) => usual.min(self.interval * 2),
         };
         self.interval = interval.clamp(INTERVAL_MIN, INTERVAL);
@@ -132,6 +133,6 @@ mod tests {
     async fn a_long_wait_costs_few_looks_even_after_a_deadlock() {
         let mut pace = Pace::new();
         pace.deadlock();
-        assert!(looks(&mut pace, 10, true).await < 30);
+        assert!(looks(&mut pace, 10, true).await < 50);
     }
 }
