@@ -101,7 +101,7 @@ impl GidMaker {
 /// The `new` gid with the time of an `earlier` one, so that it is as old when a deadlock is resolved. The floor may rise
 /// before it is used, so it goes back by at most half of the way to that.
 pub(super) fn as_old_as(earlier: Gid, new: Gid, floor: Gid) -> Gid {
-    let halfway = (floor.millis() + new.millis()).div_ceil(2) << 16 | 0x7000;
+    let halfway = ((floor.millis() + new.millis()).div_ceil(2) << 16) | 0x7000;
     let ((then, _), (now, random)) = (earlier.as_uuid().as_u64_pair(), new.as_uuid().as_u64_pair());
     Gid::from_uuid(Uuid::from_u64_pair(then.max(halfway).min(now), random))
 }

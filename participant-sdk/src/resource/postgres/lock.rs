@@ -102,9 +102,8 @@ impl<D: Driver> PostgresBranch<D> {
 impl Statement {
     /// Takes a named lock like [`PostgresBranch::lock`], for the statements that follow.
     ///
-    /// All databases run their statements at the same time, not in a common order. So two transactions that take locks in
-    /// two databases in this way often end in a deadlock. Use it in one database only, or take the first lock with
-    /// [`PostgresBranch::lock`].
+    /// The databases run their statements in the order of the resources' names. To avoid deadlocks, use that order also
+    /// with [`PostgresBranch::lock`].
     pub fn lock(name: &str) -> Self {
         Self::named(LOCK, LOCK_REFUSED, name)
     }

@@ -115,7 +115,7 @@ async fn ask(
 ) -> Result<(Vec<Edge<i32>>, Vec<FullPool>), sqlx::Error> {
     let rows =
         sqlx::query(WAITS).bind(look.wait_min.as_secs_f64()).bind(POOL).fetch_all(&mut *session).await?;
-    let (mut edges, mut pools) = (Vec::new(), Vec::from_iter(look.pool.clone()));
+    let (mut edges, mut pools) = (Vec::new(), look.pool.as_slice().to_vec());
     for row in &rows {
         if row.try_get::<Option<i32>, _>(0)?.is_some() {
             edges.push(edge(row)?);
