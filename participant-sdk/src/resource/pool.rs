@@ -2,15 +2,20 @@
 
 use std::fmt;
 use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use pactum_core::id::PreparedName;
 use sqlx::pool::PoolConnection;
 use sqlx::{Database, Pool};
 use tokio::runtime::Handle;
 use tokio::time::{timeout, timeout_at};
 
+use super::ages::Ages;
 use super::errors::{BranchError, describe};
+use crate::context::Context;
 
 /// How long to wait for the answer to a test. A healthy server under load is faster.
 pub(super) const IDLE_ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
@@ -76,24 +81,54 @@ impl<D: Database> Closable for PoolConnection<D> {
     }
 }
 
-/// Takes a connection and begins a local transaction on it.
+/// Takes a connection and begins the branch's local transaction on it.
 pub(super) async fn begin<S: Source + ?Sized, L, F>(
     pool: &S,
+    ages: &Arc<Ages>,
+    name: &PreparedName,
     deadline: Instant,
     begin_on: impl Fn(S::Taken) -> F,
 ) -> Result<L, BranchError>
 where
     F: Future<Output = Result<L, BranchError>>,
 {
+    let take = || connection_of_branch(pool, ages, name, deadline);
     // If the pool does not test its connections, the first one may be dead. Then try the next.
     if !pool.status().tests {
-        let beginning = begin_on(connection(pool, deadline).await?);
+        let beginning = begin_on(take().await?);
         match timeout(IDLE_ANSWER_TIME_MAX, beginning).await {
-            Ok(begun) => return begun,
+            Ok(begun) => return begun.inspect(|_| ages.is_of_pool(name)),
             Err(_silence) => pool.drop_idle(),
         }
     }
-    begin_on(connection(pool, deadline).await?).await
+    begin_on(take().await?).await.inspect(|_| ages.is_of_pool(name))
+}
+
+/// Takes a connection. The wait may be part of a deadlock, and ends when the branch is aborted.
+///
+/// When a deadlock frees a connection, a transaction that has just begun would take it, and close the next circle. So those
+/// without another branch then go to the end of the pool's queue.
+async fn connection_of_branch<S: Source + ?Sized>(
+    pool: &S,
+    ages: &Arc<Ages>,
+    name: &PreparedName,
+    deadline: Instant,
+) -> Result<S::Taken, BranchError> {
+    let has_other_branch =
+        |context: Context| context.enlisted().iter().any(|branch| branch.id != name.branch);
+    let (waiting, mut taking) = (ages.wait(name), pin!(connection(pool, deadline)));
+    loop {
+        tokio::select! {
+            biased;
+            taken = &mut taking => return taken,
+            signal = waiting.signal() => match signal {
+                Ok(()) if Context::current().is_some_and(has_other_branch) => {}
+                Ok(()) => taking.set(connection(pool, deadline)),
+                Err(_) if Instant::now() < deadline => return Err(BranchError::ended()),
+                Err(_) => return Err(BranchError::DeadlinePassed),
+            },
+        }
+    }
 }
 
 /// Takes a connection of the service's pool before the deadline. Nothing was sent if this is dropped while waiting.

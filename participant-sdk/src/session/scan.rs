@@ -180,6 +180,7 @@ mod tests {
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
             last_branches: None,
+            reported: crate::session::reported::Reported::default(),
             observer: Observer::default(),
             stop: CancellationToken::new(),
         })

@@ -15,6 +15,7 @@ use super::probe::{self, Probe};
 use super::state::{Finished, Handler, Inner};
 use super::{checks, examine, execute, inside, last, marker, prepare, recover, waits};
 use crate::participant::Enlister;
+use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
 use crate::resource::database::{Database, Ready, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
@@ -38,6 +39,10 @@ impl Database for Inner {
 
     fn begun(&self) -> &Arc<BegunBranches<Finished>> {
         &self.begun
+    }
+
+    fn ages(&self) -> &Ages {
+        &self.ages
     }
 
     fn handler(&self, operation: &str) -> Option<operation::Handler<Box<dyn Pooled>>> {
@@ -75,7 +80,7 @@ impl Resource for Inner {
     }
 
     async fn check(&self) -> Result<Registration, HookError> {
-        checks::check(self).await
+        checks::check(self).await.map(Registration::with_ordered_operations)
     }
 
     fn bind(&self, enlister: Enlister) {
