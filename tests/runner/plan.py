@@ -65,7 +65,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),
         Job("lints/ruff", [ruff, "check", "--no-cache"]),
         Job("lints/ruff_format", [ruff, "format", "--check", "--no-cache"]),
-        Job("lints/mypy_sdk", [*mypy, "src"], directory=Path("participant-sdk/python")),
+        Job("lints/mypy_sdk", [*mypy, "src", "benchmarks"], directory=Path("participant-sdk/python")),
         Job("lints/mypy_runner", [*mypy, "--exclude", "test_", "."], directory=Path("tests/runner")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),
         Job("lints/circles", [*interpreter, "tests/runner/circles.py"]),
