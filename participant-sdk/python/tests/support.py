@@ -12,6 +12,7 @@ import random
 import signal
 import socket
 import subprocess
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -205,6 +206,33 @@ class Database:
 
     def prepared(self) -> list[str]:
         return [row[0] for row in self.run("select gid from pg_prepared_xacts where database = current_database()")]
+
+
+@contextlib.contextmanager
+def copy_of_the_server(database: Database) -> Iterator[int]:
+    """Starts a server on a backup, and yields its port."""
+    ((programs,),) = database.run("select setting from pg_config where name = 'BINDIR'")
+    ((original,),) = database.run("show data_directory")
+    # PostgreSQL refuses to run as root.
+    user = os.stat(original).st_uid if os.geteuid() == 0 else None
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        if user is not None:
+            os.chown(folder, user, -1)
+        backup = [f"{programs}/pg_basebackup", "--checkpoint=fast", "--no-sync", "-D", folder, "-d", database.url]
+        subprocess.run(backup, user=user, cwd="/", check=True)
+        port = int(free_address().split(":")[1])
+
+        def answers() -> bool:
+            with contextlib.suppress(psycopg.OperationalError), psycopg.connect(database.at(port)) as connection:
+                return connection.execute("select pg_is_in_recovery()").fetchone() == (False,)
+            return False
+
+        with subprocess.Popen([f"{programs}/postgres", "-D", folder, "-p", str(port)], user=user, cwd="/") as server:
+            try:
+                eventually(answers)
+                yield port
+            finally:
+                server.send_signal(signal.SIGQUIT)
 
 
 def add(connection: psycopg.Connection[Any], key: str, amount: int = 1) -> None:

@@ -34,6 +34,11 @@ class Script:
         (answer,) = message.values()
         self._answers.put(answer)
 
+    hold = send
+
+    def flush(self) -> None:
+        """Nothing is held back."""
+
     def _ask(self, kind: str, body: Any) -> Any:
         self._participant.receive(cast(Stream, self), p.CoordinatorMessage(**{kind: body}))
         answer = self._answers.get(timeout=PATIENCE)

@@ -29,6 +29,7 @@ from support import (
     Relay,
     add,
     agree,
+    copy_of_the_server,
     eventually,
     free_address,
 )
@@ -89,6 +90,27 @@ def test_a_pool_of_another_database_is_refused(coordinator: Coordinator, orders:
         with pytest.raises(pactum.Aborted, match="another database"):
             commit(database, "a")
     assert stock.keys() == stock.prepared() == []
+
+
+def test_an_address_that_has_moved_on_is_refused(coordinator: Coordinator, orders: Database, stock: Database) -> None:
+    """The pool keeps its connection, and new ones lead elsewhere."""
+    with pooled(coordinator, orders.url, orders.url) as database:
+        commit(database, "a")
+        database.own._given = lambda: stock.url
+        with database.own.use(new=True):
+            pass
+        with pytest.raises(pactum.Aborted, match="another database"):
+            commit(database, "b")
+    assert orders.keys() == ["a"] and orders.prepared() == []
+
+
+def test_a_pool_of_a_copy_of_the_server_is_refused(coordinator: Coordinator, orders: Database) -> None:
+    """The copy has the same system identifier, timeline and database."""
+    with copy_of_the_server(orders) as port, pooled(coordinator, orders.url, orders.at(port)) as database:
+        with pytest.raises(pactum.Aborted, match="another database or server"):
+            commit(database, "a")
+        with psycopg.connect(orders.at(port)) as copy:
+            assert copy.execute("select gid from pg_prepared_xacts").fetchall() == []
 
 
 def test_a_switchover(coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:

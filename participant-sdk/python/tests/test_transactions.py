@@ -21,6 +21,8 @@ from psycopg_pool import AsyncConnectionPool, ConnectionPool
 from support import PATIENCE, Coordinator, Database, add, agree, eventually, free_address, unguarded
 
 import pactum
+from pactum._session import Session
+from pactum._stream import Stream
 
 
 def test_both_databases_commit(shop: Shop, orders: Database, stock: Database) -> None:
@@ -42,6 +44,21 @@ def test_an_exception_aborts_both(shop: Shop, orders: Database, stock: Database)
             add(shelf, "a")
             _ = 1 / 0
     agree(orders, stock, [])
+
+
+def test_an_aborted_transaction_leaves_nothing_behind(
+    shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also if the coordinator has not heard of its branch, and the rollback is slow."""
+    release = Session.release
+    monkeypatch.setattr("pactum._stream.HOLD", 600)
+    monkeypatch.setattr(Session, "release", lambda *session, **how: (time.sleep(0.3), release(*session, **how)))
+    with pytest.raises(KeyError), pactum.transaction(timeout=600):
+        with shop.orders.begin() as order:
+            add(order, "a")
+        raise KeyError
+    assert order.closed
+    assert [branch.work for branch in shop.pactum._participant._branches.values()] == [None]
 
 
 def test_asyncio(shop: Shop, orders: Database, stock: Database) -> None:
@@ -163,6 +180,82 @@ def test_an_interrupted_commit_is_no_abort(shop: Shop, orders: Database, monkeyp
     finally:
         signal.signal(signal.SIGUSR1, before)
     eventually(lambda: orders.keys() == ["a"])
+
+
+def test_an_abandoned_statement_is_cancelled(shop: Shop, orders: Database) -> None:
+    """A signal handler that raises leaves it running. It would keep the locks until the deadline."""
+
+    def interrupt(*_: object) -> None:
+        raise TimeoutError("the task takes too long")
+
+    def kill() -> None:
+        eventually(lambda: bool(orders.run(sleeping)))
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
+
+    sleeping = "select 1 from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
+    before = signal.signal(signal.SIGUSR1, interrupt)
+    try:
+        with ThreadPoolExecutor() as threads, pytest.raises(TimeoutError), pactum.transaction(timeout=600):
+            with shop.orders.begin() as order:
+                add(order, "a")
+                threads.submit(kill)
+                order.execute("select pg_sleep(600)")
+        eventually(lambda: not orders.run(sleeping))
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+        orders.run(sleeping.replace("1", "pg_terminate_backend(pid)"))
+    assert orders.keys() == []
+
+
+@pytest.mark.parametrize("enlisted", [False, True])
+def test_an_abort_reaches_a_branch_that_the_commit_would_name(
+    enlisted: bool, shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The abort names no branch, like that of an operator. It comes before the branch is enlisted, or afterwards."""
+    answered, answer = threading.Event(), Stream.answered
+
+    def abort() -> None:
+        shop.pactum.transaction()._abort(pactum.Context(tx._id, 600), KeyError())
+
+    monkeypatch.setattr(Stream, "answered", lambda *arguments: (answer(*arguments), answered.set()))
+    with ThreadPoolExecutor() as threads, pytest.raises((psycopg.errors.QueryCanceled, pactum.Aborted)):
+        with pactum.transaction(timeout=600) as tx:
+            if enlisted:
+                threads.submit(lambda: answered.wait(PATIENCE) and abort())
+            else:
+                abort()
+            with shop.orders.begin() as order:
+                add(order, "a")
+                eventually(lambda: all(work.failure for work in tx._work))
+    assert answered.wait(PATIENCE) and orders.keys() == []
+
+
+def test_a_block_that_begins_during_the_commit_is_refused(shop: Shop, orders: Database) -> None:
+    """The commit would not name its branch, and the coordinator has not heard of it."""
+
+    class Lock:
+        """Lets the transaction end just before the block is noted."""
+
+        def __enter__(self) -> None:
+            tx._lock = lock
+            transaction.__exit__(None, None, None)
+
+        def __exit__(self, *_: object) -> None:
+            pass
+
+    transaction = pactum.transaction()
+    tx = transaction.__enter__()
+    lock, tx._lock = tx._lock, Lock()
+    with pytest.raises(pactum.PactumError, match="has ended"), shop.orders.begin(tx) as order:
+        add(order, "a")
+    assert orders.keys() == []
+
+
+def test_a_block_may_rename_its_session(shop: Shop, orders: Database) -> None:
+    with pactum.transaction(), shop.orders.begin() as order:
+        order.execute("set local application_name = 'report'")
+        add(order, "a")
+    assert orders.keys() == ["a"]
 
 
 def test_a_block_may_end_in_another_thread(shop: Shop, orders: Database) -> None:

@@ -14,7 +14,7 @@ import psycopg
 from ._context import Context, Failure
 from ._local import Turn
 from ._session import AsyncPool, LoopSession, Pool, ThreadSession
-from ._threads import result_of
+from ._threads import complete, result_of
 from .errors import PactumError
 
 if TYPE_CHECKING:
@@ -51,13 +51,13 @@ class BranchWork:
     def __enter__(self) -> psycopg.Connection[Any]:
         turn, work = self._ask(), self._work
         try:
-            for _ in self._waiting(turn):
-                wait([turn.come], TURN_WAIT)
+            for come in self._waiting(turn):
+                wait([come], TURN_WAIT)
             self._enlist()
             pool = cast("Pool | None", self.database._pool)
             for patience in self._attempts():
                 connection = pool.getconn() if pool else psycopg.connect(self.database.own.conninfo())
-                work.begin(ThreadSession(connection, pool), patience)
+                complete(work.begin(ThreadSession(connection, pool), patience))
             assert work.session is not None
             if work.session.loop is not None:
                 work.replace(ThreadSession(psycopg.Connection(work.session.connection.pgconn), None))
@@ -69,7 +69,7 @@ class BranchWork:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._end(error)
+        self._end(error, is_intact=error is None and self._work.is_intact())
 
     async def __aenter__(self) -> psycopg.AsyncConnection[Any]:
         turn, work = self._ask(), self._work
@@ -77,14 +77,15 @@ class BranchWork:
             if self.context._blocks:
                 # Its commit would block the event loop, which has to prepare this branch.
                 raise PactumError("use `async with pactum.transaction()` for a branch with `async with`")
-            for _ in self._waiting(turn):
+            for come in self._waiting(turn):
                 # Not in a thread: the block that has the turn needs one to end.
-                await asyncio.wait([asyncio.wrap_future(turn.come)], timeout=TURN_WAIT)
-            await self._in_thread(self._enlist)
+                await asyncio.wait([asyncio.wrap_future(come)], timeout=TURN_WAIT)
+            if not self._enlist(may_block=False):
+                await self._in_thread(self._enlist)
             pool = cast("AsyncPool | None", self.database._pool)
             for patience in self._attempts():
                 connecting = pool.getconn() if pool else psycopg.AsyncConnection.connect(self.database.own.conninfo())
-                await self._in_thread(work.begin, LoopSession(await connecting, pool), patience)
+                await work.begin(LoopSession(await connecting, pool), patience)
             assert work.session is not None
             if work.session.loop is not asyncio.get_running_loop():
                 work.replace(LoopSession(psycopg.AsyncConnection(work.session.connection.pgconn), None))
@@ -94,7 +95,7 @@ class BranchWork:
             if self._step is None:
                 self._participant.threads.submit(self._end, error)
             else:
-                # If the task was cancelled, a thread may still use the connection.
+                # If the task was cancelled, a thread may still enlist the branch.
                 self._step.add_done_callback(lambda _: self._participant.threads.submit(self._end, self.failure))
             raise
 
@@ -103,6 +104,8 @@ class BranchWork:
     ) -> None:
         if error is not None:
             self._fail(error)
+        elif self._work.is_intact():
+            return self._end(None, is_intact=True)
         try:
             await self._in_thread(self._end, error)
         except BaseException as failure:
@@ -111,7 +114,7 @@ class BranchWork:
             if error is None or not isinstance(failure, PactumError):
                 raise
 
-    async def _in_thread(self, step: Callable[..., None], *args: Any) -> None:
+    async def _in_thread(self, step: Callable[..., object], *args: Any) -> None:
         self._step = self._participant.threads.submit(step, *args)
         await result_of(self._step)
 
@@ -128,22 +131,23 @@ class BranchWork:
         self._work.ask(self._turn, self.context)
         return self._turn
 
-    def _waiting(self, turn: Turn) -> Iterator[None]:
+    def _waiting(self, turn: Turn) -> Iterator[Future[None]]:
         """Yields for each wait that is needed."""
         seen: object = None
-        while not turn.come.done():
+        while turn.come is not None and not turn.come.done():
             before, seen = seen, self._work.progress()
             if before == seen and not turn.come.done():
                 raise PactumError(
                     f"another block of this transaction has kept the connection of {self.database.name} for "
                     f"{TURN_WAIT:.0f} s, and may be waiting for this one: end it first, or pass its connection on"
                 )
-            yield
+            yield turn.come
 
-    def _enlist(self) -> None:
-        self._work.ensure_open()
-        if self._work not in self.context._enlisted_work:
-            self._participant.enlist(self._work, self.context)
+    def _enlist(self, *, may_block: bool = True) -> bool:
+        """Returns false if it would have to block."""
+        work, context = self._work, self.context
+        work.ensure_open()
+        return work in context._enlisted_work or self._participant.enlist(work, context, may_block=may_block)
 
     def _attempts(self) -> Iterator[float | None]:
         """Yields a time limit for each connection to try. All idle ones of a pool may be dead, or lead to a standby."""
@@ -159,13 +163,13 @@ class BranchWork:
         assert work.session is not None
         return work.session.for_blocks()
 
-    def _end(self, error: BaseException | None) -> None:
+    def _end(self, error: BaseException | None, *, is_intact: bool = False) -> None:
         assert self._turn is not None
         try:
-            if error is None:
-                self._work.check()
-            else:
+            if error is not None:
                 self._fail(error)
+            elif not is_intact:
+                self._work.check()
         except BaseException as failure:
             self._fail(failure)
             raise

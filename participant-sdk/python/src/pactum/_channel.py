@@ -107,7 +107,8 @@ class Target:
         if tls is not None and not self._secure:
             raise Refused(f"{self.address} would be reached without TLS: write https://, or leave out tls=")
         self._tls, self._token_file = tls, token_file
-        self._channel: grpc.Channel | None = None
+        #: The channel for calls, and its rpcs that were used.
+        self._open: tuple[grpc.Channel, dict[str, Any]] | None = None
         # gRPC would ask the proxy for this machine, too.
         proxy = parts.hostname not in ("localhost", "127.0.0.1", "::1")
         self._options = [*_OPTIONS, ("grpc.enable_http_proxy", int(proxy))]
@@ -127,9 +128,9 @@ class Target:
 
     def close(self) -> None:
         """Closes the channel for calls. Those that run fail, and a later one opens another."""
-        channel, self._channel = self._channel, None
-        if channel is not None:
-            channel.close()
+        opened, self._open = self._open, None
+        if opened is not None:
+            opened[0].close()
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
         if self._token_file is None:
@@ -139,16 +140,16 @@ class Target:
     def call(self, rpc: str, request: Message, answer: type[A], timeout: float) -> A:
         """Calls an rpc of the TransactionsService. Raises `CallFailed`."""
         try:
-            channel = self._channel = self._channel or self.connect()
-            method = channel.unary_unary(
-                f"/pactum.v1.TransactionsService/{rpc}", type(request).SerializeToString, cast(Any, answer).FromString
-            )
-            return cast(A, method(request, timeout=timeout, metadata=self._metadata()))
+            channel, methods = self._open = self._open or (self.connect(), {})
+            if rpc not in methods:
+                path, read = f"/pactum.v1.TransactionsService/{rpc}", cast(Any, answer).FromString
+                methods[rpc] = channel.unary_unary(path, type(request).SerializeToString, read)
+            return cast(A, methods[rpc](request, timeout=timeout, metadata=self._metadata()))
         except grpc.RpcError as error:
             code = error.code()
             if code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED):
                 # The next call connects anew, with the files as they are then.
-                self._channel = None
+                self._open = None
             raise CallFailed(f"{self.address}: {code.name}: {error.details()}", final=code in _FINAL) from None
         except ValueError as error:  # Another thread has closed the channel.
             raise CallFailed(f"{self.address}: {type(error).__name__}: the call was not sent") from None

@@ -200,8 +200,8 @@ class Transaction:
         with contextlib.suppress(ValueError):
             # It was entered in another thread or task, as by a dependency of FastAPI.
             active.reset(self._token)
-        context._cut_short = bool(context._joined)
-        self._context, context._ended = None, True
+        context._close()
+        self._context = None
         return context
 
     def _begin(self) -> Context:
@@ -209,19 +209,15 @@ class Transaction:
             raise Refused("the connection to the coordinators was closed")
         use_grpc(self._pactum)
         self._owner, id = self._pactum._coordinators.begin(self._request, min(self._timeout, _ANSWER_WAIT))
-        return Context(id, self._timeout)
+        context = Context(id, self._timeout)
+        context._is_origin = True
+        return context
 
     def _end(self, context: Context, error: BaseException | None) -> None:
         if error is not None:
             return self._abort(context, error)
         branches, may_miss, broken = context._branch_set()
-        failure = context._failure
-        if context._cut_short:
-            failure = failure or Failure("commit was requested before a block that had joined it was done")
-        if context._open:
-            # It may not have enlisted yet.
-            names = ", ".join(sorted({block.database.name for block in list(context._open)}))
-            failure = failure or Failure(f"{names}: commit was requested before its work was done")
+        failure = context._failure or context._cut_short
         if broken:
             failure = failure or Failure("the work of a called service failed, or there are more than 64 branches")
         if may_miss and not branches:
@@ -281,6 +277,9 @@ class Transaction:
             self._owner.call("Abort", request, t.AbortResponse, timeout=_ABORT_WAIT)
         except CallFailed as failed:
             log.warning("transaction %s aborts only at its deadline: %s", context.id, failed)
+        for participant in {work.database._participant for work in list(context._work)}:
+            if participant is not None:
+                participant.abandon(context._id, branches)
 
 
 def settle(outcome: types.Outcome) -> bool:

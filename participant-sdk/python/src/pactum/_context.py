@@ -76,13 +76,16 @@ class Context:
         self._branches: dict[int, Branch] = {}
         self._unanswered = 0
         self._broken = False
+        #: Whether it is committed through this object, so that the commit names all its branches.
+        self._is_origin = False
         #: Whether it was begun by `with`, so that its commit blocks this thread.
         self._blocks = False
         #: The blocks of `begin()` that have not ended.
         self._open: set[BranchWork] = set()
-        #: The blocks with `join=True` that have not ended, and whether there was one when its own block ended.
+        #: The blocks with `join=True` that have not ended.
         self._joined: set[object] = set()
-        self._cut_short = False
+        #: Which block was still open when its own block ended.
+        self._cut_short: Failure | None = None
         #: Whether the response has started, so that its caller learns of no more branches.
         self._answered = False
         #: Whether its block has ended, or its response is complete.
@@ -179,17 +182,28 @@ class Context:
 
     def _enter(self, block: BranchWork, work: LocalWork) -> None:
         """Notes that a block of `begin()` starts. Raises if the transaction cannot have its work."""
-        if self._answered or self._ended:
+        with self._lock:
+            is_late, failure = self._answered or self._ended, self._failure
+            if not is_late:
+                self._open.add(block)
+                self._work.add(work)
+        if is_late:
             why = "the response has started" if self._answered else "the transaction has ended"
             error = PactumError(f"{why}, and more work cannot be part of it: do it before")
             self._fail(Failure.of(work.database.name, error))
             raise error
-        with self._lock:
-            self._open.add(block)
-            self._work.add(work)
-            failure = self._failure
         if failure is not None:
             work.fail(failure)
+
+    def _close(self) -> None:
+        """Its own block has ended. Each block of `begin()` has ended, or is refused, or makes it abort."""
+        with self._lock:
+            self._ended = True
+            if self._joined:
+                self._cut_short = Failure("commit was requested before a block that had joined it was done")
+            elif blocks := list(self._open):
+                names = ", ".join(sorted({block.database.name for block in blocks}))
+                self._cut_short = Failure(f"{names}: commit was requested before its work was done")
 
     def _fail(self, failure: Failure) -> None:
         """Makes the transaction abort, and rolls back its work in this process. Does not block."""

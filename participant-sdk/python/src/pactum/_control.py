@@ -28,14 +28,12 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("pactum")
 
-#: Connections that are kept.
-IDLE_MAX = 4
 #: A connection that was idle for at most this long is used without a test.
 _TRUSTED = 1.0
 #: After this time a connection is replaced, since its address may lead to another server now.
 _LIFETIME = 15.0
 #: How long to wait for the answer to a test, and to other statements. All of them can be repeated.
-_TEST_WAIT, _ANSWER_WAIT = 2.0, 5.0
+_TEST_WAIT, ANSWER_WAIT = 2.0, 5.0
 
 #: Notices within half a minute that the server is gone.
 _KEEPALIVE: dict[str, Any] = {
@@ -52,6 +50,11 @@ SYNCHRONOUS: LiteralString = (
     "CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, "
 )
 
+#: Which database a session leads to. A copy of a server has the same system identifier, but another time of its start.
+PLACE: LiteralString = (
+    "concat(encode(convert_to(current_database(), 'UTF8'), 'hex'), ' ', extract(epoch FROM pg_postmaster_start_time()))"
+)
+
 #: The settings of the login must not cancel a wait, or hide its warning.
 _SET_UP: LiteralString = (
     "SET statement_timeout = 0; SET lock_timeout = 0; SET idle_session_timeout = 0; "
@@ -64,7 +67,7 @@ class HookError(Exception):
 
 
 def ask(
-    connection: psycopg.Connection[Any], query: Query, values: Sequence[object] = (), wait: float = _ANSWER_WAIT
+    connection: psycopg.Connection[Any], query: Query, values: Sequence[object] = (), wait: float = ANSWER_WAIT
 ) -> list[Row]:
     """Runs a statement with a time limit, and returns its rows."""
     with limited(connection, wait):
@@ -137,6 +140,8 @@ class OwnConnections:
         self._idle: list[_Idle] = []
         #: Whether connections are kept for later.
         self.keeps = False
+        #: The `PLACE` of the newest connection.
+        self.place = ""
         #: The addresses that were checked for a pooler.
         self._checked: set[str] = set()
         #: The password of the pool's connections for each login, if it is not that of `conninfo`.
@@ -157,17 +162,23 @@ class OwnConnections:
             )
         self._checked.add(which)
 
-    def check_pool(self, connection: Connection) -> None:
-        """Looks at a connection of the service's pool, which has an address and a password of its own."""
+    def note_pool(self, connection: Connection) -> dict[str, Any] | None:
+        """Looks at a connection of the service's pool, which has an address and a password of its own.
+
+        Returns what to pass to `check_pool`, if that is still needed. This method does not block.
+        """
         info = connection.info
-        if not callable(self._given) and info.password != self._given.get("password", ""):
-            self._passwords[info.user] = info.password
-        if "pool" not in self._checked:
-            try:
-                self._refuse_pooler("pool", _KEEPALIVE | info.get_parameters() | {"password": info.password})
-            except psycopg.Error as error:
-                log.debug("could not find out whether a pooler shares sessions: %s", error)
-                self._checked.add("pool")
+        if not callable(self._given) and (password := info.password) != self._given.get("password", ""):
+            self._passwords[info.user] = password
+        return None if "pool" in self._checked else _KEEPALIVE | info.get_parameters() | {"password": info.password}
+
+    def check_pool(self, parameters: dict[str, Any]) -> None:
+        """Raises if the connections of the service's pool share sessions."""
+        try:
+            self._refuse_pooler("pool", parameters)
+        except psycopg.Error as error:
+            log.debug("could not find out whether a pooler shares sessions: %s", error)
+            self._checked.add("pool")
 
     def _open(self) -> _Idle:
         parameters = self._parameters()
@@ -183,7 +194,7 @@ class OwnConnections:
                 raise
             connection = _connect(parameters | {"password": password})
         try:
-            (row,) = ask(connection, "SELECT current_setting('server_version_num')::int, pg_is_in_recovery()")
+            (row,) = ask(connection, "SELECT current_setting('server_version_num')::int, pg_is_in_recovery(), " + PLACE)
             if row[0] < 140_000:
                 raise HookError(f"PostgreSQL {row[0] // 10_000} is too old: 14 or newer is needed")
             if row[1]:
@@ -192,6 +203,7 @@ class OwnConnections:
         except BaseException:
             connection.close()
             raise
+        self.place = row[2]
         return _Idle(connection, time.monotonic())
 
     def _take(self) -> _Idle | None:
@@ -219,8 +231,11 @@ class OwnConnections:
             raise
         idle.used = time.monotonic()
         with self._lock:
-            if self.keeps and len(self._idle) < IDLE_MAX and idle.used - idle.made < _LIFETIME:
-                return self._idle.append(idle)
+            if self.keeps and idle.used - idle.made < _LIFETIME:
+                self._idle.append(idle)
+                if idle.used - self._idle[0].made < _LIFETIME:
+                    return
+                idle = self._idle.pop(0)  # Left from a time with more load.
         idle.connection.close()
 
     def close_idle(self) -> None:

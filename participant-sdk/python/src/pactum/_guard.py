@@ -64,47 +64,46 @@ class Guard:
         self._work.fail(error)
         raise error
 
-    @contextlib.contextmanager
-    def statement(self, query: Any) -> Iterator[bytes | None]:
-        """Surrounds a statement of the service. Yields what must be run before it."""
+    def before(self, query: Any) -> bytes | None:
+        """Call this before a statement of the service. Returns what must be run first."""
         self._work.ensure_open()
         self._work.steps += 1
-        if isinstance(query, sql.Composable):
-            query = query.as_bytes(self._connection)
-        if isinstance(query, bytes):
-            query = query.decode("latin-1")
-        text = query if isinstance(query, str) else "".join(getattr(query, "strings", ()))  # A template string.
-        may_commit = _MAY_COMMIT.search(text) is not None
-        self._cursors += may_commit
-        try:
-            yield (_CURSOR % self._cursors).encode() if may_commit else None
-        finally:
-            if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:
-                self._connection.pgconn.finish()  # Further statements could commit by themselves.
-                self._refuse("a statement that ends the transaction")
+        if not isinstance(query, str):
+            if isinstance(query, sql.Composable):
+                query = query.as_bytes(self._connection)
+            # Otherwise it is a template string.
+            query = query.decode("latin-1") if isinstance(query, bytes) else "".join(getattr(query, "strings", ()))
+        if _MAY_COMMIT.search(query) is None:
+            return None
+        self._cursors += 1
+        return (_CURSOR % self._cursors).encode()
+
+    def __enter__(self) -> None:
+        """Surrounds a statement of the service."""
+
+    def __exit__(self, *_: object) -> None:
+        if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:
+            self._connection.pgconn.finish()  # Further statements could commit by themselves.
+            self._refuse("a statement that ends the transaction")
 
 
 @functools.cache
 def _guarded(base: Any) -> type:
     """A class of cursors like this one, which ask the guard of their connection."""
 
-    def guarding(cursor: Any, query: Any) -> contextlib.AbstractContextManager[bytes | None]:
+    def guarded(cursor: Any, query: Any) -> contextlib.AbstractContextManager[None]:
         guard: Guard | None = vars(cursor.connection).get("_pactum_guard")
-        return guard.statement(query) if guard else contextlib.nullcontext()
+        if guard and (first := guard.before(query)):
+            with guard:
+                psycopg.Cursor(cursor.connection).execute(first, prepare=False)
+        return guard or contextlib.nullcontext()
 
-    @contextlib.contextmanager
-    def guarded(cursor: Any, query: Any) -> Iterator[None]:
-        with guarding(cursor, query) as before:
-            if before:
-                psycopg.Cursor(cursor.connection).execute(before, prepare=False)
-            yield
-
-    @contextlib.asynccontextmanager
-    async def guarded_async(cursor: Any, query: Any) -> AsyncIterator[None]:
-        with guarding(cursor, query) as before:
-            if before:
-                await psycopg.AsyncCursor(cursor.connection).execute(before, prepare=False)
-            yield
+    async def guarded_async(cursor: Any, query: Any) -> contextlib.AbstractContextManager[None]:
+        guard: Guard | None = vars(cursor.connection).get("_pactum_guard")
+        if guard and (first := guard.before(query)):
+            with guard:
+                await psycopg.AsyncCursor(cursor.connection).execute(first, prepare=False)
+        return guard or contextlib.nullcontext()
 
     def call(method: Any) -> Any:
         def run(self: Any, query: Any, *args: Any, **options: Any) -> Any:
@@ -112,7 +111,7 @@ def _guarded(base: Any) -> type:
                 return method(self, query, *args, **options)
 
         async def run_async(self: Any, query: Any, *args: Any, **options: Any) -> Any:
-            async with guarded_async(self, query):
+            with await guarded_async(self, query):
                 return await method(self, query, *args, **options)
 
         return run_async if is_async else run
@@ -122,9 +121,10 @@ def _guarded(base: Any) -> type:
             yield from base.stream(self, query, *args, **options)
 
     async def stream_async(self: Any, query: Any, *args: Any, **options: Any) -> AsyncIterator[Any]:
-        async with guarded_async(self, query), contextlib.aclosing(base.stream(self, query, *args, **options)) as rows:
-            async for row in rows:
-                yield row
+        with await guarded_async(self, query):
+            async with contextlib.aclosing(base.stream(self, query, *args, **options)) as rows:
+                async for row in rows:
+                    yield row
 
     is_async = issubclass(base, psycopg.AsyncCursor)
     methods = {"execute": call(base.execute), "executemany": call(base.executemany)}

@@ -9,29 +9,26 @@ import logging
 import threading
 import time
 from concurrent.futures import Future
-from functools import partial
 from typing import TYPE_CHECKING
-from weakref import WeakSet
+from weakref import ref
 
 import psycopg
-from psycopg import sql
 from psycopg.pq import TransactionStatus
 
 from ._context import Context, Failure
+from ._exchange import literal, row_of
 from ._guard import ADVICE, Guard
 from ._session import Session
-from ._threads import Threads
+from ._threads import Threads, result_of
 from .errors import Aborted, PactumError
 
 if TYPE_CHECKING:
-    from typing_extensions import LiteralString
-
     from ._postgres import Postgres
 
 log = logging.getLogger("pactum")
 
-_LIMITS: LiteralString = "SET LOCAL lock_timeout = {}; SET LOCAL statement_timeout = {}"
-_BEGIN: LiteralString = (
+_LIMITS = "SET LOCAL lock_timeout = {}; SET LOCAL statement_timeout = {}"
+_BEGIN = (
     "SET LOCAL pactum.branch = {}; SET LOCAL application_name = {}; "
     "SET LOCAL idle_in_transaction_session_timeout = {}; " + _LIMITS
 )
@@ -50,9 +47,8 @@ class Turn:
     def __init__(self, around: frozenset[Turn]) -> None:
         #: The blocks inside which this one was begun. They wait for it, so it does not wait for them.
         self.around = around
-        #: Done when the block may go on.
-        self.come: Future[None] = Future()
-        self.come.set_running_or_notify_cancel()
+        #: Done when the block may go on. `None` if it did not have to wait.
+        self.come: Future[None] | None = None
         self.is_over = False
 
 
@@ -62,6 +58,8 @@ class LocalWork:
     def __init__(self, database: Postgres, context: Context, threads: Threads) -> None:
         self.database, self._deadline, self._threads = database, context._deadline, threads
         self._lock = threading.Lock()
+        #: Taken while failed work is rolled back.
+        self._rolling_back = threading.Lock()
         self._inside: set[Turn] = set()
         self._waiting: list[Turn] = []
         #: Counts the blocks that have ended, and their statements.
@@ -69,7 +67,7 @@ class LocalWork:
         #: Whether a statement was cancelled. The cancellation may still be on its way.
         self._cancelled = False
         #: The contexts whose blocks have had the connection.
-        self._users: WeakSet[Context] = WeakSet()
+        self._users: set[ref[Context]] = set()
         #: Whether it was stopped from outside while the service's code ran on, which may still use the connection.
         self._interrupted = False
         #: psycopg warns if an object is deleted while its connection is open.
@@ -97,9 +95,15 @@ class LocalWork:
     def ask(self, turn: Turn, context: Context) -> None:
         """Adds a block to the queue. It must call `leave` later."""
         with self._lock:
-            self._users.add(context)
+            self._users.add(ref(context))
             self._waiting.append(turn)
             self._admit()
+            if turn in self._waiting:
+                turn.come = Future()
+                turn.come.set_running_or_notify_cancel()
+
+    def _living_users(self) -> list[Context]:
+        return [user for weak in self._users if (user := weak()) is not None]
 
     def _admit(self) -> None:
         for turn in list(self._waiting):
@@ -108,7 +112,8 @@ class LocalWork:
             elif self.failure is None:
                 continue
             self._waiting.remove(turn)
-            turn.come.set_result(None)
+            if turn.come is not None:
+                turn.come.set_result(None)
 
     def progress(self) -> object:
         """A value that changes while the blocks get on."""
@@ -125,31 +130,40 @@ class LocalWork:
                 can_retry=failure.is_conflict,
             )
 
-    def begin(self, session: Session, patience: float | None) -> None:
+    async def begin(self, session: Session, patience: float | None) -> None:
         """Begins the local transaction. With `patience`, a dead or read-only connection is closed and left out."""
         try:
             self.ensure_open()
             if session.pooled:
-                session.refuse_stray_work(patience or self.answer_wait)
-                self.database.own.check_pool(session.connection)
+                await session.refuse_stray_work(patience or self.answer_wait)
+                own = self.database.own
+                if parameters := own.note_pool(session.connection):
+                    checking = self._threads.submit(own.check_pool, parameters)
+                    if session.loop is not None:
+                        await result_of(checking)
+                    checking.result()
             left = self.time_left
             # A lock timeout comes before the deadline, so that it is reported as such.
             limits = (left * 0.9, left)
-            _, gid, branch = self.name.rsplit(":", 2)
-            then = sql.SQL(_BEGIN).format(self.name, f"pactum {gid} {branch}", *_milliseconds(left + _GRACE, *limits))
-            found = session.begin(then, patience or self.answer_wait)
+            names = literal(self.name), literal(self._session_name())
+            then = _BEGIN.format(*names, *_milliseconds(left + _GRACE, *limits))
+            found = await session.begin(then, patience or self.answer_wait)
             if patience and not found.takes_writes:
                 return session.release(close=True)
-            own = (found.lock_timeout, found.statement_timeout)
-            shorter = tuple(min(ours, theirs or ours) for ours, theirs in zip(limits, own, strict=True))
+            lock, statement = limits
+            shorter = min(lock, found.lock_timeout or lock), min(statement, found.statement_timeout or statement)
             if shorter != limits:
-                session.run(sql.SQL(_LIMITS).format(*_milliseconds(*shorter)), self.answer_wait)
+                await session.send(_LIMITS.format(*_milliseconds(*shorter)), self.answer_wait)
         except BaseException as error:
             session.release(close=True)
             if patience and isinstance(error, psycopg.OperationalError):
                 return
             raise
         self._use(session)
+
+    def _session_name(self) -> str:
+        _, gid, branch = self.name.rsplit(":", 2)
+        return f"pactum {gid} {branch}"
 
     def replace(self, session: Session) -> None:
         """Goes on with another object for the same connection: one for threads instead of asyncio, or the reverse."""
@@ -169,14 +183,29 @@ class LocalWork:
         session.guard = Guard(session.for_blocks(), self)
         self.session = session
 
+    def is_intact(self) -> bool:
+        """Whether `check` needs no statement. Does not block.
+
+        The session has its name only until the local transaction ends, and the server reports each change of it.
+        """
+        session = self.session
+        return (
+            self.failure is None
+            and session is not None
+            and session.connection.pgconn.transaction_status == TransactionStatus.INTRANS
+            and not session.connection.pgconn.pipeline_status
+            and not session.connection.lock.locked()
+            and session.reported(b"application_name") == self._session_name()
+        )
+
     def check(self) -> None:
         """Checks that the local transaction is still the one that was begun, and that no statement failed."""
         self.ensure_open()
         assert self.session is not None
         # Otherwise the outer block does it.
         if len(self._inside) == 1:
-            _, row = self.session.run("SELECT current_setting('pactum.branch', true)", self.answer_wait)
-            if row != (self.name,):
+            (result,) = self.session.run("SELECT current_setting('pactum.branch', true)", self.answer_wait)
+            if row_of(result) != [self.name]:
                 raise PactumError(
                     f"the local transaction in {self.database.name} was ended inside the block, and what was committed "
                     f"there stays: {ADVICE}"
@@ -212,18 +241,39 @@ class LocalWork:
             if self.failure is None or self._inside or self.session is None:
                 return
             session, self.session = self.session, None
-        release = partial(session.release, close=self._cancelled or self._interrupted)
+            self._rolling_back.acquire(blocking=False)
         if session.blocks_its_loop():
-            self._threads.submit(release)
+            self._threads.submit(self._roll_back, session)
         else:
-            release()
+            self._roll_back(session)
+
+    def _roll_back(self, session: Session) -> None:
+        # The server does not notice a closed connection while a statement runs, and would keep the locks.
+        abandoned = session.connection.pgconn.transaction_status == TransactionStatus.ACTIVE
+        try:
+            if abandoned:
+                self._cancel(session)
+            session.release(close=abandoned or self._cancelled or self._interrupted)
+        finally:
+            self._rolling_back.release()
+
+    def wait_for_rollback(self) -> None:
+        """Waits for a rollback that another thread has begun."""
+        if self._rolling_back.acquire(timeout=_GRACE):
+            self._rolling_back.release()
+
+    def _cancel(self, session: Session) -> None:
+        try:
+            session.cancel()
+        except psycopg.Error as error:
+            log.debug("%s: could not stop its work: %s", self.name, error)
 
     # ---- for the participant -------------------------------------------------------------------
 
     def take(self) -> Session | Failure:
         """Takes the connection, to prepare the work. If it cannot be prepared, returns why. It then never commits."""
         with self._lock:
-            is_done = not self._inside and not any(user._joined for user in self._users)
+            is_done = not self._inside and not any(user._joined for user in self._living_users())
             if self.failure is None and is_done and self.session is not None:
                 self.failure = Failure("commit was requested")
                 session, self.session = self.session, None
@@ -233,15 +283,12 @@ class LocalWork:
     def stop(self, problem: str) -> Failure:
         """Makes sure that the work never commits, and ends its running statement. Returns why."""
         with self._lock:
-            self._interrupted |= self.failure is None and any(not user._ended for user in self._users)
+            self._interrupted |= self.failure is None and any(not user._ended for user in self._living_users())
         failure = self._mark(Failure(problem))
         with self._lock:
             running = self.session if self._inside and not self._cancelled else None
             self._cancelled |= running is not None
-        try:
-            if running is not None:
-                running.cancel()
-        except psycopg.Error as error:
-            log.debug("%s: could not stop its work: %s", self.name, error)
+        if running is not None:
+            self._cancel(running)
         self._release()
         return failure

@@ -97,7 +97,8 @@ class Participant:
         self._ending = {name: Threads(HOOKS_MAX, "pactum-end") for name in self.databases}
         self.stopping = threading.Event()
         self.cluster = ""
-        self.committed: deque[types.TransactionId] = deque(maxlen=32)
+        #: The last transactions that were committed here, as incarnation and gid.
+        self.committed: deque[tuple[bytes, bytes]] = deque(maxlen=32)
         self.draining = False
         self.closing = False
         self._finishing = False
@@ -105,13 +106,15 @@ class Participant:
         self._ended: deque[Key] = deque()
         #: For each transaction and database.
         self._work: WeakValueDictionary[tuple[bytes, str], LocalWork] = WeakValueDictionary()
-        #: The messages that are being handled.
-        self._handling: set[tuple[object, ...]] = set()
+        #: For each stream and transaction, the messages that are being handled.
+        self._handling: dict[tuple[Stream | None, bytes], set[tuple[int, str, str]]] = {}
         #: For each database, the branches that were asked for, and what is prepared.
         self._asked: dict[str, dict[tuple[bytes, int], types.Evidence]] = {name: {} for name in self.databases}
         #: Branches whose decision cannot be known any more.
         self._quarantined: set[tuple[bytes, int]] = set()
-        self.changed = threading.Condition()
+        #: The lock of `changed`. It is cheaper to take where nothing waits or is notified.
+        self._lock = threading.RLock()
+        self.changed = threading.Condition(self._lock)
         self.streams: list[Stream] = []
         for database in databases:
             database._participant, database.own.keeps = self, True
@@ -139,7 +142,7 @@ class Participant:
 
     def close(self, until: float) -> bool:
         """Stops, and returns whether all streams have ended. What stays prepared is ended after the next start."""
-        with self.changed:
+        with self._lock:
             self.closing = True
             branches = list(self._branches.values())
         for branch in branches:
@@ -167,7 +170,7 @@ class Participant:
     def follow(self, target: Target, *, learned: bool) -> None:
         """Attaches to another coordinator."""
         stream = Stream(self, target, learned)
-        with self.changed:
+        with self._lock:
             self.streams.append(stream)
         threading.Thread(target=stream.run, name="pactum-stream", daemon=True).start()
 
@@ -192,12 +195,12 @@ class Participant:
 
     def targets(self) -> list[Target]:
         """All coordinators that are known."""
-        with self.changed:
+        with self._lock:
             return [stream.target for stream in self.streams]
 
     def _attached(self, incarnation: bytes) -> list[Stream]:
         """The open streams, the one to this coordinator first."""
-        with self.changed:
+        with self._lock:
             streams = [stream for stream in self.streams if stream.incarnation]
         return sorted(streams, key=lambda stream: stream.incarnation != incarnation)
 
@@ -205,12 +208,12 @@ class Participant:
 
     def work(self, database: Postgres, context: Context) -> LocalWork:
         """The local transaction of this transaction in this database."""
-        with self.changed:
+        with self._lock:
             key = (context._id.gid, database.name)
             return self._work.get(key) or self._work.setdefault(key, LocalWork(database, context, self.threads))
 
-    def enlist(self, work: LocalWork, context: Context) -> None:
-        """Adds a branch to the transaction. The first one gives the work its name."""
+    def enlist(self, work: LocalWork, context: Context, *, may_block: bool) -> bool:
+        """Adds a branch to the transaction. The first one gives the work its name. False if it would have to block."""
         id, until = context._id, time.monotonic() + min(ENLIST_WAIT, context.time_left)
         if not context.time_left:
             raise Aborted("the work cannot join the transaction: its deadline has passed")
@@ -219,6 +222,8 @@ class Participant:
             return next((stream for stream in self.streams if stream.incarnation == id.incarnation), None)
 
         with self.changed:
+            if not may_block and not (context._is_origin and owner()):
+                return False
             while (stream := owner()) is None:
                 if self.stopping.is_set() or not self.changed.wait(until - time.monotonic()):
                     why = next((f": {stream.problem}" for stream in self.streams if stream.problem), "")
@@ -228,7 +233,7 @@ class Participant:
         wire = types.Branch(id=secrets.randbits(64), resource=work.database.name, instance=self.instance)
         key = (id.gid, wire.id, wire.resource)
         # Known before the coordinator hears of it, because Prepare may follow at once.
-        with self.changed:
+        with self._lock:
             if self.closing:
                 raise Refused("the connection to the coordinators was closed")
             if key in self._branches or wire.id in context._branches:
@@ -236,9 +241,12 @@ class Participant:
             self._branches[key] = Branch(id, work.database, work=work, continues=bool(work.name))
         work.name = work.name or self._name(id, wire.id)
         try:
-            stream.enlist(id, wire, context.time_left)
+            if context._is_origin:
+                stream.enlist_later(id, wire, work)
+            else:
+                stream.enlist(id, wire, context.time_left)
         except BaseException:
-            with self.changed:
+            with self._lock:
                 self._branches.pop(key, None)
             raise
         finally:
@@ -246,6 +254,7 @@ class Participant:
             context._enlisted(wire)
         work.is_enlisted = True
         context._enlisted_work.add(work)
+        return True
 
     def _prefix(self) -> str:
         return f"pactum:{self.cluster}:"
@@ -255,10 +264,9 @@ class Participant:
 
     def _branch(self, id: types.TransactionId, wire: types.Branch) -> Branch:
         """What is known of a branch. One that is not remembered may still be prepared."""
-        with self.changed:
-            return self._branches.setdefault(
-                (id.gid, wire.id, wire.resource), Branch(id, self.databases[wire.resource])
-            )
+        with self._lock:
+            key = (id.gid, wire.id, wire.resource)
+            return self._branches.get(key) or self._branches.setdefault(key, Branch(id, self.databases[wire.resource]))
 
     def _prepare(self, stream: Stream, asked: p.Prepare) -> None:
         branch = self._branch(asked.id, asked.branch)
@@ -273,7 +281,9 @@ class Participant:
                 vote.HasField("commit") and branch.outcome not in (None, types.BRANCH_OUTCOME_COMMITTED)
             ):
                 vote = no(asked, "the branch was already aborted")
-        stream.send(vote=vote)
+        stream.hold(vote=vote)
+        if vote.HasField("abort"):
+            stream.flush()
 
     def _vote(self, branch: Branch, asked: p.Prepare) -> p.Vote:
         if asked.HasField("operation"):
@@ -336,11 +346,11 @@ class Participant:
                 self._has_ended(branch, wire.id, outcome)
             outcome = branch.outcome or types.BRANCH_OUTCOME_ABORTED
         if decided is not None:
-            with self.changed:
-                if id not in self.committed:
-                    self.committed.append(id)
+            with self._lock:
+                if (committed := (id.incarnation, id.gid)) not in self.committed:
+                    self.committed.append(committed)
         if stream:
-            stream.send(finished=p.Finished(id=id, branch=wire, outcome=outcome))
+            stream.hold(finished=p.Finished(id=id, branch=wire, outcome=outcome))
 
     def _has_ended(self, branch: Branch, number: int, outcome: types.BranchOutcome) -> None:
         with self.changed:
@@ -397,25 +407,40 @@ class Participant:
 
     def _give_up(self, database: Postgres) -> None:
         """Rolls back work that nobody asked for until its deadline: its coordinator may have stopped."""
-        with self.changed:
+        with self._lock:
             late = [
                 (number, branch, branch.work)
                 for (_, number, _), branch in self._branches.items()
                 if branch.database is database and branch.work is not None and not branch.work.time_left
             ]
         for number, branch, work in late:
-            # If the lock is taken, it is being prepared or ended.
-            if branch.lock.acquire(blocking=False):
-                try:
-                    if branch.vote is None:
-                        self.threads.submit(work.stop, "its deadline has passed")
-                        self._has_ended(branch, number, types.BRANCH_OUTCOME_ABORTED)
-                finally:
-                    branch.lock.release()
+            if self._drop(branch, number):
+                self.threads.submit(work.stop, "its deadline has passed")
+
+    def _drop(self, branch: Branch, number: int) -> bool:
+        """Makes sure that a branch which has not voted never votes yes. Returns false if it is too late."""
+        # If the lock is taken, it is being prepared or ended.
+        if not branch.lock.acquire(blocking=False):
+            return False
+        try:
+            if branch.vote is None:
+                self._has_ended(branch, number, types.BRANCH_OUTCOME_ABORTED)
+            return branch.vote is None
+        finally:
+            branch.lock.release()
+
+    def abandon(self, id: types.TransactionId, branches: Sequence[types.Branch]) -> None:
+        """The application has aborted. A branch that was not enlisted yet gets no Abort from the coordinator."""
+        for wire in branches:
+            with self._lock:
+                branch = self._branches.get((id.gid, wire.id, wire.resource))
+            if branch is not None and (work := branch.work) is not None and self._drop(branch, wire.id):
+                work.stop("the transaction was aborted")
+                work.wait_for_rollback()
 
     def _undecided(self, database: Postgres) -> dict[str, types.Evidence]:
         """The branches that voted yes here. Somebody may have ended them by hand, and a coordinator must know."""
-        with self.changed:
+        with self._lock:
             return {
                 self._name(branch.id, number): branch.evidence
                 for (_, number, _), branch in self._branches.items()
@@ -427,7 +452,7 @@ class Participant:
         for name, evidence in prepared.items():
             id, number = branch_of(name)
             wire = types.Branch(id=number, resource=database.name)
-            with self.changed:
+            with self._lock:
                 branch = self._branches.get((id.gid, wire.id, wire.resource))
             if branch is not None:
                 if time.monotonic() - branch.changed < SCAN_INTERVAL / 2:
@@ -510,8 +535,11 @@ class Participant:
         kind: str,
         work: Callable[[], None],
     ) -> None:
-        """Handles a message in another thread, unless it repeats one that is being handled."""
-        message = (stream, id.gid, wire.id, wire.resource, kind)
+        """Handles a message in another thread, unless it repeats one that is being handled.
+
+        The answers about one transaction are sent together, since its coordinator waits for all of them.
+        """
+        transaction, message = (stream, id.gid), (wire.id, wire.resource, kind)
 
         def run() -> None:
             try:
@@ -519,13 +547,18 @@ class Participant:
             except Exception:
                 log.exception("a message could not be handled; the coordinator repeats it")
             finally:
-                with self.changed:
-                    self._handling.discard(message)
+                with self._lock:
+                    self._handling[transaction].discard(message)
+                    if not self._handling[transaction]:
+                        del self._handling[transaction]
+                        if stream:
+                            stream.flush()
 
-        with self.changed:
-            if wire.resource in threads and message not in self._handling and not self.stopping.is_set():
-                self._handling.add(message)
-                threads[wire.resource].submit(run)
+        with self._lock:
+            is_new = message not in self._handling.get(transaction, ())
+            if wire.resource in threads and is_new and not self.stopping.is_set():
+                self._handling.setdefault(transaction, set()).add(message)
+                threads[wire.resource].start(run)
 
     def _examine(self, stream: Stream, asked: p.Examine) -> None:
         """Tells operators what is prepared."""

@@ -9,16 +9,17 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import psycopg
 from psycopg import sql
 
 from ._branch import BranchWork
 from ._context import Context, Failure, current, required
-from ._control import SYNCHRONOUS, HookError, OwnConnections, ask
+from ._control import ANSWER_WAIT, SYNCHRONOUS, HookError, OwnConnections, ask
+from ._exchange import exchange, literal, row_of
 from ._session import AsyncPool, Pool, Session
 from .errors import Refused
 from .v1.types_pb2 import (
@@ -49,18 +50,20 @@ _ANCHOR: LiteralString = (
 FLUSHED: LiteralString = _ANCHOR + "pg_current_wal_flush_lsn()::text"
 _INSERTED: LiteralString = _ANCHOR + "pg_current_wal_insert_lsn()::text"
 
-#: Which database a session leads to. A copy of the server has the same system identifier, but another timeline.
-_SERVER: LiteralString = _ANCHOR + "current_database()::text"
-
 #: Other spellings are not ours.
 _NAME = re.compile(r"pactum:[a-z0-9._-]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}", re.ASCII)
 
-#: Before PREPARE. Its wait for a synchronous standby must not be cancelled: it would then succeed with a warning.
-_READY: LiteralString = (
+#: No setting has this name. To read it is an error, which ends the message before its PREPARE.
+_NOT_THE_BRANCH = "pactum: this is not the branch"
+
+#: The wait of PREPARE for a synchronous standby must not be cancelled: it would then succeed with a warning.
+_PREPARE = (
     # A cursor of the guard could not be prepared.
-    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; SET LOCAL ROLE {}; SET LOCAL statement_timeout = 0; "
-    "SET LOCAL client_min_messages = warning; SELECT " + SYNCHRONOUS + "true), "
-    "current_setting('pactum.branch', true), pg_current_xact_id()::text, current_user::text, " + _SERVER
+    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; SET LOCAL ROLE {role}; SELECT pg_current_xact_id(), "
+    "current_setting(CASE WHEN current_setting('pactum.branch', true) = {name} AND current_user = {owner} "
+    f"THEN 'pactum.branch' ELSE '{_NOT_THE_BRANCH}' END), set_config('statement_timeout', '0', true), "
+    f"set_config('client_min_messages', 'warning', true), {SYNCHRONOUS}true); "
+    "PREPARE TRANSACTION {name}; SELECT " + FLUSHED + ", {leaving}"
 )
 
 _CHECK: LiteralString = """
@@ -75,20 +78,22 @@ SELECT gid, transaction::text::bigint, pg_snapshot_xmax(pg_current_snapshot())::
   FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, %s) ORDER BY prepared"""
 
 
-@contextlib.contextmanager
-def warnings_of(connection: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> Iterator[list[str]]:
-    """Collects the server's warnings."""
-    warnings: list[str] = []
+class Warnings(list[str]):
+    """Collects the server's warnings during a `with` block."""
 
-    def hear(notice: psycopg.errors.Diagnostic) -> None:
+    def __init__(self, connection: psycopg.BaseConnection[Any]) -> None:
+        self._connection = connection
+
+    def _hear(self, notice: psycopg.errors.Diagnostic) -> None:
         if notice.severity_nonlocalized == "WARNING":
-            warnings.append(notice.message_primary or "a warning")
+            self.append(notice.message_primary or "a warning")
 
-    connection.add_notice_handler(hear)
-    try:
-        yield warnings
-    finally:
-        connection.remove_notice_handler(hear)
+    def __enter__(self) -> list[str]:
+        self._connection.add_notice_handler(self._hear)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._connection.remove_notice_handler(self._hear)
 
 
 def branch_name(prefix: str, id: TransactionId, branch: int) -> str:
@@ -102,8 +107,7 @@ def branch_of(name: str) -> tuple[TransactionId, int]:
     return TransactionId(incarnation=bytes.fromhex(incarnation), gid=bytes.fromhex(gid)), int(number, 16)
 
 
-@dataclass(frozen=True)
-class Anchor:
+class Anchor(NamedTuple):
     """A server's history, and a position in its write-ahead log."""
 
     system: str
@@ -169,8 +173,8 @@ class Postgres:
         self._pool = pool
         self._role = sql.Identifier(role) if role else sql.SQL("NONE")
         self.own = OwnConnections(name, conninfo, self._role)
-        #: Where its own connections led at the last check, and the roles whose branches they can end.
-        self._server: tuple[str, ...] = ()
+        self._role_name, self._role_quoted = role, self._role.as_string()
+        #: The roles whose branches its own connections can end.
         self._owners: set[str] = set()
         self._participant: Participant | None = None
 
@@ -230,42 +234,48 @@ class Postgres:
                 if read_only:
                     raise HookError("default_transaction_read_only is on: turn it off for this role or database")
                 try:
-                    (server,) = ask(connection, "SELECT " + _SERVER + ", " + FLUSHED)
+                    ((database, system, *_),) = ask(connection, "SELECT current_database()::text, " + FLUSHED)
                 except psycopg.Error as error:
                     if "wal_level" not in str(error):
                         raise
                     raise HookError(f"{error}. On Aurora, set rds.logical_replication = 1") from None
         except HookError as error:
             raise Refused(f"database {self.name} cannot take part: {error}") from None
-        self._server = system, _, database = server[:3]
         return f"postgresql:{system}/{database}", {"server_version": version, "max_prepared_transactions": str(room)}
 
     def prepare(self, name: str, session: Session, wait: float) -> Evidence:
         """Prepares a branch. Raises if it is not certainly prepared and durable."""
-        _, row = session.run(sql.SQL(_READY).format(self._role), wait)
-        assert row is not None
-        _, branch, xid, owner, *server = row
-        if branch != name:
-            raise HookError("its local transaction was ended after the block: do not use its connection there")
-        self._ensure_can_end(owner, tuple(server))
-        with warnings_of(session.connection) as warnings:
-            query = sql.SQL("PREPARE TRANSACTION {}; SELECT " + FLUSHED + ", {}").format(name, session.leaving())
-            status, place = session.run(query, wait)
+        owner = self._role_name or session.reported(b"session_authorization")
+        self._ensure_can_end(owner, session.place)
+        query = _PREPARE.format(
+            role=self._role_quoted, name=literal(name), owner=literal(owner), leaving=session.leaving()
+        )
+        try:
+            with Warnings(session.connection) as warnings:
+                *_, ready, prepared, after = session.run(query, wait)
+        except psycopg.errors.UndefinedObject as error:
+            if _NOT_THE_BRANCH not in str(error):
+                raise
+            raise HookError(
+                "its local transaction was ended after the block, or got another user: do not use its connection there"
+            ) from None
         # In a failed transaction PREPARE TRANSACTION succeeds, and rolls back.
-        if status != "PREPARE TRANSACTION" or place is None:
-            raise HookError(f"PostgreSQL answered PREPARE TRANSACTION with {status}")
-        session.left(place[-1])
+        if prepared.command_status != b"PREPARE TRANSACTION":
+            raise HookError(f"PostgreSQL answered PREPARE TRANSACTION with {prepared.command_status!r}")
+        *anchor, unchanged = row_of(after)
+        session.left(unchanged)
         if warnings:
             with self.control() as connection:
                 self._make_durable(connection)
-        return Evidence(execution=xid, anchor=str(Anchor.of(*place[:-1])))
+        return Evidence(execution=row_of(ready)[0], anchor=str(Anchor.of(*anchor)))
 
-    def _ensure_can_end(self, owner: str, server: tuple[str, ...]) -> None:
+    def _ensure_can_end(self, owner: str, place: str) -> None:
         """The pool has its own address and login. A branch that our connections cannot end would keep its locks."""
-        if server != self._server:
+        if place != self.own.place:
+            # The server may have restarted.
             self.own.close_idle()
             self.check()
-            if server != self._server:
+            if place != self.own.place:
                 raise HookError("its pool leads to another database or server than its connection string")
         if owner not in self._owners:
             with self.control() as connection:
@@ -278,10 +288,10 @@ class Postgres:
 
     def commit(self, name: str, decided: Evidence, own: bool) -> BranchOutcome:
         """Commits this execution of a branch, or finds out how it ended. `own`: this process prepared it."""
-        xid, anchor = read_evidence(decided)
         with self.control() as connection:
             if own and self._end(connection, "COMMIT", name):
                 return BRANCH_OUTCOME_COMMITTED
+            xid, anchor = read_evidence(decided)
             found = self._find(connection, name)
             if found and found[0].evidence.execution == decided.execution and self._end(connection, "COMMIT", name):
                 return BRANCH_OUTCOME_COMMITTED
@@ -325,11 +335,11 @@ class Postgres:
     def _end(self, connection: psycopg.Connection[Any], verb: LiteralString, name: str) -> bool:
         """Returns false if no branch of that name is prepared, which says nothing about its end."""
         # If it waits for a standby beyond our time limit, the server goes on, and answers a repetition with "busy".
-        order = sql.SQL(verb + " PREPARED {}").format(name)
-        with warnings_of(connection) as warnings:
+        order = f"{verb} PREPARED {literal(name)}"
+        with Warnings(connection) as warnings:
             try:
                 try:
-                    ask(connection, order)
+                    exchange(connection, order, ANSWER_WAIT)
                 except psycopg.errors.InsufficientPrivilege:
                     # Another login has prepared it. A member of its role may act as that.
                     owners = ask(connection, "SELECT owner::text FROM pg_prepared_xacts WHERE gid = %s", [name])
@@ -337,7 +347,7 @@ class Postgres:
                         raise
                     ask(connection, sql.SQL("SET ROLE {}").format(sql.Identifier(owners[0][0])))
                     try:
-                        ask(connection, order)
+                        exchange(connection, order, ANSWER_WAIT)
                     finally:
                         ask(connection, sql.SQL("SET ROLE {}").format(self._role))
             except psycopg.errors.UndefinedObject:
@@ -371,7 +381,7 @@ class Postgres:
     def _make_durable(self, connection: psycopg.Connection[Any]) -> None:
         """Waits until everything that was committed before has reached the synchronous standbys."""
         # No time limit: each repetition would leave another waiting session at the server.
-        with warnings_of(connection) as warnings, connection.transaction():
+        with Warnings(connection) as warnings, connection.transaction():
             connection.execute("SELECT " + SYNCHRONOUS + "true), pg_logical_emit_message(true, 'pactum', '')")
         if warnings:
             raise HookError(f"the commit may not have reached the synchronous standby: {warnings[0]}")

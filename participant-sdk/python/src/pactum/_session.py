@@ -1,6 +1,7 @@
 """A connection of psycopg on which a branch works, from a thread or from asyncio.
 
 A participant works in threads. If the connection belongs to an event loop, its statements are sent to that loop.
+The coroutines of a session run in its loop. Without one they block, and `complete` runs them.
 """
 
 from __future__ import annotations
@@ -10,15 +11,16 @@ import copy
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine
-from concurrent.futures import CancelledError, wait
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from concurrent.futures import CancelledError, Future
+from concurrent.futures import TimeoutError as FutureTimeout
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import psycopg
 from psycopg import pq, sql
 from psycopg.pq import TransactionStatus
-from psycopg.rows import tuple_row
 
+from ._control import PLACE
+from ._exchange import Results, exchange, exchange_async, literal, row_of
 from ._guard import Guard
 from ._limit import limited
 
@@ -61,7 +63,7 @@ _SETTINGS: LiteralString = (
 _LOOK: LiteralString = (
     "SELECT NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool), "
     "extract(epoch FROM current_setting('lock_timeout')::interval)::float8, "
-    "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, " + _SETTINGS
+    "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, " + _SETTINGS + ", " + PLACE
 )
 
 
@@ -81,8 +83,7 @@ class AsyncPool(Protocol):
     async def putconn(self, conn: psycopg.AsyncConnection[Any]) -> None: ...
 
 
-@dataclass(frozen=True)
-class Found:
+class Found(NamedTuple):
     """A session before its branch."""
 
     takes_writes: bool
@@ -90,10 +91,11 @@ class Found:
     lock_timeout: float
     statement_timeout: float
     settings: str
+    place: str
 
 
 class Session(ABC):
-    """What a branch needs of its connection. All methods block, so an event loop must not call them."""
+    """What a branch needs of its connection. The plain methods block, so an event loop must not call them."""
 
     connection: Connection
     #: The event loop that the connection belongs to.
@@ -118,12 +120,12 @@ class Session(ABC):
             self._stand_in = copy.copy(self.connection)
         return self._stand_in or self.connection
 
-    def refuse_stray_work(self, seconds: float) -> None:
+    async def refuse_stray_work(self, seconds: float) -> None:
         """Raises if the connection of an earlier branch was used after it went back to its pool."""
         status = self.connection.pgconn.transaction_status
         if status == TransactionStatus.IDLE or _RETURNED not in vars(self.connection):
             return
-        if status != TransactionStatus.INTRANS or self.run(_HAS_WRITTEN, seconds)[1] == (True,):
+        if status != TransactionStatus.INTRANS or row_of((await self.send(_HAS_WRITTEN, seconds))[0]) == ["t"]:
             problem = "a connection was used after its transaction had ended, and that work is rolled back"
             log.error("%s: do not use it after its block", problem)
             raise psycopg.OperationalError(problem)
@@ -135,40 +137,45 @@ class Session(ABC):
         except RuntimeError:
             return False
 
-    def run(self, query: Query, seconds: float) -> tuple[str | None, Row | None]:
-        """Runs statements. Returns the status of the first, and the first row of the last that has rows."""
-        with limited(self.connection, seconds):
-            return self._run(query)
-
-    def begin(self, then: sql.Composed, seconds: float) -> Found:
+    async def begin(self, then: str, seconds: float) -> Found:
         """Looks at the session, begins a transaction, and runs `then` in it."""
-        connection = self.connection
-        # No query runs in the new transaction, so that the service can still choose its isolation level.
-        between: LiteralString = "; COMMIT AND CHAIN; "
-        if connection.pgconn.transaction_status != TransactionStatus.IDLE:
-            between = "; "  # The pool has begun it.
-        elif connection.autocommit:
-            between = "; BEGIN; COMMIT; " + _begin_statement(connection)
-        _, row = self.run(sql.SQL(_LOOK + between) + then, seconds)
-        assert row is not None
-        self._found = Found(*row)
+        between = "; "  # The pool has begun it.
+        if self.connection.pgconn.transaction_status == TransactionStatus.IDLE:
+            # No query runs in the new transaction, so that the service can still choose its isolation level.
+            between = "; BEGIN; COMMIT; " + _begin_statement(self.connection)
+        writes, lock, statement, settings, place = row_of((await self.send(_LOOK + between + then, seconds))[0])
+        self._found = Found(writes == "t", float(lock), float(statement), settings, place)
         return self._found
+
+    @property
+    def place(self) -> str:
+        """Which database it leads to."""
+        assert self._found is not None
+        return self._found.place
+
+    def reported(self, setting: bytes) -> str:
+        """A setting that the server reports whenever it changes. This method does not block."""
+        value = self.connection.pgconn.parameter_status(setting) or b""
+        return value.decode("ascii" if value.isascii() else self.connection.info.encoding)
 
     def take_over(self, other: Session) -> None:
         """Continues the work of another object for the same connection."""
         self._found = other._found
 
-    def leaving(self) -> sql.Composed:
+    def leaving(self) -> str:
         """An expression to run after the transaction. Pass its value to `left`."""
         assert self._found is not None
-        return sql.SQL(_SETTINGS + " = {}").format(self._found.settings)
+        return f"{_SETTINGS} = {literal(self._found.settings)}"
 
-    def left(self, unchanged: bool) -> None:
+    def left(self, unchanged: str) -> None:
         """Notes the value of `leaving`."""
-        self._unchanged = unchanged
+        self._unchanged = unchanged == "t"
 
     def release(self, *, close: bool = False) -> None:
-        """Rolls back what is open. Returns the connection to its pool, closed unless it is as it was before."""
+        """Rolls back what is open. Returns the connection to its pool, closed unless it is as it was before.
+
+        With `close`, its event loop may call this.
+        """
         if self._stand_in is not None:
             self._stand_in.pgconn = _closed()
         if self.guard is not None:
@@ -183,8 +190,11 @@ class Session(ABC):
         try:
             self._put_back()
         except Exception as error:
-            log.warning("a connection could not be returned to its pool: %s", error)
-            self._close()
+            self._not_put_back(error)
+
+    def _not_put_back(self, error: Exception) -> None:
+        log.warning("a connection could not be returned to its pool: %s", error)
+        self._close()
 
     def _reset(self) -> bool:
         """Returns whether the connection can be used again."""
@@ -193,11 +203,9 @@ class Session(ABC):
         if self._unchanged is None:
             with limited(self.connection, _ROLLBACK_WAIT):
                 self._roll_back()
-                end: LiteralString = "" if self.connection.autocommit else "; COMMIT"
-                _, row = self._run(sql.SQL("SELECT {}" + end).format(self.leaving()))
-            self._unchanged = row == (True,)
+            self.left(*row_of(self.run(f"SELECT {self.leaving()}", _ROLLBACK_WAIT)[0]))
         # After a switchover a new connection leads to the new primary.
-        return self._unchanged and self._found.takes_writes
+        return bool(self._unchanged) and self._found.takes_writes
 
     def _close(self) -> None:
         self.connection.pgconn.finish()  # With some pools, close() returns it, and it stays open.
@@ -207,7 +215,12 @@ class Session(ABC):
         """Cancels the running statement."""
 
     @abstractmethod
-    def _run(self, query: Query) -> tuple[str | None, Row | None]: ...
+    def run(self, query: str, seconds: float) -> Results:
+        """Runs statements in one message, and returns the result of each."""
+
+    @abstractmethod
+    async def send(self, query: str, seconds: float) -> Results:
+        """The same as `run`."""
 
     @abstractmethod
     def _roll_back(self) -> None: ...
@@ -223,15 +236,15 @@ def _closed() -> pq.abc.PGconn:
     return closed
 
 
-def _begin_statement(connection: Connection) -> LiteralString:
+def _begin_statement(connection: Connection) -> str:
     """psycopg uses these properties only in transactions that it begins."""
-    levels: dict[psycopg.IsolationLevel | None, LiteralString] = {
-        psycopg.IsolationLevel.READ_UNCOMMITTED: " ISOLATION LEVEL READ UNCOMMITTED",
-        psycopg.IsolationLevel.READ_COMMITTED: " ISOLATION LEVEL READ COMMITTED",
-        psycopg.IsolationLevel.REPEATABLE_READ: " ISOLATION LEVEL REPEATABLE READ",
-        psycopg.IsolationLevel.SERIALIZABLE: " ISOLATION LEVEL SERIALIZABLE",
-    }
-    return "BEGIN" + levels.get(connection.isolation_level, "") + (" READ ONLY; " if connection.read_only else "; ")
+    level = connection.isolation_level
+    return (
+        "BEGIN"
+        + ("" if level is None else " ISOLATION LEVEL " + level.name.replace("_", " "))
+        + {None: "", True: " READ ONLY", False: " READ WRITE"}[connection.read_only]
+        + {None: "; ", True: " DEFERRABLE; ", False: " NOT DEFERRABLE; "}[connection.deferrable]
+    )
 
 
 class ThreadSession(Session):
@@ -246,14 +259,12 @@ class ThreadSession(Session):
     def cancel(self) -> None:
         self.connection.cancel_safe(timeout=5)
 
-    def _run(self, query: Query) -> tuple[str | None, Row | None]:
-        with psycopg.Cursor(self.connection, row_factory=tuple_row) as cursor:
-            cursor.execute(query, prepare=False)  # Several statements in one cannot be prepared.
-            status, row = cursor.statusmessage, None
-            while True:
-                row = cursor.fetchone() if cursor.description else row
-                if not cursor.nextset():
-                    return status, row
+    def run(self, query: str, seconds: float) -> Results:
+        with self.connection.lock:
+            return exchange(self.connection, query, seconds)
+
+    async def send(self, query: str, seconds: float) -> Results:
+        return self.run(query, seconds)
 
     def _roll_back(self) -> None:
         self.connection.rollback()
@@ -264,7 +275,7 @@ class ThreadSession(Session):
 
 
 class LoopSession(Session):
-    """A connection for asyncio. Its methods are for other threads, while its event loop runs."""
+    """A connection for asyncio. Its plain methods are for other threads, while its event loop runs."""
 
     connection: psycopg.AsyncConnection[Any]
     loop: asyncio.AbstractEventLoop
@@ -273,35 +284,37 @@ class LoopSession(Session):
         super().__init__(pooled=pool is not None)
         self.connection, self._pool, self.loop = connection, pool, asyncio.get_running_loop()
 
-    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+    def _start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Runs it in the event loop, if that still runs."""
         if not self.loop.is_running():
             work.close()
             raise psycopg.OperationalError(_STOPPED)
-        future = asyncio.run_coroutine_threadsafe(work, self.loop)
-        while not wait([future], 1).done:
-            if not self.loop.is_running():
-                future.cancel()
-                raise psycopg.OperationalError(_STOPPED)
-        try:
-            return future.result()
-        except CancelledError:
-            raise psycopg.OperationalError(_STOPPED) from None
+        return asyncio.run_coroutine_threadsafe(work, self.loop)
+
+    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+        if self.blocks_its_loop():
+            work.close()
+            raise psycopg.OperationalError("an event loop cannot wait for itself")
+        future = self._start(work)
+        while True:
+            try:
+                future.exception(1)
+            except (FutureTimeout, CancelledError):
+                if future.cancelled() or not self.loop.is_running():
+                    future.cancel()
+                    raise psycopg.OperationalError(_STOPPED) from None
+            else:
+                return future.result()
 
     def cancel(self) -> None:
         self._wait(self.connection.cancel_safe(timeout=5))
 
-    def _run(self, query: Query) -> tuple[str | None, Row | None]:
-        return self._wait(self._run_in_loop(query))
+    def run(self, query: str, seconds: float) -> Results:
+        return self._wait(self.send(query, seconds))
 
-    async def _run_in_loop(self, query: Query) -> tuple[str | None, Row | None]:
-        async with psycopg.AsyncCursor(self.connection, row_factory=tuple_row) as cursor:
-            await cursor.execute(query, prepare=False)
-            status, row = cursor.statusmessage, None
-            while True:
-                row = await cursor.fetchone() if cursor.description else row
-                if not cursor.nextset():
-                    return status, row
+    async def send(self, query: str, seconds: float) -> Results:
+        async with self.connection.lock:
+            return await exchange_async(self.connection, query, seconds)
 
     def _roll_back(self) -> None:
         self._wait(self.connection.rollback())
@@ -316,5 +329,11 @@ class LoopSession(Session):
             self.connection.pgconn.finish()
 
     def _put_back(self) -> None:
+        async def put_back(pool: AsyncPool) -> None:
+            try:
+                await pool.putconn(self.connection)
+            except Exception as error:
+                self._not_put_back(error)
+
         if self._pool is not None:
-            self._wait(self._pool.putconn(self.connection))
+            self._start(put_back(self._pool))

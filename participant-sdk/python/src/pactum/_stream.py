@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import Future
 from concurrent.futures import TimeoutError as FutureTimeout
+from functools import partial
 from typing import TYPE_CHECKING, Any
+from weakref import ref
 
 import grpc
 import psycopg
@@ -21,6 +25,7 @@ from .v1 import participants_pb2 as p
 from .v1 import types_pb2 as types
 
 if TYPE_CHECKING:
+    from ._local import LocalWork
     from ._participant import Participant
 
 log = logging.getLogger("pactum")
@@ -29,6 +34,10 @@ log = logging.getLogger("pactum")
 ENLIST_WAIT = 10.0
 #: How long to try an address that another coordinator named.
 FOLLOW_MAX = 60.0
+#: The longest time for which a message is held back.
+HOLD = 0.1
+#: The most messages in a batch. It may have 1 MiB, and only an `Examined` can be large.
+_BATCH_MAX = 64
 
 _LOST = "the connection to the transaction's coordinator was lost"
 
@@ -45,22 +54,61 @@ class Stream:
         #: Why it was not open, the last time.
         self.problem = ""
         self._registered: set[str] = set()
-        self._requests: queue.SimpleQueue[p.AttachRequest | None] = queue.SimpleQueue()
-        self._responses: Any = None
+        self._outbox: deque[p.ParticipantMessage] = deque()
+        #: True to send what is in the outbox, and false to end the stream after that.
+        self._orders: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        #: The branches that are enlisted if they are still open at a time.
+        self._later: deque[tuple[float, types.TransactionId, types.Branch, ref[LocalWork]]] = deque()
         self._calls: dict[int, Future[None]] = {}
         self._last_call = 0
         self._lock = threading.Lock()
 
     def send(self, **message: Any) -> None:
         """Sends a message, or drops it if the stream has ended. The coordinator then asks again."""
-        self._requests.put(p.AttachRequest(messages=[p.ParticipantMessage(**message)]))
+        self.hold(**message)
+        self.flush()
+
+    def hold(self, **message: Any) -> None:
+        """Sends a message with the next `flush`, or after `HOLD`. A batch costs about as much as one message."""
+        self._outbox.append(p.ParticipantMessage(**message))
+
+    def flush(self) -> None:
+        """Sends the messages that are held back."""
+        if self._orders.empty():
+            self._orders.put(True)
 
     def end(self) -> None:
         """Ends the stream, so that it is opened again unless the participant is stopping."""
-        self._requests.put(None)
+        self._orders.put(False)
 
     def enlist(self, id: types.TransactionId, branch: types.Branch, time_left: float) -> None:
         """Adds a branch to a transaction of this coordinator."""
+        try:
+            self._ask_to_enlist(id, branch, time_left).result(ENLIST_WAIT)
+        except FutureTimeout:
+            raise Aborted("the transaction's coordinator did not answer", can_retry=True) from None
+
+    def enlist_later(self, id: types.TransactionId, branch: types.Branch, work: LocalWork) -> None:
+        """For a branch that the commit is sure to name, which enlists it too.
+
+        If it stays open for longer, it is enlisted here. So operators see it, and an abort reaches it.
+        """
+        self._later.append((time.monotonic() + HOLD, id, branch, ref(work)))
+
+    def _enlist_due(self) -> None:
+        while self._later and self._later[0][0] <= time.monotonic():
+            _, id, branch, weak = self._later.popleft()
+            if (work := weak()) is not None and work.failure is None:
+                try:
+                    self._ask_to_enlist(id, branch, work.time_left).add_done_callback(partial(self._enlisted, work))
+                except Aborted:
+                    pass  # Its commit finds out whether the coordinator still runs.
+
+    def _enlisted(self, work: LocalWork, answer: Future[None]) -> None:
+        if isinstance(error := answer.exception(), Aborted) and not error.can_retry:
+            self.participant.threads.submit(work.stop, str(error))
+
+    def _ask_to_enlist(self, id: types.TransactionId, branch: types.Branch, time_left: float) -> Future[None]:
         answer: Future[None] = Future()
         with self._lock:
             self._last_call += 1
@@ -72,10 +120,7 @@ class Stream:
         enlist = p.Enlist(call_id=call_id, id=id, branch=branch)
         enlist.time_left.FromMilliseconds(int(time_left * 1000))
         self.send(enlist=enlist)
-        try:
-            answer.result(ENLIST_WAIT)
-        except FutureTimeout:
-            raise Aborted("the transaction's coordinator did not answer", can_retry=True) from None
+        return answer
 
     def answered(self, answer: p.EnlistAnswer) -> None:
         """Passes on the answer to an enlistment."""
@@ -154,7 +199,8 @@ class Stream:
         features = [types.FEATURE_REFUSED]
         hello = p.Hello(instance=participant.instance, version="pactum for Python", features=features)
         with participant.changed:
-            hello.committed.extend(participant.committed)
+            for incarnation, gid in participant.committed:
+                hello.committed.add(incarnation=incarnation, gid=gid)
         hello.cluster = participant.cluster
         for database in participant.databases.values():
             try:
@@ -170,16 +216,30 @@ class Stream:
     def _serve(self) -> None:
         hello = self._hello()
         self._registered = {registration.resource for registration in hello.resources}
-        requests: queue.SimpleQueue[p.AttachRequest | None] = queue.SimpleQueue()
-        requests.put(p.AttachRequest(messages=[p.ParticipantMessage(hello=hello)]))  # Before other threads send more.
-        self._requests = requests
+        outbox, orders = self._outbox, self._orders = deque[p.ParticipantMessage](), queue.SimpleQueue[bool]()
         if self.participant.stopping.is_set():
             return  # It may have called `end` for the queue before this one.
-        batches: Iterator[p.AttachRequest] = iter(requests.get, None)
         with self.target.connect() as channel:
             try:
-                for response in self.target.attach(channel, batches, p.AttachResponse):
+                for response in self.target.attach(channel, self._batches(hello, outbox, orders), p.AttachResponse):
                     for message in response.messages:
                         self.participant.receive(self, message)
             finally:
-                requests.put(None)
+                orders.put(False)
+
+    def _batches(
+        self, hello: p.Hello, outbox: deque[p.ParticipantMessage], orders: queue.SimpleQueue[bool]
+    ) -> Iterator[p.AttachRequest]:
+        """Runs in a thread of gRPC. What is added while one batch is sent becomes the next."""
+        yield p.AttachRequest(messages=[p.ParticipantMessage(hello=hello)])
+        goes_on = True
+        while goes_on:
+            with contextlib.suppress(queue.Empty):
+                goes_on = orders.get(timeout=HOLD)
+            if goes_on and self.incarnation:
+                self._enlist_due()
+            while outbox:
+                batch = [outbox.popleft()]
+                while outbox and len(batch) < _BATCH_MAX and not batch[-1].HasField("examined"):
+                    batch.append(outbox.popleft())
+                yield p.AttachRequest(messages=batch)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from .errors import PactumError
 
@@ -17,13 +18,25 @@ T = TypeVar("T")
 
 async def result_of(work: Future[T]) -> T:
     """Waits in an event loop. If the task is cancelled, the work goes on."""
-    waiting = asyncio.wrap_future(work)
+    loop = asyncio.get_running_loop()
+    done: asyncio.Future[None] = loop.create_future()
+
+    def wake(_: object) -> None:
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            loop.call_soon_threadsafe(lambda: None if done.done() else done.set_result(None))
+
+    work.add_done_callback(wake)
+    await done
+    return work.result()
+
+
+def complete(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that blocks instead of waiting. So threads and event loops can share its code."""
     try:
-        return await asyncio.shield(waiting)
-    except asyncio.CancelledError:
-        # Nobody asks for its exception any more, and asyncio would complain.
-        waiting.add_done_callback(lambda done: done.cancelled() or done.exception())
-        raise
+        work.send(None)
+    except StopIteration as done:
+        return cast(T, done.value)
+    raise AssertionError("it needs an event loop")
 
 
 class Threads:
@@ -52,16 +65,21 @@ class Threads:
                 except BaseException as error:
                     future.set_exception(error)
 
+        if not self.start(run):
+            future.set_exception(PactumError("the connection to the coordinators was closed"))
+        return future
+
+    def start(self, work: Callable[[], None]) -> bool:
+        """The same for work that has no result, and does not raise. Returns false if it is too late."""
         with self._lock:
             if self._closed:
-                future.set_exception(PactumError("the connection to the coordinators was closed"))
-                return future
+                return False
             self._pending += 1
-            self._work.put(run)
+            self._work.put(work)
             if len(self._threads) < min(self._count, self._pending):
                 self._threads.append(threading.Thread(target=self._run, name=self._name, daemon=True))
                 self._threads[-1].start()
-        return future
+        return True
 
     def _run(self) -> None:
         while work := self._work.get():
