@@ -32,7 +32,7 @@ import pactum
 
 IN_FLIGHT = (1, 16)
 #: The transfers of one way in one round.
-TRANSFERS = 96
+TRANSFERS = 64
 #: Each client has accounts of its own, so that none waits for a lock.
 ACCOUNTS = TRANSFERS
 
