@@ -48,13 +48,14 @@ def _steps(connection: psycopg.BaseConnection[Any], query: str, seconds: float) 
                 _raise_error(connection, results)  # The server may have said why it closes the connection.
                 raise
             sending = sending and pgconn.flush()
-        elif time.monotonic() > until:
-            raise psycopg.OperationalError(f"the database did not answer within {seconds:.1f} s")
         while not pgconn.is_busy():
             if (result := pgconn.get_result()) is None:
                 _raise_error(connection, results)
                 return results
             results.append(result)
+        # In each turn: some versions of psycopg call a socket ready when the period is over.
+        if time.monotonic() > until:
+            raise psycopg.OperationalError(f"the database did not answer within {seconds:.1f} s")
 
 
 def _raise_error(connection: psycopg.BaseConnection[Any], results: Results) -> None:
