@@ -1,8 +1,8 @@
 //! The rules of a transaction that runs as a closure: when it commits, aborts, and runs again.
 //!
 //! The closure runs again only if the transaction certainly *aborted*, for a reason that may have passed: a
-//! lock, a serialization failure, a coordinator that ended or was overloaded. If the outcome is unknown it
-//! never runs again, because the work might be done twice (law 5).
+//! lock, a serialization failure, a coordinator that ended or was overloaded, a commit record that was not written.
+//! If the outcome is unknown it never runs again, because the work might be done twice (law 5).
 //!
 //! A run that is aborted to end a deadlock has lost only to an older transaction. So it is repeated soon, with the age of the
 //! first run, until that run's timeout has passed. `gates.rs` keeps such deadlocks rare.
@@ -202,7 +202,8 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
 }
 
 fn again_after_abort(reason: &AbortReason) -> Option<Duration> {
-    matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded).then_some(Duration::ZERO)
+    matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded | AbortKind::LogRefused)
+        .then_some(Duration::ZERO)
 }
 
 impl Failure {

@@ -24,7 +24,8 @@
 //!
 //! # What cannot be prepared
 //! A branch votes no if it uses temporary tables, LISTEN, NOTIFY, cursors WITH HOLD or foreign tables
-//! (`docs/failures.md`, D13). If a branch wrote nothing, it commits at its vote. Its NOTIFYs are then sent
+//! (`docs/failures.md`, D13). Only a branch that commits with the decision accepts LISTEN, NOTIFY and such cursors
+//! (`docs/databases.md`). If a branch wrote nothing, it commits at its vote. Its NOTIFYs are then sent
 //! even if the transaction aborts.
 //!
 //! # Logging

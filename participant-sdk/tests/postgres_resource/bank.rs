@@ -85,6 +85,21 @@ impl Bank {
         (branch, evidence)
     }
 
+    /// Makes the foreign table `far`, which is the ledger of that bank.
+    pub(super) async fn lead_far_to(&self, other: &Self) {
+        let database = other.url.rsplit('/').next().unwrap();
+        let password = other.url.split([':', '@']).nth(2).unwrap();
+        self.run(&format!(
+            "CREATE EXTENSION postgres_fdw; \
+             CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw \
+             OPTIONS (host '127.0.0.1', port '{}', dbname '{database}'); \
+             CREATE USER MAPPING FOR CURRENT_USER SERVER other OPTIONS (user 'postgres', password '{password}'); \
+             CREATE FOREIGN TABLE far (key bigint) SERVER other OPTIONS (table_name 'ledger')",
+            server().port()
+        ))
+        .await;
+    }
+
     pub(crate) async fn sees(&self, key: i64) -> bool {
         sqlx::query_scalar("SELECT EXISTS (SELECT FROM ledger WHERE key = $1)")
             .bind(key)

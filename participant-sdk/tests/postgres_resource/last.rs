@@ -77,6 +77,10 @@ async fn eventually<F: Future<Output = bool>>(what: &str, holds: impl Fn() -> F)
 
 const NOTHING: &str = "SELECT 1";
 
+/// Finds a last branch that has voted.
+const WAITING: &str = "FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' \
+    AND application_name LIKE 'pactum %' AND query ~ 'SET CONSTRAINTS|^SELECT .current_setting..synchronous_standby'";
+
 #[tokio::test]
 async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
     let service = Service::start().await;
@@ -109,12 +113,14 @@ async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
 async fn a_service_may_deallocate_the_statement_of_the_record() {
     let bank = Bank::open().await;
     let mut config = deadpool_postgres::Config::new();
-    (config.url, config.pool) = (Some(bank.url.clone()), Some(deadpool_postgres::PoolConfig::new(1)));
+    (config.url, config.pool) = (Some(bank.url.clone()), Some(deadpool_postgres::PoolConfig::new(2)));
     let (pactum, pool) = (
         Pactum::embedded(&bank.url).await.unwrap(),
         config.create_pool(None, tokio_postgres::NoTls).unwrap(),
     );
     let resource = pactum.postgres_with("a", pool.clone(), &bank.url).await.unwrap();
+    // So all branches get the other one.
+    let _taken = pool.get().await.unwrap();
     for key in 0..4 {
         let insert = format!("INSERT INTO ledger (key) VALUES ({key})");
         let work = async |tx| Ok(resource.begin(&tx).await?.batch_execute(&insert).await?);
@@ -139,6 +145,68 @@ async fn a_branch_that_does_not_fit_is_prepared() {
     let witnessed = Service::with(Bank::open_with_marker().await, PostgresResource::witnessed).await;
     witnessed.commit(1, false, NOTHING).await.unwrap();
     assert!(!witnessed.was_last(1).await);
+}
+
+/// [H7, D13] A commit would accept these, and that of the foreign server could not be undone.
+#[tokio::test]
+async fn a_foreign_or_temporary_table_is_refused_as_in_a_prepared_branch() {
+    let service = Service::start().await;
+    let refused = async |key, declared, first| {
+        let error = service.commit(key, declared, first).await.unwrap_err();
+        assert!(error.to_string().contains("0A000"), "{first}: {error}");
+        service.has_lost(key).await;
+    };
+    refused(1, false, "CREATE TEMPORARY TABLE scratch ()").await;
+    service.banks[0].lead_far_to(&service.banks[1]).await;
+    refused(2, false, "INSERT INTO far VALUES (4)").await;
+    refused(3, true, "INSERT INTO far VALUES (4)").await;
+    assert!(!service.banks[1].sees(4).await);
+}
+
+#[tokio::test]
+async fn a_cursor_with_hold_does_not_run_in_the_commit() {
+    let service = Service::start().await;
+    let failing = "DECLARE held CURSOR WITH HOLD FOR SELECT current_setting('no such setting')";
+    service.commit(1, false, failing).await.unwrap();
+    assert!(service.was_last(1).await);
+}
+
+/// Another vote of the transaction may need it.
+#[tokio::test]
+async fn the_only_connection_of_a_pool_does_not_wait_for_a_decision() {
+    let mut service = Service::start().await;
+    service.resources[0] = service.pactum.postgres("alone", pool(&service.banks[0].url, 1)).await.unwrap();
+    service.commit(1, false, NOTHING).await.unwrap();
+    assert!(!service.was_last(1).await);
+}
+
+/// [D15]
+#[tokio::test]
+async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
+    const INSERT: &str = "INSERT INTO ledger (key) VALUES (1)";
+    let service = Service::start().await;
+    let [a, b] = &service.resources;
+    let (has_begun, begun) = tokio::sync::oneshot::channel();
+    let work = async |tx| {
+        let mut second = b.begin(&tx).await?;
+        sqlx::raw_sql(INSERT).execute(&mut *second).await?;
+        has_begun.send(()).unwrap();
+        eventually("the younger one's vote", || service.holds(WAITING.into())).await;
+        sqlx::raw_sql(INSERT).execute(&mut *a.begin(&tx).await?).await?;
+        Ok::<_, BoxError>(())
+    };
+    let older = service.pactum.transaction_once(async |tx| work(tx).await.map_err(TransactionError::Failed));
+    let younger = async {
+        begun.await.unwrap();
+        let work = async |tx| service.write(&tx, 1, true, NOTHING).await.map_err(TransactionError::Failed);
+        service.pactum.transaction_once(work).await
+    };
+    let (older, younger) = tokio::join!(older, younger);
+    older.unwrap();
+    assert!(
+        matches!(&younger, Err(TransactionError::Aborted { reason, .. }) if reason.is_deadlock()),
+        "{younger:?}"
+    );
 }
 
 #[tokio::test]
@@ -181,8 +249,6 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
         "UPDATE pactum.log_state SET floor = GID",
         "SELECT pg_terminate_backend(pid, 60000) WAITING",
     ];
-    let waiting = "FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' \
-                   AND query LIKE '%SET CONSTRAINTS%'";
     for (harm, declared) in harms.into_iter().flat_map(|harm| [(harm, false), (harm, true)]) {
         let service = Service::start().await;
         let mut blocker = service.banks[1].outside.begin().await.unwrap();
@@ -194,8 +260,8 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
         });
         let harming = async {
             let id = id.await.unwrap();
-            eventually("the vote", || service.holds(waiting.into())).await;
-            let harm = harm.replace("GID", &format!("'{}'", id.gid.as_uuid())).replace("WAITING", waiting);
+            eventually("the vote", || service.holds(WAITING.into())).await;
+            let harm = harm.replace("GID", &format!("'{}'", id.gid.as_uuid())).replace("WAITING", WAITING);
             service.banks[0].run(&harm.replace("OWNER", &format!("'{}'", id.incarnation.as_uuid()))).await;
             blocker.rollback().await.unwrap();
         };

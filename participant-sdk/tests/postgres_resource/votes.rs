@@ -162,18 +162,7 @@ async fn a_branch_begun_read_only_that_wrote_all_the_same_is_prepared() {
 #[tokio::test]
 async fn a_write_through_a_foreign_table_is_not_read_only() {
     let bank = Bank::open().await;
-    let server = crate::postgres_resource::bank::server();
-    let database = bank.url.rsplit('/').next().unwrap();
-    let password = bank.url.split([':', '@']).nth(2).unwrap();
-    let sql = format!(
-        "CREATE EXTENSION postgres_fdw; \
-         CREATE SERVER loop FOREIGN DATA WRAPPER postgres_fdw \
-         OPTIONS (host '127.0.0.1', port '{}', dbname '{database}'); \
-         CREATE USER MAPPING FOR CURRENT_USER SERVER loop OPTIONS (user 'postgres', password '{password}'); \
-         CREATE FOREIGN TABLE far (key bigint) SERVER loop OPTIONS (table_name 'ledger')",
-        server.port()
-    );
-    sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&bank.outside).await.unwrap();
+    bank.lead_far_to(&bank).await;
 
     let branch = bank.branch();
     let mut work = bank.begin(&branch).await;

@@ -37,6 +37,7 @@ use crate::resource::ending::{self, Phase2 as _};
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::{bounded, prompt};
 use crate::resource::register::{self, Register as _};
+use crate::resource::waits::SessionName;
 
 /// How long a branch tries again while the server has no room for it. It votes no then, since the prepared branches may be
 /// waiting for it.
@@ -62,7 +63,8 @@ pub(super) async fn prepare(
     }
     if connection.is_some() || !inner.own_is_like_pool {
         let open = Box::pin(inside::work(inner, branch, connection, list)).await?;
-        return Box::pin(super::prepare::prepare(inner, branch, open, may_be_last)).await;
+        let last = if inner.own_is_like_pool { inner.last_session() } else { inner.last_connection() };
+        return Box::pin(super::prepare::prepare(inner, branch, open, last.filter(|_| may_be_last))).await;
     }
     let turn = inner.declared.turns.take(branch).await?;
     let end = |sql| {
@@ -71,14 +73,17 @@ pub(super) async fn prepare(
             if inner.keeps_witness() { marker::insert(sql, &branch.name, "true").text("; ") } else { sql };
         sql.text("PREPARE TRANSACTION '").splice(&branch.name).text("'; EXECUTE pactum_position")
     };
-    let worked = match may_be_last.then(|| Trial::new(inner, branch)).flatten() {
-        None => work(inner, branch, &list, end).await?,
+    let tried = match may_be_last.then(|| Trial::new(inner, branch)).flatten() {
+        None => None,
         Some(trial) => match Box::pin(trial.run(inner, branch, &list, end(Sql::default()))).await? {
             ControlFlow::Break(vote) => return Ok(vote),
             ControlFlow::Continue(prepared) => prepared,
         },
     };
-    let Worked { session, answers, wrong } = worked;
+    let Worked { session, answers, wrong } = match tried {
+        Some(prepared) => prepared,
+        None => work(inner, branch, &list, end).await?,
+    };
     let evidence = session.evidence(&answers);
     session.release(&answers);
     let unconfirmed = match answers.warning {
@@ -159,15 +164,20 @@ impl Trial {
         Some(Self { reservation: branches.reserve(branch.name.id, &place)?, place, permit })
     }
 
-    /// Runs the statements. Returns the vote if they fit, and otherwise sends `prepare`.
+    /// Runs the statements. Returns the vote if they fit, and otherwise sends `prepare`. `None`: the server had no
+    /// room for that, and has rolled them back.
     async fn run(
         self,
         inner: &Inner,
         branch: &BranchContext,
         statements: &[Statement],
         prepare: Sql,
-    ) -> Result<ControlFlow<Prepared, Worked>, AbortReason> {
-        let end = |sql| last::hold(sql, branch).text("; EXECUTE pactum_last");
+    ) -> Result<ControlFlow<Prepared, Option<Worked>>, AbortReason> {
+        // While it waits, only its name shows who holds its locks.
+        let end = |sql| {
+            let sql = last::hold(sql, branch).text("; SET LOCAL application_name = '");
+            sql.splice(&SessionName::new(&branch.name)).text("'; EXECUTE pactum_last")
+        };
         let Worked { mut session, answers, wrong } = work(inner, branch, statements, end).await?;
         if let Some(reason) = wrong {
             session.roll_back().await;
@@ -194,9 +204,12 @@ impl Trial {
         // With its name, so that the session is found if the answer is lost.
         let sql = Message::new(&branch.name).finish().0.text("EXECUTE pactum_promise; ").append(&prepare);
         match session.send(inner, sql).await {
-            Ok(answers) => Ok(ControlFlow::Continue(Worked { session, answers, wrong: None })),
+            Ok(answers) => Ok(ControlFlow::Continue(Some(Worked { session, answers, wrong: None }))),
             Err(error) => {
                 session.undo(inner, branch, &error).await;
+                if is_crowded(&error) {
+                    return Ok(ControlFlow::Continue(None));
+                }
                 Err(abort_reason("the branch failed", &error))
             }
         }
@@ -268,7 +281,7 @@ async fn work(
             is_outdated = true;
             continue;
         }
-        if !is_lost(&error) && names(&error, "max_prepared_transactions") {
+        if is_crowded(&error) {
             inner.declared.turns.crowded();
             let until = *crowded_since.get_or_insert_with(Instant::now) + CROWDED_TIME_MAX;
             let next = Instant::now() + CROWDED_PAUSE_MAX.mul_f32(rand::random_range(0.1..1.0));
@@ -404,6 +417,11 @@ impl Session {
         let position: String = position.get(0).ok()?;
         Some(evidence::evidence(xid, &Anchor::from_columns(system, timeline, &position)?))
     }
+}
+
+/// Whether the server has no room for another prepared transaction.
+fn is_crowded(error: &sqlx::Error) -> bool {
+    !is_lost(error) && names(error, "max_prepared_transactions")
 }
 
 /// Whether the message was cancelled, perhaps after its PREPARE.

@@ -99,7 +99,9 @@ impl Resource for Inner {
         }
         match ready(self, branch, operation).await? {
             Ready::Left => Ok(Prepared::ReadOnly),
-            Ready::Open(open) => prepare::prepare(self, branch, open, may_be_last).await,
+            Ready::Open(open) => {
+                prepare::prepare(self, branch, open, self.last_connection().filter(|_| may_be_last)).await
+            }
             Ready::Nothing => Err(nothing_open()),
         }
     }

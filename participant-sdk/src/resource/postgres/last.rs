@@ -1,17 +1,18 @@
 //! The *last branch*: one in the log's database that is not prepared, and commits together with the decision.
 //!
 //! ```text
-//! vote:      SET CONSTRAINTS ALL IMMEDIATE; <time limits>      -- all that can refuse the work, or wait for its locks
+//! vote:      SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; …       -- all that can refuse the work, or wait for its locks
 //! decision:  EXECUTE <insert the record>; COMMIT AND CHAIN     -- fails outside of a transaction, and so undoes the insert
 //! ```
 //! The log makes the insert, and judges the result. A branch that does not fit is prepared.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::begin::{GRACE, LocalTransaction};
 use super::evidence;
@@ -24,11 +25,24 @@ use crate::resource::database::Local as _;
 use crate::resource::hooks::{BranchContext, Prepared};
 use crate::resource::limits::bounded;
 
+/// Limits how many connections of one pool wait for decisions. A quarter never do, since the other votes may need one, or wait
+/// for a transaction that does.
+#[derive(Debug, Default)]
+pub(super) struct Room(OnceLock<Arc<Semaphore>>);
+
+impl Room {
+    /// Allows one more connection to wait.
+    pub(super) fn take(&self, connections_max: impl FnOnce() -> u32) -> Option<OwnedSemaphorePermit> {
+        let room = || Arc::new(Semaphore::new(connections_max() as usize * 3 / 4));
+        Arc::clone(self.0.get_or_init(room)).try_acquire_owned().ok()
+    }
+}
+
 /// What follows the work in the message of the vote. From here on the service's time limits do not apply, as to a prepared
-/// branch. The record waits only for the log's own short locks.
+/// branch. The record waits only for the log's own short locks. A cursor WITH HOLD would run its query in the commit.
 pub(super) fn hold(sql: Sql, branch: &BranchContext) -> Sql {
     let idle = milliseconds(until(branch).saturating_duration_since(Instant::now()));
-    sql.text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL lock_timeout = 5000; ")
+    sql.text("SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; SET LOCAL lock_timeout = 5000; ")
         .text("SET LOCAL idle_in_transaction_session_timeout = ")
         .splice(&idle)
 }
@@ -59,6 +73,7 @@ pub(super) fn offer(
 /// Rolls the branch back if it still waits. If it has got its record, that cannot be inserted any more, since the decision
 /// is abort.
 pub(super) async fn withdraw(inner: &Inner, branch: &BranchContext) {
+    inner.ages.abort(&branch.name);
     let branches = inner.settings().enlister.as_ref().and_then(crate::participant::Enlister::last_branches);
     if let Some(work) = branches.and_then(|branches| branches.take(branch.name.id, branch.name.branch)) {
         work.roll_back().await;
@@ -82,14 +97,20 @@ pub(super) async fn vote(
     branch: &BranchContext,
     open: Open,
     (reservation, evidence): (Reservation, Evidence),
+    permit: OwnedSemaphorePermit,
 ) -> Result<Prepared, AbortReason> {
     let Open { mut local, checked: probe } = open;
-    let sql = hold(local.unguarded(), branch);
+    let sql = hold(Sql::default(), branch);
     if let Err(error) = inner.ending().hear_out(probe.pid, run(local.session(), sql)).await {
         give_up(local, &error).await;
         return Err(abort_reason("the branch cannot be prepared", &error));
     }
-    Ok(offer(reservation, branch, evidence, OnPool { local, probe, usual: Arc::clone(&inner.usual) }))
+    Ok(offer(
+        reservation,
+        branch,
+        evidence,
+        OnPool { local, probe, usual: Arc::clone(&inner.usual), _permit: permit },
+    ))
 }
 
 async fn give_up(local: LocalTransaction, error: &sqlx::Error) {
@@ -101,11 +122,12 @@ struct OnPool {
     local: LocalTransaction,
     probe: Probe,
     usual: Arc<Usual>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl LastBranch for OnPool {
     fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
-        let Self { mut local, probe, usual } = *self;
+        let Self { mut local, probe, usual, _permit: _ } = *self;
         Box::pin(async move {
             let answer = bounded(unwarned(
                 local.session(),

@@ -13,7 +13,15 @@ use tracing::subscriber::NoSubscriber;
 static HAS_STANDBY: AtomicBool = AtomicBool::new(false);
 
 /// Whether commits on this server wait for a standby: `true` or `false`.
-pub(super) const WAITS_FOR_STANDBY: &str = "(current_setting('synchronous_standby_names') <> '')::text";
+macro_rules! waits_for_standby {
+    () => {
+        "(current_setting('synchronous_standby_names') <> '')::text"
+    };
+}
+pub(super) use waits_for_standby;
+
+/// The same as a constant.
+pub(super) const WAITS_FOR_STANDBY: &str = waits_for_standby!();
 
 /// Stores the answer to [`WAITS_FOR_STANDBY`].
 pub(super) fn saw(waits_for_standby: &str) -> bool {

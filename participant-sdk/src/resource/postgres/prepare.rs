@@ -15,6 +15,7 @@
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::begin::LocalTransaction;
 use super::driver::Answer;
@@ -29,15 +30,17 @@ use crate::resource::ending::undo_lost_prepare;
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
 
-/// The vote of a branch whose work is finished. `may_be_last`: see `last.rs`.
+/// The vote of a branch whose work is finished. `last`: its connection may wait for the decision (`last.rs`).
 pub(super) async fn prepare(
     inner: &Inner,
     branch: &BranchContext,
     open: Open,
-    may_be_last: bool,
+    last: Option<OwnedSemaphorePermit>,
 ) -> Result<Prepared, AbortReason> {
-    if may_be_last && let Some(reserved) = last::reserve(inner, branch, &open.checked) {
-        return last::vote(inner, branch, open, reserved).await;
+    if let Some(permit) = last
+        && let Some(reserved) = last::reserve(inner, branch, &open.checked)
+    {
+        return last::vote(inner, branch, open, reserved, permit).await;
     }
     match open.checked.xid {
         None => end_read_only(inner, open.local, &open.checked).await,

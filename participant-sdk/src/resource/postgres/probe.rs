@@ -8,6 +8,7 @@ use pactum_guards::{knows_insert, may_insert_record};
 
 use super::begin::LocalTransaction;
 use super::driver::Answer;
+use super::notices::{saw, waits_for_standby};
 use super::place;
 use super::settings::{SESSION_SETTINGS, session_settings};
 use super::sql::{Sql, guarded_reason, one_row, synchronous};
@@ -71,8 +72,15 @@ SELECT (1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int)
 const PROBE: &str = probe!();
 
 /// The same in the log's database.
-const PROBE_BESIDE_LOG: &str =
-    concat!(probe!(), ", ", may_insert_record!(), "::text, ", knows_insert!(), "::text");
+const PROBE_BESIDE_LOG: &str = concat!(
+    probe!(),
+    ", ",
+    may_insert_record!(),
+    "::text, ",
+    knows_insert!(),
+    "::text, ",
+    waits_for_standby!()
+);
 
 /// Assigns an xid if a write through a foreign server may have left none.
 const XID_IF_FOREIGN: &str = "\
@@ -104,7 +112,10 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
         }
         let server: Option<String> = row.optional(6)?;
         let place: String = row.get(7)?;
-        let may_be_last = is_beside_log && row.optional(11)? == Some(true);
+        // With a standby, a commit is certain only on a connection that shows warnings.
+        let may_be_last = is_beside_log
+            && row.optional(11)? == Some(true)
+            && (!saw(&row.get::<String>(13)?) || inner.own_is_like_pool);
         let probe = Probe {
             may_be_last_in: may_be_last.then(|| place.clone()),
             knows_insert: may_be_last && row.get(12)?,

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use pactum_core::id::ResourceName;
 use pactum_guards::last_branch::LastBranches;
 use sqlx::PgPool;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::connections::{Connections, Control, Task};
 use super::control::Ending;
 use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
+use super::last::Room;
 use super::sql::Identifier;
 use super::{lookup, settings};
 use crate::participant::Enlister;
@@ -54,8 +55,9 @@ pub(super) struct Inner {
     pub(super) cancelling: Arc<Cancelling>,
     /// The usual settings of the pool's connections.
     pub(super) usual: Arc<settings::Usual>,
-    /// How many more of the connections that run statements may wait for a decision.
-    last_sessions: OnceLock<Arc<Semaphore>>,
+    /// For the connections that run statements, and for those of the service's pool.
+    last_sessions: Room,
+    last_connections: Room,
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,
     pub(super) throwaway: Throwaway,
@@ -102,7 +104,8 @@ impl Inner {
             ages: Arc::default(),
             cancelling: Arc::default(),
             usual: Arc::default(),
-            last_sessions: OnceLock::new(),
+            last_sessions: Room::default(),
+            last_connections: Room::default(),
             passed: OnceLock::new(),
             throwaway: Throwaway::default(),
             settings: Mutex::default(),
@@ -149,11 +152,14 @@ impl Inner {
         branches.is_log_at(&self.ending().connections.purpose().place()).then_some(branches)
     }
 
-    /// Allows a connection that runs statements to wait for a decision. Some never do, since the other branches may wait for
-    /// a transaction that needs one.
+    /// Allows a connection that runs statements to wait for a decision.
     pub(super) fn last_session(&self) -> Option<OwnedSemaphorePermit> {
-        let room = || Arc::new(Semaphore::new(self.statement_connections_max() as usize * 3 / 4));
-        Arc::clone(self.last_sessions.get_or_init(room)).try_acquire_owned().ok()
+        self.last_sessions.take(|| self.statement_connections_max())
+    }
+
+    /// The same for a connection of the service's pool.
+    pub(super) fn last_connection(&self) -> Option<OwnedSemaphorePermit> {
+        self.last_connections.take(|| self.pool.status().max)
     }
 
     /// Whether statements run as another role than the one that ends branches.
