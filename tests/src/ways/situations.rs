@@ -186,14 +186,23 @@ pub async fn situations(way: Way) {
     let mut world = World::start_on(way, server).await.expect("the way starts");
     let runs =
         |situation: &&Situation| situation.excuse(way).is_none() && (own.is_some() || !situation.is_slow());
+    let mut had_last_branch = None;
     for situation in all().iter().filter(runs) {
+        // The pooler's login is the superuser, who may write the log on each way.
+        if way.is_embedded() && matches!(situation.event, Some(Event::SessionPooler)) {
+            had_last_branch = Some(world.databases.had_last_branch().await);
+        }
         if let Err(error) = situation.run(&mut world, server).await.context(situation.title) {
             world.fail(&error);
         }
         super::count("situations", 1);
     }
     if way.is_embedded() {
-        assert_eq!(world.databases.had_last_branch().await.expect("the log answers"), way.has_last_branch());
+        let had = match had_last_branch {
+            Some(had) => had,
+            None => world.databases.had_last_branch().await,
+        };
+        assert_eq!(had.expect("the log answers"), way.has_last_branch());
     }
 }
 
