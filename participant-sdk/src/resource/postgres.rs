@@ -30,9 +30,10 @@
 //!
 //! # Logging
 //! If a commit does not reach a synchronous standby, PostgreSQL only sends a warning. This crate reads it from
-//! `tracing`. For this it has to set a `tracing` subscriber at the first branch on a server with
-//! `synchronous_standby_names`. A program that logs through the `log` crate then gets no more events from this crate
-//! and `sqlx`, unless it has set a subscriber of its own (crate `tracing-subscriber`).
+//! `tracing`, and has to set a subscriber for that. After this, `tracing` sends no events to the `log` crate. So if a program
+//! has set a logger of `log` before its first branch, and no subscriber, that happens only on a server with
+//! `synchronous_standby_names`. On other servers each PREPARE and commit of such a program costs another round trip. Set a
+//! subscriber (crate `tracing-subscriber`) to avoid both.
 //!
 //! # Cleaning up
 //! The marker tables grow by one row for each transaction with a single branch, and with

@@ -109,6 +109,18 @@ async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
 }
 
 #[cfg(feature = "tokio-postgres")]
+/// As in the README. This program has neither a subscriber of `tracing` nor a logger of `log`.
+#[tokio::test]
+async fn a_program_that_logs_nothing_does_not_ask_for_standbys_after_a_commit() {
+    let service = Service::start().await;
+    service.commit(1, false, "SELECT 1").await.unwrap();
+    let last_queries = "SELECT query FROM pg_stat_activity WHERE datname = current_database()";
+    let last: Vec<String> =
+        sqlx::query_scalar(last_queries).fetch_all(&service.banks[1].outside).await.unwrap();
+    let asks = |query: &String| query.starts_with("SELECT (current_setting('synchronous_standby_names')");
+    assert!(!last.iter().any(asks), "{last:?}");
+}
+
 #[tokio::test]
 async fn a_service_may_deallocate_the_statement_of_the_record() {
     let bank = Bank::open().await;

@@ -1,7 +1,8 @@
 //! Decides when to listen for the WARNINGs of a server, which make a result unknown (`pactum_guards::notices`).
 //!
 //! In a program without a subscriber, listening has a side effect: `tracing` stops sending events to the `log` crate.
-//! So it does not begin there until a server has a synchronous standby.
+//! So if that crate has a logger, listening does not begin until a server has a synchronous standby. Until then each
+//! PREPARE and commit costs another round trip (`warnings.rs`).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -34,7 +35,9 @@ pub(super) fn saw(waits_for_standby: &str) -> bool {
 
 /// Whether a connection of sqlx may listen for warnings.
 pub(super) fn may_listen() -> bool {
-    HAS_STANDBY.load(Ordering::Relaxed) || dispatcher::get_default(|current| !current.is::<NoSubscriber>())
+    HAS_STANDBY.load(Ordering::Relaxed)
+        || log::max_level() == log::LevelFilter::Off
+        || dispatcher::get_default(|current| !current.is::<NoSubscriber>())
 }
 
 #[cfg(test)]
