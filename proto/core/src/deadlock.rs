@@ -40,7 +40,7 @@ const CHOSEN_FOR: Duration = Duration::from_millis(200);
 /// The first half of the gid of a [`pool`]: version 8, at time zero. So it is older than every transaction.
 const POOL: u64 = 0x8000;
 
-/// How the reason begins if no other transaction is in the circle.
+/// How the reason begins if no other transaction is in the circle. SDKs of other versions look for these words.
 const ITSELF: &str = "the transaction waits for itself in ";
 
 /// Stands for a pool whose connections are all held by branches. Report that it waits for each of their transactions, and
@@ -387,6 +387,7 @@ mod tests {
         let [deadlock] = banks.found(0, &[wait(1, 1)], 2).try_into().unwrap();
         assert!(deadlock.reason.message.contains("waits for itself in bank-a"), "{}", deadlock.reason);
         assert!(is_with_itself(&deadlock.reason));
+        assert!(deadlock.reason.message.contains("the transaction waits for itself in "), "SDKs read this");
     }
 
     /// The holders have all connections of the pool of this bank.
