@@ -47,6 +47,7 @@ LAYERS = {
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json"),
     "last_branch_gauntlet": Layer("the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json"),
     "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),
+    "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "package": Layer("the published crates and the Debian package", "tests/checks/package"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),

@@ -34,6 +34,7 @@ fn row<'a>(report: &'a Value, field: &str, is: &str) -> &'a Value {
 }
 
 #[test]
+#[ignore = "tests/full benches"]
 fn recovery_finishes_every_commit_and_every_prepared_branch() {
     let report =
         bench(&["recover", "--commits", "300", "--prepared", "40", "--connections", "2", "--rounds", "2"]);
@@ -62,6 +63,7 @@ fn one_part_of_recovery_can_be_left_out() {
 }
 
 #[test]
+#[ignore = "tests/full benches"]
 fn a_participant_that_is_gone_for_a_moment_costs_no_outcome() {
     let report = bench(&["blip", "--gone", "1s", "--measure", "100ms", "--in-flight", "4", "--rounds", "1"]);
     assert!((number(&report, "/gone_ms") - 1000.0).abs() < 1e-6);
@@ -94,6 +96,7 @@ fn open_transactions_are_counted_and_recorded_as_told() {
 }
 
 #[test]
+#[ignore = "tests/full benches"]
 fn under_overload_what_is_accepted_is_committed_and_stands_in_the_log() {
     let args = ["--in-flight", "4,16", "--applications", "2", "--measure", "300ms", "--rounds", "1"];
     let report = bench(&[&["overload"], &args[..]].concat());
@@ -164,6 +167,7 @@ fn an_interrupt_in_the_middle_leaves_no_process_behind() {
 
 /// Two accounts, one in each bank: two transfers at a time are enough for a deadlock.
 #[test]
+#[ignore = "tests/full benches"]
 fn under_contention_transfers_go_on_and_the_money_stays() {
     // Only a slow machine needs the longer run to see both a commit and a deadlock.
     let has_seen_both = ["3s", "20s"].into_iter().any(|time| {

@@ -44,6 +44,7 @@ fn transactions_that_force_nothing_are_measured_and_judged() {
 }
 
 #[test]
+#[ignore = "tests/full benches"]
 fn people_read_what_is_missed_and_a_script_sees_it_by_the_exit_code() {
     let output = run(&["bench", "floors", "--only", "unforced", "--rounds", "1", "--measure", "100ms"]);
     let text = stdout(&output);

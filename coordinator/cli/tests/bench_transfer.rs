@@ -102,6 +102,7 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
 }
 
 #[test]
+#[ignore = "tests/full benches"]
 fn hot_rows_run_with_delayed_databases_and_show_their_memory() {
     let options = ["--accounts", "1", "--in-flight", "2", "--database-delay", "5ms", "--memory", "200ms"];
     let only = ["--only", "readme,hand-written-readme", "-o", "json"];
@@ -129,6 +130,7 @@ fn a_row_that_would_never_leave_a_deadlock_is_refused_on_hot_rows() {
 
 /// The script writes orders and reads reports of `bench-child` by itself.
 #[test]
+#[ignore = "tests/full benches"]
 fn the_comparison_with_peers_can_run_this_command() {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/peers/run"));
     script.args(["--pactum", env!("CARGO_BIN_EXE_pactum"), "--only", "pactum-readme", "--in-flight", "1"]);
