@@ -1,5 +1,6 @@
 """Counts the round trips between clients and a PostgreSQL server."""
 
+import contextlib
 import socket
 import threading
 
@@ -31,12 +32,12 @@ class Relay:
 
 
 def pass_on(connection, source, target, from_client):
-    try:
+    with contextlib.suppress(OSError):
         while data := source.recv(65536):
             if from_client and not connection["waiting"]:
                 connection["round_trips"] += 1
             connection["waiting"] = from_client
             target.sendall(data)
+    # Also after a reset: an idle session would not notice it.
+    with contextlib.suppress(OSError):
         target.shutdown(socket.SHUT_WR)
-    except OSError:
-        pass  # The connection was reset. The other direction ends too.
