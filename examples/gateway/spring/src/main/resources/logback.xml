@@ -1,0 +1,4 @@
+<!-- No log: the result and exceptions are all that this prints. -->
+<configuration>
+  <root level="off"/>
+</configuration>
