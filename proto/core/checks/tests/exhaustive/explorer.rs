@@ -10,7 +10,7 @@ use stateright::{Model, Property};
 
 use crate::sights::Sight;
 use crate::world::participants::HookEnd;
-use crate::world::{Held, Message, Scope, World, gid, incarnation, invariants};
+use crate::world::{Early, Held, Message, Scope, World, gid, incarnation, invariants};
 
 const NOW: Timestamp = Timestamp::ORIGIN;
 
@@ -50,6 +50,17 @@ pub struct Trouble {
     pub go_backs: u8,
 }
 
+impl Trouble {
+    fn spend(&mut self, end: HookEnd) {
+        match end {
+            HookEnd::Done => {}
+            HookEnd::Fails => self.refusals -= 1,
+            HookEnd::RefusesPrepared => self.prepared_refusals -= 1,
+            HookEnd::ReadOnly => self.read_only -= 1,
+        }
+    }
+}
+
 /// One state: the world, and the trouble that may still happen.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct State {
@@ -63,6 +74,8 @@ pub enum Action {
     Deliver(Message),
     Repeat(Message),
     FinishHook(usize, usize, HookEnd),
+    CommitEarly(usize, BranchKey),
+    PrepareEarly(usize, BranchKey, HookEnd),
     LogApplies(usize),
     LogLosesAnswer(usize),
     LogIsSilent(usize),
@@ -143,7 +156,13 @@ impl State {
         let (node, left) = (&self.world.participants[place], &self.left);
         for (index, hook) in node.hooks.iter().enumerate() {
             let preparing = matches!(hook.command, participant::Command::RunPrepare { .. });
+            if self.world.waits_for_early(place, &hook.command) {
+                continue;
+            }
             actions.push(Action::FinishHook(place, index, HookEnd::Done));
+            if preparing && self.world.scope.gateways.contains(&place) {
+                continue;
+            }
             if left.refusals > 0 {
                 actions.push(Action::FinishHook(place, index, HookEnd::Fails));
             }
@@ -171,6 +190,21 @@ impl State {
 
     fn database_steps(&self, place: usize, actions: &mut Vec<Action>) {
         let database = &self.world.participants[place].database;
+        for (key, early) in &database.early {
+            match early {
+                Early::Working => actions.push(Action::CommitEarly(place, *key)),
+                Early::Sent | Early::Orphaned => {
+                    let ends = [
+                        (HookEnd::Done, 1),
+                        (HookEnd::Fails, self.left.refusals),
+                        (HookEnd::RefusesPrepared, self.left.prepared_refusals),
+                    ];
+                    let possible = ends.into_iter().filter(|(_, left)| *left > 0);
+                    actions.extend(possible.map(|(end, _)| Action::PrepareEarly(place, *key, end)));
+                }
+                Early::Prepared(_) => {}
+            }
+        }
         for (key, held) in &database.branches {
             match held {
                 Held::Prepared(_) if self.left.by_hand > 0 => {
@@ -265,13 +299,13 @@ impl State {
                 world.deliver(&message, true, NOW);
             }
             Action::FinishHook(place, index, end) => {
-                match end {
-                    HookEnd::Done => {}
-                    HookEnd::Fails => left.refusals -= 1,
-                    HookEnd::RefusesPrepared => left.prepared_refusals -= 1,
-                    HookEnd::ReadOnly => left.read_only -= 1,
-                }
+                left.spend(end);
                 world.finish_hook(place, index, end, NOW);
+            }
+            Action::CommitEarly(place, key) => world.commit_early(place, key),
+            Action::PrepareEarly(place, key, end) => {
+                left.spend(end);
+                world.prepare_early(place, key, end);
             }
             Action::LogApplies(index) => world.log_applies(index, true, NOW),
             Action::LogLosesAnswer(index) => {

@@ -6,8 +6,8 @@ use pactum_core_checked::participant::Mutant as ParticipantFault;
 
 use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
-use crate::scopes::{NONE, ONE, PAIR, forgetful, last_branch, marker, ordered, two_instances};
-use crate::world::{DatabaseMutant, LastBranchMutant, LogMutant};
+use crate::scopes::{NONE, ONE, PAIR, forgetful, gateway, last_branch, marker, ordered, two_instances};
+use crate::world::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
 
 #[test]
 fn faults_of_the_coordinator_are_caught() {
@@ -117,5 +117,18 @@ fn faults_of_the_last_branch_are_caught() {
     ] {
         let explorer = with_last(1, trouble).with(|scope| scope.coordinator.mutant = Some(fault));
         explorer.catches(&format!("{fault:?} with a last branch"));
+    }
+}
+
+#[test]
+fn faults_of_a_gateway_are_caught() {
+    let _turn = turn();
+    for (fault, trouble) in [
+        (EarlyMutant::VotesForOpenWork, Trouble { timeouts: 1, ..NONE }),
+        (EarlyMutant::VotesForWhatItFinds, Trouble { prepared_refusals: 1, ..NONE }),
+        (EarlyMutant::AbortOvertakes, Trouble { timeouts: 1, ..NONE }),
+    ] {
+        let explorer = Explorer::new(1, PAIR, trouble).with(gateway);
+        explorer.with(|scope| scope.early_mutant = Some(fault)).catches(&format!("{fault:?}"));
     }
 }

@@ -59,6 +59,11 @@ pub fn last_branch(scope: &mut Scope) {
     scope.log_home = Some(0);
 }
 
+/// The first participant is a gateway.
+pub fn gateway(scope: &mut Scope) {
+    scope.gateways = vec![0];
+}
+
 /// AC4.
 #[test]
 fn two_branches_commit_if_nothing_fails() {
@@ -300,4 +305,31 @@ fn a_last_branch_and_a_log_that_goes_back_in_time() {
         .with(last_branch)
         .sees(&[Sight::LastBranchCommitted, Sight::DoubtedCommitHeld])
         .explore("a last branch, a log that goes back");
+}
+
+/// C12: the client's COMMIT races with the vote, the deadline, an abort, and the death of its gateway.
+#[test]
+fn branches_that_are_open_yet_prepared() {
+    let trouble = Trouble { participant_crashes: 1, timeouts: 1, scans: 1, prepared_refusals: 1, ..NONE };
+    let whole = Trouble { refusals: 1, repeats: 1, ..trouble };
+    Explorer::new(1, PAIR, sized(trouble, whole))
+        .with(|scope| scope.gateways = vec![0, 1])
+        .sees(&[
+            Sight::CommittedReported,
+            Sight::OpenYetPrepared,
+            Sight::PreparedAfterItsGateway,
+            Sight::RefusedUndone,
+        ])
+        .explore("two gateways' branches, open yet prepared");
+}
+
+/// C12, C10: a second gateway of the database finds such a branch, and asks for its decision.
+#[test]
+fn a_second_gateway_finds_a_branch_before_its_vote() {
+    let trouble = Trouble { coordinator_crashes: 1, scans: 1, ..NONE };
+    let whole = Trouble { timeouts: 1, participant_crashes: 1, ..trouble };
+    Explorer::new(1, PAIR, sized(trouble, whole))
+        .with(|scope| (scope.participants, scope.homes, scope.gateways) = (3, vec![0, 1, 0], vec![0, 2]))
+        .sees(&[Sight::CommittedReported, Sight::EndedByAnotherGateway])
+        .explore("a second gateway of one database");
 }

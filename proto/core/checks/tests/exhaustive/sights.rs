@@ -5,7 +5,7 @@ use pactum_core_checked::outcome::{Decision, HeuristicOutcome};
 use stateright::Property;
 
 use crate::explorer::{Explorer, State};
-use crate::world::{Held, Reported, instance};
+use crate::world::{Early, Held, Reported, instance};
 
 /// A situation that some path must reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,6 +33,9 @@ pub enum Sight {
     RefusedUndone,
     LastBranchCommitted,
     LastBranchLost,
+    OpenYetPrepared,
+    EndedByAnotherGateway,
+    PreparedAfterItsGateway,
 }
 
 fn reported(state: &State, what: Reported) -> bool {
@@ -121,6 +124,24 @@ impl Sight {
                 logged(state, Decision::Abort)
                     && log.writes.iter().any(|write| write.record.last_branch().is_some())
             }
+            Self::OpenYetPrepared => world.participants.iter().any(|node| {
+                let is_open = |key| node.core.as_ref().is_some_and(|core| core.state_of(key) == "open");
+                node.database
+                    .branches
+                    .iter()
+                    .any(|(key, held)| matches!(held, Held::Prepared(_)) && is_open(*key))
+            }),
+            Self::EndedByAnotherGateway => world.participants.iter().any(|node| {
+                let is_gone = |key| node.database.branches.get(key) == Some(&Held::Aborted);
+                node.database
+                    .early
+                    .iter()
+                    .any(|(key, early)| matches!(early, Early::Prepared(_)) && is_gone(key))
+            }),
+            Self::PreparedAfterItsGateway => world
+                .participants
+                .iter()
+                .any(|node| node.up() && node.database.early.values().any(|early| *early == Early::Orphaned)),
             Self::AbortedWithInstanceUp => {
                 // The branch's instance still runs; only its stream was lost.
                 let alive = world
@@ -165,6 +186,9 @@ impl Sight {
             RefusedUndone: "a branch that voted no and stayed prepared is rolled back",
             LastBranchCommitted: "a last branch commits with the record",
             LastBranchLost: "an abort overtakes the commit of a last branch",
+            OpenYetPrepared: "a branch is open in the core, and prepared in its database",
+            EndedByAnotherGateway: "another gateway rolls a branch back before its vote",
+            PreparedAfterItsGateway: "a PREPARE is still under way when its gateway has restarted",
         }
     }
 }

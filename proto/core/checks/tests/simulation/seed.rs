@@ -62,6 +62,8 @@ impl Simulation {
             goes_back: trouble.goes_back > 0,
             log_home: random.chance(250).then_some(0),
             last_branch_mutant: faults.last_branch,
+            gateways: Vec::new(),
+            early_mutant: None,
             log_mutant: faults.log,
             database_mutant: faults.database,
             coordinator: coordinator::Config { mutant: faults.coordinator, ..Default::default() },

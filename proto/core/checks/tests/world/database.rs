@@ -6,6 +6,7 @@ use pactum_core_checked::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core_checked::participant::BranchKey;
 use pactum_core_checked::vote::Evidence;
 
+use super::early::Early;
 use super::last_branch::Last;
 
 /// The state of a branch in its database.
@@ -31,6 +32,7 @@ pub struct Database {
     pub reappeared: BTreeSet<BranchKey>,
     /// Executions that were prepared although their hook voted no (C11).
     pub refused: BTreeSet<Evidence>,
+    pub early: BTreeMap<BranchKey, Early>,
     pub(super) last: BTreeMap<BranchKey, Last>,
     pub(super) executions: u32,
     pub(super) mutant: Option<DatabaseMutant>,

@@ -17,6 +17,7 @@
 
 pub mod coordinators;
 pub mod database;
+pub mod early;
 pub mod encounters;
 pub mod invariants;
 pub mod last_branch;
@@ -41,6 +42,7 @@ use uuid::Uuid;
 
 pub use coordinators::CoordinatorNode;
 pub use database::{DatabaseMutant, Held};
+pub use early::{Early, EarlyMutant};
 pub use encounters::Encounters;
 pub use last_branch::LastBranchMutant;
 pub use log::{Log, LogMutant, Write};
@@ -151,7 +153,12 @@ impl World {
                 continue;
             }
             let home = self.scope.home(place);
-            self.participants[home].database.begin(BranchKey { id, branch: branch.id });
+            let (database, key) =
+                (&mut self.participants[home].database, BranchKey { id, branch: branch.id });
+            database.begin(key);
+            if self.scope.gateways.contains(&place) {
+                database.early.insert(key, Early::Working);
+            }
             let deadline = now + TIMEOUT;
             let enlisted = participant::Event::Enlisted { branch: branch.clone(), id, deadline };
             self.tell_participant(place, enlisted, now);

@@ -116,12 +116,16 @@ impl World {
         let node = &mut self.participants[place];
         let landing =
             |key: &BranchKey, hooks: &[Hook]| hooks.iter().any(|hook| prepares(&hook.command) == Some(*key));
+        // The hooks of a gateway prepare nothing.
+        let is_gateway = self.scope.gateways.contains(&place);
+        node.hooks.retain(|hook| !is_gateway && prepares(&hook.command).is_some());
         let hooks = node.hooks.clone();
-        node.hooks.retain(|hook| prepares(&hook.command).is_some());
         let database = &mut self.participants[home].database;
         database.withdraw(|key, _| super::place_of(key.branch) == place);
+        database.orphan_early(place);
         for (key, held) in &mut database.branches {
-            let goes_on = landing(key, &hooks) || database.last.contains_key(key);
+            let goes_on =
+                landing(key, &hooks) || database.last.contains_key(key) || database.early.contains_key(key);
             if *held == Held::Open && super::place_of(key.branch) == place && !goes_on {
                 *held = Held::Aborted;
             }
@@ -267,6 +271,7 @@ impl World {
     }
 
     /// A hook takes effect. Its process learns of it if it still runs.
+    #[allow(clippy::too_many_lines, reason = "one arm for each hook")]
     pub fn finish_hook(&mut self, place: usize, index: usize, end: HookEnd, now: Timestamp) {
         let hook = self.participants[place].hooks.remove(index);
         let heard = hook.life == self.participants[place].life;
@@ -287,6 +292,10 @@ impl World {
         let may_offer = prepares(&hook.command).is_some_and(|key| heard && self.may_offer(home, key.id));
         let database = &mut self.participants[home].database;
         let event = match hook.command {
+            Command::RunPrepare { id, branch, .. } if self.scope.gateways.contains(&place) => {
+                let key = BranchKey { id, branch: branch.id };
+                Event::PrepareFinished { key, vote: database.vote_early(key, self.scope.early_mutant) }
+            }
             Command::RunPrepare { id, branch, operation, deadline } => {
                 let key = BranchKey { id, branch: branch.id };
                 if operation.is_some() {
@@ -335,6 +344,9 @@ impl World {
                 match end {
                     HookEnd::Fails | HookEnd::RefusesPrepared => {
                         Event::HookFailed { key, error: "failed".into() }
+                    }
+                    HookEnd::Done | HookEnd::ReadOnly if !database.take_early(key, place) => {
+                        Event::BranchEnded { key, outcome: BranchOutcome::Aborted }
                     }
                     HookEnd::Done | HookEnd::ReadOnly => {
                         Event::BranchEnded { key, outcome: database.abort(key, prepared.as_ref()) }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pactum_core_checked::{coordinator, participant};
 
-use super::{DatabaseMutant, LastBranchMutant, LogMutant};
+use super::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
 
 /// The settings of a world.
 #[allow(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
@@ -31,6 +31,9 @@ pub struct Scope {
     /// The participant in whose database the log is. A branch there becomes the last one if it can.
     pub log_home: Option<usize>,
     pub last_branch_mutant: Option<LastBranchMutant>,
+    /// The participants whose branches are prepared at their client's COMMIT.
+    pub gateways: Vec<usize>,
+    pub early_mutant: Option<EarlyMutant>,
     /// A fault of the log's model.
     pub log_mutant: Option<LogMutant>,
     /// A fault of the databases' model.
@@ -53,6 +56,8 @@ impl Default for Scope {
             goes_back: false,
             log_home: None,
             last_branch_mutant: None,
+            gateways: Vec::new(),
+            early_mutant: None,
             log_mutant: None,
             database_mutant: None,
             coordinator: coordinator::Config::default(),

@@ -1,0 +1,117 @@
+//! Branches that are *open, yet prepared*: a gateway prepares them at their client's COMMIT, before any Prepare.
+//!
+//! The core still has such a branch as open, so its deadline may roll it back, and scans of its own process ignore it. Other
+//! processes find it prepared. Its prepare hook only returns what the client's COMMIT has left. One lock keeps the hooks
+//! waiting while that PREPARE is under way.
+
+use pactum_core_checked::participant::{BranchKey, Command};
+use pactum_core_checked::vote::{AbortKind, Evidence, Vote};
+
+use super::database::Database;
+use super::participants::HookEnd;
+use super::{Held, World, reason};
+
+/// How far the client is with a branch, until a hook takes it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Early {
+    Working,
+    /// The PREPARE is under way.
+    Sent,
+    /// The same, and its process has died.
+    Orphaned,
+    Prepared(Evidence),
+}
+
+/// Faults of a gateway, for the checkers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum EarlyMutant {
+    /// Votes yes although the client has not committed.
+    VotesForOpenWork,
+    /// Votes yes for whatever is prepared under the branch's name.
+    VotesForWhatItFinds,
+    /// The abort hook does not wait for the PREPARE.
+    AbortOvertakes,
+}
+
+impl Database {
+    /// The prepare hook.
+    pub(super) fn vote_early(&mut self, key: BranchKey, mutant: Option<EarlyMutant>) -> Vote {
+        match (self.early.remove(&key), self.branches.get(&key), mutant) {
+            (Some(Early::Prepared(evidence)), ..) => Vote::Commit(evidence),
+            (Some(Early::Working), _, Some(EarlyMutant::VotesForOpenWork)) => {
+                Vote::Commit(Evidence::new("x1", ""))
+            }
+            (_, Some(Held::Prepared(found)), Some(EarlyMutant::VotesForWhatItFinds)) => {
+                Vote::Commit(found.clone())
+            }
+            (early, ..) => {
+                if early.is_some() {
+                    self.abort(key, None);
+                }
+                Vote::Abort(reason(AbortKind::LocalFailure))
+            }
+        }
+    }
+
+    /// The process in this place has died, with all that it knew.
+    pub(super) fn orphan_early(&mut self, place: usize) {
+        self.early.retain(|key, early| {
+            if super::place_of(key.branch) != place {
+                return true;
+            }
+            let goes_on = matches!(early, Early::Sent | Early::Orphaned);
+            *early = Early::Orphaned;
+            goes_on
+        });
+    }
+
+    /// Takes the branch for its abort hook. Returns false if no order can end it yet, since its PREPARE is under way.
+    pub(super) fn take_early(&mut self, key: BranchKey, place: usize) -> bool {
+        match self.early.get(&key) {
+            Some(Early::Working | Early::Prepared(_)) if super::place_of(key.branch) == place => {
+                self.early.remove(&key).is_some()
+            }
+            // Another process cannot end the client's open transaction.
+            Some(Early::Working | Early::Sent | Early::Orphaned) => false,
+            Some(Early::Prepared(_)) | None => true,
+        }
+    }
+}
+
+impl World {
+    /// The client sends COMMIT.
+    pub fn commit_early(&mut self, home: usize, key: BranchKey) {
+        self.participants[home].database.early.insert(key, Early::Sent);
+    }
+
+    /// The server executes that PREPARE, or refuses it.
+    pub fn prepare_early(&mut self, home: usize, key: BranchKey, end: HookEnd) {
+        let database = &mut self.participants[home].database;
+        let is_heard = database.early.remove(&key) == Some(Early::Sent);
+        if end == HookEnd::Fails {
+            database.abort(key, None);
+            return;
+        }
+        let Some(evidence) = database.prepare(key) else { return };
+        if end == HookEnd::RefusesPrepared {
+            database.refused.insert(evidence);
+        } else if is_heard {
+            database.early.insert(key, Early::Prepared(evidence));
+        }
+        if is_heard && self.participants[super::place_of(key.branch)].aborted.contains(&key) {
+            self.break_promise("E3: a branch is prepared after its abort was acknowledged".into());
+        }
+    }
+
+    /// Whether a hook of this participant waits for the lock.
+    pub fn waits_for_early(&self, place: usize, command: &Command) -> bool {
+        let overtakes = self.scope.early_mutant == Some(EarlyMutant::AbortOvertakes);
+        let (Command::RunPrepare { id, branch, .. } | Command::RunAbort { id, branch, .. }) = command else {
+            return false;
+        };
+        let key = BranchKey { id: *id, branch: branch.id };
+        let early = self.participants[self.scope.home(place)].database.early.get(&key);
+        let is_locked = super::place_of(key.branch) == place && early == Some(&Early::Sent);
+        is_locked && !(overtakes && matches!(command, Command::RunAbort { .. }))
+    }
+}
