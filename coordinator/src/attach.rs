@@ -7,11 +7,13 @@
 
 mod rights;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join_all;
 use pactum_core::coordinator::{Answer as CoreAnswer, Event, InquiryAnswer};
 use pactum_core::deadlock::{Deadlock, LockWait};
 use pactum_core::id::{Gid, ResourceName};
@@ -158,6 +160,13 @@ impl SessionContext {
     /// Passes on the messages of one frame. Each can be refused without affecting the others.
     async fn hand_on(&self, session: &Arc<Session>, messages: Vec<wire::Read>) {
         let mut inputs = Vec::with_capacity(messages.len());
+        let owner = |message: &wire::Read| {
+            if let Ok(FromParticipant::Inquiry { id, .. }) = message { Some(id.incarnation) } else { None }
+        };
+        let owners: BTreeSet<_> = messages.iter().filter_map(owner).collect();
+        if !owners.is_empty() {
+            join_all(owners.into_iter().map(|owner| self.lifecycle.look_for(owner))).await;
+        }
         for message in messages {
             match message.and_then(|message| self.handed_on(session, message)) {
                 Ok(HandedOn::Input(gid, input)) => inputs.push((gid, input)),

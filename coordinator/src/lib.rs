@@ -40,6 +40,7 @@ mod journal;
 mod lifecycle;
 mod log_clock;
 mod metrics;
+mod newcomers;
 mod open;
 mod outbox;
 mod recovery;

@@ -14,6 +14,7 @@ use crate::decision_log::{LogView, Replication};
 use crate::error::ServiceError;
 use crate::log_clock::{LogClock, NewGids};
 use crate::metrics::Recovery;
+use crate::newcomers::Newcomers;
 
 /// The state that streams get at their start and after each change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +81,7 @@ pub(crate) struct Lifecycle {
     log_available: watch::Sender<bool>,
     recovery: watch::Sender<Recovery>,
     known: Mutex<Known>,
+    pub(crate) newcomers: Newcomers,
 }
 
 /// The state that is not sent to streams.
@@ -114,6 +116,7 @@ impl Lifecycle {
             log_available: watch::Sender::new(true),
             recovery: watch::Sender::new(Recovery::default()),
             known: Mutex::default(),
+            newcomers: Newcomers::default(),
         }
     }
 
@@ -168,6 +171,14 @@ impl Lifecycle {
     /// Our incarnation in the log, even while draining.
     pub(crate) fn own(&self) -> Option<Incarnation> {
         self.known().own
+    }
+
+    /// Returns when the shards know whether this owner of a transaction is alive.
+    pub(crate) async fn look_for(&self, owner: Incarnation) {
+        let is_member = self.known().members.iter().any(|member| member.incarnation == owner);
+        if !is_member {
+            self.newcomers.look_for(owner).await;
+        }
     }
 
     /// All live coordinators including us, even while draining.

@@ -130,6 +130,7 @@ impl Keeper {
         let (mut floor, mut problem) = (Gid::NIL, None);
         loop {
             self.next_beat(&mut beats, &mut writer, problem.as_deref()).await;
+            let _looking = self.lifecycle.newcomers.looking();
             let view = match self.beat(own).await {
                 Ok(view) => view,
                 Err(why) => {
@@ -168,6 +169,7 @@ impl Keeper {
         loop {
             tokio::select! {
                 _ = beats.tick() => return,
+                () = self.lifecycle.newcomers.asked() => return,
                 Ok(()) = writer.changed() => self.log_availability(problem),
             }
         }
@@ -192,7 +194,6 @@ impl Keeper {
         if self.serves {
             reachable.insert(own);
         }
-        self.lifecycle.log_read(members, view);
         let now = Some(Membership { own, live, reachable });
         self.membership.send_if_modified(|before| {
             if *before == now {
@@ -205,6 +206,8 @@ impl Keeper {
             *before = now;
             true
         });
+        // After the shards, since a question about a member does not wait for them.
+        self.lifecycle.log_read(members, view);
     }
 
     /// Ends incarnations whose heartbeat has stood still for a lease. Returns those that are live afterwards.

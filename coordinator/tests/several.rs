@@ -87,6 +87,27 @@ async fn a2_an_outcome_asked_elsewhere_becomes_definite_once_the_owner_has_lapse
     other.end().await;
 }
 
+/// The first coordinator has read the log before the owner started, and its next heartbeat is far away.
+#[tokio::test]
+async fn a_transaction_of_a_coordinator_that_has_just_started_is_not_closed() {
+    use v1::coordinator_message::Message as Down;
+    let (heartbeat, lease) = (std::time::Duration::from_secs(20), std::time::Duration::from_mins(1));
+    let log = MemoryLog::new();
+    let first = Node::with(Config { heartbeat, lease, ..config() }, log.clone()).await;
+    let mut scanning = first.participant("bank-a").await;
+    let owner = Node::with(Config { heartbeat, lease, ..config() }, log).await;
+    let (mut working, id) = (owner.participant("bank-a").await, owner.draw().await);
+    let branch = working.enlist(&id, 1).await;
+    let inquiry =
+        v1::Inquiry { id: Some(id), branch: Some(branch), evidence: Some(crate::common::evidence("1")) };
+    scanning.send(v1::participant_message::Message::Inquiry(inquiry)).await;
+    let answer = scanning.next().await;
+    let Down::InquiryAnswer(answer) = answer else { panic!("an answer was expected, not {answer:?}") };
+    assert!(matches!(answer.answer, Some(v1::inquiry_answer::Answer::Wait(_))), "{answer:?}");
+    first.coordinator.kill();
+    owner.coordinator.kill();
+}
+
 /// A9: an abort was not recorded before its coordinator died. An inquiry to another one closes it.
 #[tokio::test]
 async fn a9_a_branch_left_in_an_abort_is_let_go_by_another_coordinator() {

@@ -192,7 +192,8 @@ fn reported(report: &v1::BranchReport, votes: bool) -> Vec<String> {
         (v1::BranchPresence::Prepared, false) => "still prepared",
         (v1::BranchPresence::Committed, false) => "committed; waiting for the acknowledgement",
         (v1::BranchPresence::Aborted, false) => "rolled back; waiting for the acknowledgement",
-        (v1::BranchPresence::Unknown, _) => "its database cannot tell whether it was committed",
+        (v1::BranchPresence::Unknown, true) => "not prepared in its database yet",
+        (v1::BranchPresence::Unknown, false) => "its database cannot tell whether it was committed",
         (v1::BranchPresence::Committed | v1::BranchPresence::Unspecified, _) => "",
     };
     remarks.push(known.to_owned());
