@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::resource::SqlError;
 use pactum_core::id::{Branch, TransactionId};
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::error::ErrorCode;
 
 use crate::application::outcome::Outcome;
@@ -399,4 +399,10 @@ impl From<BeginError> for CommitError {
             BeginError::ShuttingDown => Self::ShuttingDown,
         }
     }
+}
+
+/// Whether a transaction that aborted for this reason may commit if its work is run again, in a new transaction.
+/// [`Pactum::transaction`](crate::Pactum::transaction) does that by itself.
+pub fn is_worth_repeating(reason: &AbortReason) -> bool {
+    matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded | AbortKind::LogRefused)
 }

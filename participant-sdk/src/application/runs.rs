@@ -20,14 +20,14 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::AbortReason;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::gates::{Place, Site, Ticket};
 use super::outcome::Outcome;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
-use crate::error::{BeginError, Refusal, TransactionError};
+use crate::error::{BeginError, Refusal, TransactionError, is_worth_repeating};
 use crate::participant::EnlistError;
 use crate::resource::is_conflict;
 
@@ -202,8 +202,7 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
 }
 
 fn again_after_abort(reason: &AbortReason) -> Option<Duration> {
-    matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded | AbortKind::LogRefused)
-        .then_some(Duration::ZERO)
+    is_worth_repeating(reason).then_some(Duration::ZERO)
 }
 
 impl Failure {

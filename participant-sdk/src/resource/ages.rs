@@ -67,6 +67,7 @@ pub(super) struct Look {
     /// Younger waits probably end soon.
     pub(super) wait_min: Duration,
     /// The branches that have a session, oldest first.
+    #[cfg_attr(not(feature = "mysql"), allow(dead_code, reason = "PostgreSQL names its sessions itself"))]
     pub(super) open: Vec<Named>,
     aborted: Vec<Named>,
     pub(super) pool: Option<FullPool>,

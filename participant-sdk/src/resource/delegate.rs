@@ -11,8 +11,8 @@ use pactum_core::vote::{AbortReason, Evidence};
 
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
 use super::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
-use super::postgres::PostgresResource;
 use super::postgres::driver::Driver;
+use super::postgres::{LentResource, PostgresResource};
 use crate::participant::Enlister;
 
 /// The body of `impl Resource` for a type with a method `hooks`.
@@ -49,6 +49,10 @@ macro_rules! delegate_hooks {
 }
 
 impl<D: Driver> Resource for PostgresResource<D> {
+    delegate_hooks!();
+}
+
+impl Resource for LentResource {
     delegate_hooks!();
 }
 

@@ -49,6 +49,7 @@ mod control;
 mod declared;
 mod demand;
 pub mod driver;
+mod early;
 #[doc(hidden)]
 pub mod evidence;
 mod examine;
@@ -62,6 +63,7 @@ mod inside;
 mod install;
 mod last;
 mod lease;
+mod lent;
 mod lock;
 mod lookup;
 mod marker;
@@ -98,8 +100,9 @@ pub use self::branch::PostgresBranch;
 pub use self::driver::SqlError;
 use self::driver::{Driver, Pooled, ServicePool};
 pub use self::lease::{Lease, LeaseError};
+pub use self::lent::{JoinError, LentBranch, LentResource, Returned};
 use self::sql::Identifier;
-use self::state::{Handler, Inner};
+use self::state::{Handler, Inner, own_pool};
 pub use self::statement::Statement;
 pub use self::value::Parameter;
 use super::erased::DynResource;
@@ -363,15 +366,6 @@ impl<D: Driver> PostgresResource<D> {
     pub async fn forget_markers_older_than(&self, retention: Duration) -> Result<u64, HookError> {
         self.forget_markers(register::oldest_kept(retention)).await
     }
-}
-
-/// The error does not quote the URL, which may contain a password.
-fn own_pool(url: &str) -> Result<PgPool, String> {
-    let url = url.trim();
-    if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
-        return Err(String::from("its address must be a URL such as postgres://user:password@host/database"));
-    }
-    PgPool::connect_lazy(url).map_err(|error| format!("its URL is invalid: {error}"))
 }
 
 impl<D> Clone for PostgresResource<D> {

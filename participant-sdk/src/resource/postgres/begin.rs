@@ -43,8 +43,19 @@ fn statement(options: BeginOptions, guard: Guard, name: &PreparedName, left: Dur
         None => sql,
         Some(isolation) => sql.text(" ISOLATION LEVEL ").text(isolation.sql()),
     };
-    let sql = guard
-        .set(sql.text(if options.read_only { " READ ONLY" } else { "" }))
+    let sql = guard.set(sql.text(if options.read_only { " READ ONLY" } else { "" }));
+    name_and_limit(sql, options, name, left, usual)
+}
+
+/// Gives the transaction the name and the time limits of its branch.
+pub(super) fn name_and_limit(
+    sql: Sql,
+    options: BeginOptions,
+    name: &PreparedName,
+    left: Duration,
+    usual: Limits,
+) -> Sql {
+    let sql = sql
         .text("; SET LOCAL pactum.branch = '")
         .splice(name)
         .text("'; SET LOCAL application_name = '")
@@ -77,7 +88,7 @@ pub(super) struct LocalTransaction {
     /// When the server ends it at the latest.
     pub(super) deadline: Instant,
     /// The session's settings before the transaction. See [`settings`].
-    settings: i64,
+    pub(super) settings: i64,
     /// Why the branch must vote no, although the database may not know of it. See `demand.rs`.
     pub(super) unmet: Option<AbortReason>,
     /// The session's time limits before the transaction.
@@ -138,11 +149,6 @@ impl LocalTransaction {
         sent.map(drop).map_err(|error| abort_reason(doing, &error))
     }
 
-    /// Whether the session's settings have changed since before the transaction.
-    pub(super) fn is_changed(&self, settings: i64) -> bool {
-        self.settings != settings
-    }
-
     /// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead
     /// connection.
     pub(super) fn statement_time_max(&self) -> Duration {
@@ -155,7 +161,7 @@ impl LocalTransaction {
     /// `settings`: the session's settings after the branch ended, if they may have changed. The session is
     /// closed if they have.
     pub(super) fn let_go(self, usual: &Usual, settings: Option<i64>) {
-        if settings.is_some_and(|settings| self.is_changed(settings)) {
+        if settings.is_some_and(|settings| settings != self.settings) {
             usual.doubt();
             return self.session.close();
         }

@@ -130,7 +130,8 @@ async fn ask(
     }
     let (system, database): (String, String) = (facts.try_get("system")?, facts.try_get("database")?);
     let settings = settings(session, &facts).await?;
-    let mut registration = Registration::new(identity(&system, &database)).with_marker(marker);
+    let is_lent = inner.settings().is_lent;
+    let mut registration = Registration::new(identity(&system, &database)).with_marker(marker && !is_lent);
     registration.settings = settings;
     registration.replaces = inner.settings().replaced.iter().map(|system| identity(system, "")).collect();
     registration.settings.insert("pool_connections".to_owned(), inner.pool.status().max.to_string());

@@ -1,5 +1,6 @@
 //! What PostgreSQL sessions are used for, and how they are set up.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub(super) struct Purpose {
     task: Task,
     /// The role of the connections, once one was made.
     role: OnceLock<Identifier>,
+    is_superuser: AtomicBool,
     /// Where the newest connection leads (`place.rs`).
     place: Mutex<String>,
 }
@@ -40,11 +42,16 @@ pub(super) enum Task {
 
 impl From<Task> for Purpose {
     fn from(task: Task) -> Self {
-        Self { task, role: OnceLock::new(), place: Mutex::default() }
+        Self { task, role: OnceLock::new(), is_superuser: AtomicBool::new(false), place: Mutex::default() }
     }
 }
 
 impl Purpose {
+    /// Whether the role may end the branches of all others.
+    pub(super) fn is_superuser(&self) -> bool {
+        self.is_superuser.load(Ordering::Relaxed)
+    }
+
     pub(super) fn place(&self) -> MutexGuard<'_, String> {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -84,8 +91,11 @@ const SET_UP_LOOKING: &str = "SELECT set_config('statement_timeout', '2000', fal
     set_config('default_transaction_read_only', 'on', false)";
 
 /// Asks which server process answers, after the setup and to test a connection.
-const WHO: &str =
-    concat!("SELECT pg_backend_pid()::text, pg_is_in_recovery()::text, current_user::text, ", place!(), ", ");
+const WHO: &str = concat!(
+    "SELECT pg_backend_pid()::text, pg_is_in_recovery()::text, current_user::text, ",
+    place!(),
+    ", current_setting('is_superuser'), "
+);
 
 impl connections::Purpose for Purpose {
     type Database = Postgres;
@@ -108,9 +118,10 @@ impl connections::Purpose for Purpose {
         if let Some(sql) = sql {
             simple(connection, sql).await?;
         }
-        let Who { pid, standby, role, place } = who(connection).await?;
+        let Who { pid, standby, role, place, is_superuser } = who(connection).await?;
         if !standby {
             self.role.get_or_init(|| Identifier::new(&role));
+            self.is_superuser.store(is_superuser, Ordering::Relaxed);
             *self.place() = place;
         }
         Ok(Known { pid, standby, statements })
@@ -191,16 +202,18 @@ struct Who {
     standby: bool,
     role: String,
     place: String,
+    is_superuser: bool,
 }
 
 async fn who(connection: &mut PgConnection) -> Result<Who, sqlx::Error> {
     let rows = simple(connection, Sql::default().text(WHO).text(notices::WAITS_FOR_STANDBY)).await?;
     let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
-    notices::saw(&column(row, 4)?);
+    notices::saw(&column(row, 5)?);
     Ok(Who {
         pid: column(row, 0)?,
         standby: row.try_get::<String, _>(1)? == "true",
         role: column(row, 2)?,
         place: column(row, 3)?,
+        is_superuser: column(row, 4)? == "on",
     })
 }

@@ -304,7 +304,7 @@ async fn gone(
     question: &BranchQuestion,
 ) -> Result<BranchFinding, sqlx::Error> {
     let found = |presence| BranchFinding::new(question.name.clone(), presence);
-    if inner.begun.contains(&question.name) {
+    if inner.begun.contains(&question.name) || inner.early.contains(&question.name) {
         return Ok(found(BranchPresence::Open));
     }
     if let Some(evidence) = &question.evidence {

@@ -23,6 +23,18 @@ macro_rules! writes_by_default {
 }
 pub(super) use writes_by_default;
 
+/// The statement after which a COMMIT fails, with this advice in its message.
+macro_rules! forbid_commit {
+    ($advice:literal) => {
+        concat!(
+            "DECLARE pactum_guard NO SCROLL CURSOR WITH HOLD FOR SELECT current_setting('pactum: ",
+            $advice,
+            "')"
+        )
+    };
+}
+pub(super) use forbid_commit;
+
 /// Asks after a rollback whether the server takes writes: it may be a standby after a failover, or read-only. Makes the
 /// session as it was if `$1`, which is [`Guard::after_rollback`].
 pub(super) const TAKES_WRITES: &str = "SELECT (NOT (CASE WHEN $1::text::bool \
@@ -56,10 +68,7 @@ impl Guard {
             );
         }
         if self.commit {
-            sql = sql.text(
-                "; DECLARE pactum_guard NO SCROLL CURSOR WITH HOLD FOR \
-                 SELECT current_setting('pactum: do not commit here')",
-            );
+            sql = sql.text("; ").text(forbid_commit!("do not commit here"));
         }
         sql
     }

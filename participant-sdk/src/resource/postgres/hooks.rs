@@ -13,7 +13,7 @@ use super::begin::LocalTransaction;
 use super::driver::Pooled;
 use super::probe::{self, Probe};
 use super::state::{Finished, Handler, Inner};
-use super::{checks, examine, execute, inside, last, marker, prepare, recover, waits};
+use super::{checks, early, examine, execute, inside, last, marker, prepare, recover, waits};
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
@@ -92,6 +92,9 @@ impl Resource for Inner {
         branch: &BranchContext,
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
+        if let Some(entry) = self.early.take(&branch.name) {
+            return entry.vote().await.unwrap_or_else(|| Err(early::not_committed(&self.name)));
+        }
         // A last branch keeps its connection, which another operation of its transaction might need.
         let may_be_last = operation.is_none();
         if let Some(statements) = self.statements_of(&branch.name, operation) {
@@ -128,6 +131,18 @@ impl Resource for Inner {
             last::withdraw(self, branch).await;
             return Ok(BranchOutcome::Aborted);
         }
+        if let Some(entry) = self.early.take(&branch.name) {
+            if entry.is_busy() {
+                // A deferred constraint may wait for a lock.
+                waits::stop_waiting(self, &branch.name).await;
+            }
+            return match entry.vote().await {
+                Some(Ok(Prepared::Yes(evidence))) => ending::abort(self, branch, Some(&evidence)).await,
+                Some(Err(_)) => ending::abort(self, branch, None).await,
+                // The session's program rolls it back.
+                Some(Ok(Prepared::ReadOnly)) | None => Ok(BranchOutcome::Aborted),
+            };
+        }
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
             return Ok(BranchOutcome::Aborted);
@@ -161,7 +176,7 @@ impl Resource for Inner {
         prepared: &Evidence,
         commit: bool,
     ) -> Result<BranchPresence, HookError> {
-        if self.begun.contains(&branch.name) {
+        if self.begun.contains(&branch.name) || self.early.contains(&branch.name) {
             return Ok(BranchPresence::Open);
         }
         ending::overrule(self, &branch.name, prepared, commit).await

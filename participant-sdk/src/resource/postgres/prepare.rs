@@ -14,11 +14,11 @@
 //! server parses and plans this text for every branch, and `SAVEPOINT` needs no plan.
 
 use pactum_core::id::PreparedName;
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortReason, Evidence};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::begin::LocalTransaction;
-use super::driver::Answer;
+use super::driver::{Answer, Session};
 use super::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
 use super::probe::{Probe, as_owner, ask_settings_left, read_settings, settings_left};
 use super::sql::{self, Refused, Sql, abort_reason, guard, guarded_reason, is_lost, run, simple};
@@ -29,6 +29,12 @@ use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
+use crate::resource::waits::SessionName;
+
+/// Ends a server process, if it has the name `$2` or that is NULL. The program of a lent session could have told the number
+/// of any other.
+const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
+      WHERE pid = $1 AND ($2::text IS NULL OR application_name = $2)";
 
 /// The vote of a branch whose work is finished. `last`: its connection may wait for the decision (`last.rs`).
 pub(super) async fn prepare(
@@ -48,25 +54,54 @@ pub(super) async fn prepare(
     }
 }
 
-/// Ends a branch that changed nothing. By COMMIT, so that its NOTIFYs are sent.
+/// The state in which the end of a branch leaves its session.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Then {
+    /// In an empty transaction, so that a driver's ordinary rollback follows.
+    Open,
+    Idle,
+}
+
+impl Then {
+    fn sql(self) -> &'static str {
+        match self {
+            Self::Open => "; BEGIN",
+            Self::Idle => "",
+        }
+    }
+}
+
 async fn end_read_only(
     inner: &Inner,
     mut local: LocalTransaction,
     probe: &Probe,
 ) -> Result<Prepared, AbortReason> {
-    let sql = guard(local.unguarded().text("SELECT 1/"), &local.name).text("::int; COMMIT; BEGIN");
-    let ending = run(local.session(), ask_settings_left(sql, probe));
-    let ended = inner.ending().hear_out(probe.pid, ending).await;
-    match ended.and_then(|answer| read_settings(probe, &answer)) {
+    let (around, name) = ((local.unguarded(), Then::Open), local.name.clone());
+    match commit_read_only(inner, local.session(), &name, around, probe).await {
         Ok(settings) => {
             local.let_go(&inner.usual, settings);
             Ok(Prepared::ReadOnly)
         }
-        Err(error) => {
+        Err(reason) => {
             local.roll_back().await;
-            Err(guarded_reason("the read-only branch did not end", &error))
+            Err(reason)
         }
     }
+}
+
+/// Ends a branch that changed nothing. By COMMIT, so that its NOTIFYs are sent. The message begins with `start`. Returns the
+/// session's settings if they may have changed.
+pub(super) async fn commit_read_only(
+    inner: &Inner,
+    session: &mut dyn Session,
+    name: &PreparedName,
+    (start, then): (Sql, Then),
+    probe: &Probe,
+) -> Result<Option<i64>, AbortReason> {
+    let sql = guard(start.text("SELECT 1/"), name).text("::int; COMMIT").text(then.sql());
+    let ended = inner.ending().hear_out(probe.pid, run(session, ask_settings_left(sql, probe))).await;
+    let settings = ended.and_then(|answer| read_settings(probe, &answer));
+    settings.map_err(|error| guarded_reason("the read-only branch did not end", &error))
 }
 
 async fn prepare_open(
@@ -76,34 +111,58 @@ async fn prepare_open(
     xid: u64,
     probe: Probe,
 ) -> Result<Prepared, AbortReason> {
-    let message = prepare_message(local.unguarded(), inner, &branch.name, &probe);
-    let answer = match inner.ending().hear_out(probe.pid, listen(local.session(), message)).await {
-        Ok(Answer { warning: Some(warning), .. }) if !Box::pin(confirmed(inner, branch, &warning)).await => {
-            Err(sqlx::Error::Protocol(format!("it may not have reached the synchronous standby: {warning}")))
-        }
-        Ok(answer) => read_prepared(&probe, &answer),
-        Err(error) => Err(error),
-    };
-    match answer {
-        Ok((anchor, settings)) => {
+    let around = (local.unguarded(), Then::Open);
+    match send(inner, local.session(), branch, around, xid, &probe).await {
+        Ok((evidence, settings)) => {
             // The session holds nothing of the branch any more, so there is no need to wait for its rollback.
             local.let_go(&inner.usual, settings);
-            Ok(Prepared::Yes(evidence::evidence(xid, &anchor)))
+            Ok(Prepared::Yes(evidence))
         }
         Err(error) => {
-            let reason = abort_reason("PREPARE TRANSACTION failed", &error);
-            let lingering = is_lost(&error).then_some(probe.pid);
-            if lingering.is_some() {
+            if is_lost(&error) {
                 local.close();
             } else {
                 local.roll_back().await;
             }
-            // Even a plain refusal may come from a statement after the PREPARE.
-            let undo = || undo_once(inner, &branch.name, xid, lingering);
-            Box::pin(undo_lost_prepare(branch, undo)).await;
-            Err(reason)
+            Err(undo(inner, branch, xid, &probe, &error).await)
         }
     }
+}
+
+/// Sends the PREPARE, in a message that begins with `start`. Returns the evidence, and the session's settings if they may
+/// have changed. After an error, call [`undo`].
+pub(super) async fn send(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    (start, then): (Sql, Then),
+    xid: u64,
+    probe: &Probe,
+) -> Result<(Evidence, Option<i64>), sqlx::Error> {
+    let message = prepare_message(start, then, inner, &branch.name, probe);
+    let answer = inner.ending().hear_out(probe.pid, listen(session, message)).await?;
+    if let Some(warning) = &answer.warning
+        && !Box::pin(confirmed(inner, branch, warning)).await
+    {
+        return Err(sqlx::Error::Protocol(format!(
+            "it may not have reached the synchronous standby: {warning}"
+        )));
+    }
+    read_prepared(probe, &answer).map(|(anchor, settings)| (evidence::evidence(xid, &anchor), settings))
+}
+
+/// Makes sure that a failed PREPARE left nothing prepared, and returns the reason of the no vote. Even a plain refusal may
+/// come from a statement after the PREPARE.
+pub(super) async fn undo(
+    inner: &Inner,
+    branch: &BranchContext,
+    xid: u64,
+    probe: &Probe,
+    error: &sqlx::Error,
+) -> AbortReason {
+    let lingering = is_lost(error).then_some(probe.pid);
+    Box::pin(undo_lost_prepare(branch, || undo_once(inner, &branch.name, xid, lingering))).await;
+    abort_reason("PREPARE TRANSACTION failed", error)
 }
 
 /// Reads the WAL position after the PREPARE, and the session's settings if they may have changed.
@@ -128,12 +187,12 @@ pub(super) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &s
     matches!(tokio::time::timeout_at(branch.deadline.into(), writing).await, Ok(Ok(())))
 }
 
-fn prepare_message(sql: Sql, inner: &Inner, name: &PreparedName, probe: &Probe) -> Sql {
+fn prepare_message(sql: Sql, then: Then, inner: &Inner, name: &PreparedName, probe: &Probe) -> Sql {
     let sql = as_owner(sql, inner, probe.other_role);
     let sql = if inner.keeps_witness() { marker::insert(sql, name, "true").text("; ") } else { sql };
     // The savepoint comes after the marker, which would otherwise belong to a subtransaction.
     let sql = sql.text("SAVEPOINT pactum; PREPARE TRANSACTION '").splice(name);
-    settings_left(sql.text("'; BEGIN; ").ask("SELECT "), probe)
+    settings_left(sql.text("'").text(then.sql()).text("; ").ask("SELECT "), probe)
         .text(", ")
         .text(ANCHOR_POSITION)
         .text("::text")
@@ -184,7 +243,8 @@ async fn undo_once(
         match holder {
             Some(Some(holder)) if holder == pid => {
                 // The next check shows the result. Without the right to terminate it, we wait.
-                sqlx::query("SELECT pg_terminate_backend($1)").bind(pid).execute(control.session()).await?;
+                let name = inner.settings().is_lent.then(|| SessionName::new(name).to_string());
+                sqlx::query(TERMINATE).bind(pid).bind(name).execute(control.session()).await?;
                 Ok(false)
             }
             // Another transaction's: the server crashed and assigned our xid again.

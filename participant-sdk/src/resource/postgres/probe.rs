@@ -3,11 +3,14 @@
 //! One statement, planned once for each session, reads all that is needed. Rare cases, such as a changed role
 //! or setting, cost extra only when they occur.
 
+use std::time::Duration;
+
+use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::{knows_insert, may_insert_record};
 
 use super::begin::LocalTransaction;
-use super::driver::Answer;
+use super::driver::{Answer, Session};
 use super::notices::{saw, waits_for_standby};
 use super::place;
 use super::settings::{SESSION_SETTINGS, session_settings};
@@ -34,6 +37,27 @@ pub(super) struct Probe {
     pub(super) may_be_last_in: Option<String>,
     /// See [`pactum_guards::knows_insert`].
     pub(super) knows_insert: bool,
+}
+
+/// What is known of a local transaction from its begin.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Work<'a> {
+    pub(super) name: &'a PreparedName,
+    pub(super) is_read_only: bool,
+    /// The hash of the session's settings.
+    pub(super) settings: i64,
+    /// How long a statement can take.
+    pub(super) time_max: Duration,
+    /// Whether its session could wait for the decision.
+    pub(super) may_be_last: bool,
+}
+
+/// Why a branch must vote no.
+#[derive(Debug)]
+pub(super) struct Unfit {
+    pub(super) reason: AbortReason,
+    /// Its session leads to another server than the connections that end branches.
+    is_elsewhere: bool,
 }
 
 /// Always the same text, so that the server plans it once for each session. The guard comes first, and the rest
@@ -93,22 +117,21 @@ SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_foreign_server) THEN pg_curre
 /// foreign servers. A write through `postgres_fdw` assigns no xid (`docs/failures.md`, C9, H7, seen). In all
 /// other cases an xid is assigned here, so that the result of a PREPARE can be looked up if its answer is
 /// lost.
-pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
-    local.end_part().await?;
+pub(super) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'_>) -> Result<Probe, Unfit> {
+    let unfit = |reason| Unfit { reason, is_elsewhere: false };
     let owner = inner.ending().connections.role().await.map_err(|error| {
         let message =
             format!("the branch cannot be prepared: as which role it could be ended is not known: {error}");
-        AbortReason::new(AbortKind::LocalFailure, &message)
+        unfit(AbortReason::new(AbortKind::LocalFailure, &message))
     })?;
-    let (name, begun_read_only) = (local.name.to_string(), local.is_read_only());
-    let time_max = local.statement_time_max();
-    let is_beside_log = inner.last_branches().is_some();
+    let name = work.name.to_string();
+    let is_beside_log = work.may_be_last && inner.last_branches().is_some();
     let looked = async {
         let query = if is_beside_log { PROBE_BESIDE_LOG } else { PROBE };
-        let row = one_row(local.session(), query, &[Some(&name), Some(owner.name())]).await?;
+        let row = one_row(session, query, &[Some(&name), Some(owner.name())]).await?;
         let (mut xid, still_read_only) = (row.optional(3)?, row.get::<bool>(4)?);
-        if xid.is_none() && !(begun_read_only && still_read_only) {
-            xid = one_row(local.session(), XID_IF_FOREIGN, &[]).await?.optional(0)?;
+        if xid.is_none() && !(work.is_read_only && still_read_only) {
+            xid = one_row(session, XID_IF_FOREIGN, &[]).await?.optional(0)?;
         }
         let server: Option<String> = row.optional(6)?;
         let place: String = row.get(7)?;
@@ -125,22 +148,39 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
                 server.split_once(' ').map(|(system, timeline)| (system.to_owned(), timeline.to_owned()))
             }),
             other_role: row.get(1)?,
-            settings_changed: local.is_changed(row.get(2)?),
+            settings_changed: row.get::<i64>(2)? != work.settings,
         };
         Ok((probe, place))
     };
-    let looked = limited(time_max, looked).await;
-    let (probe, place) = looked.map_err(|error| guarded_reason("the branch cannot be prepared", &error))?;
+    let looked = limited(work.time_max, looked).await;
+    let (probe, place) =
+        looked.map_err(|error| unfit(guarded_reason("the branch cannot be prepared", &error)))?;
     if probe.xid.is_some()
         && let Err(error) = place::check(inner.ending(), &place).await
     {
-        local.spoil_session();
-        return Err(AbortReason::new(
-            AbortKind::LocalFailure,
-            &format!("the branch cannot be prepared: {error}"),
-        ));
+        let reason =
+            AbortReason::new(AbortKind::LocalFailure, &format!("the branch cannot be prepared: {error}"));
+        return Err(Unfit { reason, is_elsewhere: true });
     }
     Ok(probe)
+}
+
+/// The same for a connection of the service's pool.
+pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
+    local.end_part().await?;
+    let work = Work {
+        name: &local.name.clone(),
+        is_read_only: local.is_read_only(),
+        settings: local.settings,
+        time_max: local.statement_time_max(),
+        may_be_last: true,
+    };
+    check(inner, local.session(), work).await.map_err(|unfit| {
+        if unfit.is_elsewhere {
+            local.spoil_session();
+        }
+        unfit.reason
+    })
 }
 
 /// Runs the rest of the transaction as the role that ends branches. Only a superuser or the role that

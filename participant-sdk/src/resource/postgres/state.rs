@@ -12,6 +12,7 @@ use super::connections::{Connections, Control, Task};
 use super::control::Ending;
 use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
+use super::early::Early;
 use super::last::Room;
 use super::sql::Identifier;
 use super::{lookup, settings};
@@ -50,6 +51,8 @@ pub(super) struct Inner {
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
     /// connection.
     pub(super) begun: Arc<BegunBranches<Finished>>,
+    /// The same for branches on lent sessions.
+    pub(super) early: Early,
     /// The branches that have a session, or wait for one.
     pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
@@ -69,6 +72,8 @@ pub(super) struct Settings {
     pub(super) operations: BTreeMap<String, Handler>,
     pub(super) witness: bool,
     pub(super) guarded: bool,
+    /// Its branches are prepared early, so none can commit in one phase.
+    pub(super) is_lent: bool,
     pub(super) ending_connections_max: Option<u32>,
     pub(super) statement_connections_max: Option<u32>,
     pub(super) branch_owner: Option<Identifier>,
@@ -101,6 +106,7 @@ impl Inner {
             declared: Declared::default(),
             look_ups: lookup::LookUps::default(),
             begun: Arc::default(),
+            early: Early::default(),
             ages: Arc::default(),
             cancelling: Arc::default(),
             usual: Arc::default(),
@@ -187,4 +193,13 @@ impl Inner {
     pub(super) fn keeps_witness(&self) -> bool {
         self.settings().witness
     }
+}
+
+/// The error does not quote the URL, which may contain a password.
+pub(super) fn own_pool(url: &str) -> Result<PgPool, String> {
+    let url = url.trim();
+    if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
+        return Err(String::from("its address must be a URL such as postgres://user:password@host/database"));
+    }
+    PgPool::connect_lazy(url).map_err(|error| format!("its URL is invalid: {error}"))
 }

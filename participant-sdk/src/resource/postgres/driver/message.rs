@@ -26,6 +26,11 @@ impl<'a> Message<'a> {
         self.sql.as_str()
     }
 
+    /// The commands one by one, for the extended protocol. Send them together, with a single Sync at the end.
+    pub fn commands(self) -> impl Iterator<Item = &'a str> {
+        self.sql.commands().map(move |command| &self.text()[command])
+    }
+
     /// Whether [`Answer::set_warning`] would be of use.
     pub fn needs_warnings(self) -> bool {
         self.needs_warnings

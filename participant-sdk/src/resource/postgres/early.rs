@@ -1,0 +1,137 @@
+//! The votes of branches that are prepared before a coordinator asks for it (`lent.rs`).
+//!
+//! One lock for each branch orders its PREPARE and its hooks. A hook waits for a PREPARE that is under way, and no PREPARE
+//! begins after a hook. The first hook removes the branch.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pactum_core::id::{PreparedName, ResourceName};
+use pactum_core::vote::{AbortKind, AbortReason};
+use tokio_util::sync::CancellationToken;
+
+use crate::resource::hooks::Prepared;
+
+/// `None` until the branch's COMMIT.
+pub(super) type Vote = Option<Result<Prepared, AbortReason>>;
+
+/// The branches of one resource that no hook has taken.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Early(Arc<Mutex<BTreeMap<PreparedName, Arc<Entry>>>>);
+
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    vote: tokio::sync::Mutex<Vote>,
+    taken: CancellationToken,
+}
+
+/// One branch, for its session. Unless it is [kept](Self::keep), dropping this removes the branch.
+#[derive(Debug)]
+pub(super) struct Slot {
+    entry: Arc<Entry>,
+    unknown: Option<(Early, PreparedName)>,
+}
+
+impl Early {
+    /// Adds an open branch.
+    pub(super) fn open(&self, name: PreparedName) -> Slot {
+        let entry = Arc::<Entry>::default();
+        self.lock().insert(name.clone(), Arc::clone(&entry));
+        Slot { entry, unknown: Some((self.clone(), name)) }
+    }
+
+    /// Whether no hook has taken the branch.
+    pub(super) fn contains(&self, name: &PreparedName) -> bool {
+        self.lock().contains_key(name)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    /// Takes a branch for a hook. If it is still open, it can only abort.
+    pub(super) fn take(&self, name: &PreparedName) -> Option<Arc<Entry>> {
+        self.lock().remove(name).inspect(|entry| entry.taken.cancel())
+    }
+
+    /// No panic is possible while the lock is held.
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Arc<Entry>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entry {
+    /// Whether its PREPARE is under way.
+    pub(super) fn is_busy(&self) -> bool {
+        self.vote.try_lock().is_err()
+    }
+
+    /// Waits for a PREPARE that is under way, and returns its result.
+    pub(super) async fn vote(&self) -> Vote {
+        self.vote.lock().await.take()
+    }
+}
+
+impl Slot {
+    /// The coordinator knows the branch, so a hook will remove it.
+    pub(super) fn keep(&mut self) {
+        self.unknown = None;
+    }
+
+    /// Returns when a hook has taken the branch.
+    pub(super) fn taken(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.entry.taken.clone().cancelled_owned()
+    }
+
+    /// The right to prepare the branch. `None` if a hook has taken it.
+    pub(super) async fn lock(&self) -> Option<tokio::sync::MutexGuard<'_, Vote>> {
+        Some(self.entry.vote.lock().await).filter(|_| !self.entry.taken.is_cancelled())
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        if let Some((early, name)) = self.unknown.take() {
+            early.take(&name);
+        }
+    }
+}
+
+/// The vote of a branch without a COMMIT.
+pub(super) fn not_committed(resource: &ResourceName) -> AbortReason {
+    let message = format!(
+        "the local transaction in {resource} had not committed: it was rolled back, or was still open"
+    );
+    AbortReason::new(AbortKind::LocalFailure, &message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt as _;
+    use pactum_core::id::Cluster;
+
+    use super::*;
+    use crate::testing::branch_context;
+
+    #[tokio::test]
+    async fn a_hook_waits_for_a_prepare_and_no_prepare_follows_a_hook() {
+        let early = Early::default();
+        let [first, second] =
+            [(); 2].map(|()| branch_context(&Cluster::new("test").unwrap(), Duration::ZERO).name);
+        let slot = early.open(first.clone());
+        let mut preparing = slot.lock().await.unwrap();
+        let entry = early.take(&first).unwrap();
+        assert!(entry.is_busy() && entry.vote().now_or_never().is_none());
+        *preparing = Some(Ok(Prepared::ReadOnly));
+        drop(preparing);
+        assert_eq!(entry.vote().await, Some(Ok(Prepared::ReadOnly)));
+
+        let slot = early.open(second.clone());
+        assert!(slot.taken().now_or_never().is_none());
+        assert_eq!(early.take(&second).unwrap().vote().await, None);
+        assert!(slot.taken().now_or_never().is_some() && slot.lock().await.is_none());
+    }
+}
