@@ -55,6 +55,8 @@ use self::report::{Report, say, tell_evidence};
 use self::stage::{IN_BANK, ONE, Stage, THREE};
 use self::targets::Targets;
 
+/// The mode in which the banks in PostgreSQL are reached only through gateways.
+const WITH_GATEWAYS: &str = "gateway-gauntlet";
 /// How often the counters are compared with their targets.
 const LOOK: Duration = Duration::from_millis(250);
 /// Between two lines of progress.
@@ -78,6 +80,7 @@ pub fn main() -> ExitCode {
                 None => gauntlet("gauntlet", ONE, &run).await,
                 Some(Mode::Majority { run }) => gauntlet("majority-gauntlet", THREE, &run).await,
                 Some(Mode::LastBranch { run }) => gauntlet("last-branch-gauntlet", IN_BANK, &run).await,
+                Some(Mode::Gateway { run }) => gauntlet(WITH_GATEWAYS, ONE, &run).await,
                 Some(Mode::RollingKill { run }) => rolling::run(&run).await,
                 Some(Mode::RecoveryRate { transactions, output }) => rate::run(transactions, output).await,
                 Some(Mode::Role { .. }) => Ok(true),
@@ -162,7 +165,7 @@ impl Running {
             Some(seconds) => End::After(Duration::from_secs(seconds)),
             None => End::At(Targets::read(mode)?),
         };
-        let stage = Arc::new(Stage::start(logs, seed, run.keep.as_deref()).await?);
+        let stage = Arc::new(Stage::start(logs, mode == WITH_GATEWAYS, seed, run.keep.as_deref()).await?);
         let (stop, enough) = watch::channel(false);
         let (began, followed) = (Instant::now(), Arc::clone(&stage));
         let progress = tokio::spawn(async move {

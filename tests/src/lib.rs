@@ -15,6 +15,7 @@ pub mod bank;
 pub mod cluster;
 mod dice;
 pub mod faults;
+mod gateway;
 pub mod gauntlet;
 pub mod history;
 mod http_bank;

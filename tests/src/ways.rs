@@ -21,6 +21,7 @@ mod random;
 mod session;
 mod situations;
 mod tap;
+mod through_gateway;
 mod value;
 mod world;
 
@@ -61,10 +62,12 @@ pub enum Way {
     SeaOrm,
     /// diesel-async with deadpool.
     Diesel,
+    /// Ordinary transactions through `pactum gateway`, without an SDK.
+    Gateway,
 }
 
 impl Way {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Connection,
         Self::AtCommit,
         Self::Embedded,
@@ -77,6 +80,7 @@ impl Way {
         Self::TokioPostgres,
         Self::SeaOrm,
         Self::Diesel,
+        Self::Gateway,
     ];
 
     fn title(self) -> &'static str {
@@ -93,6 +97,7 @@ impl Way {
             Self::TokioPostgres => "tokio-postgres",
             Self::SeaOrm => "SeaORM",
             Self::Diesel => "Diesel",
+            Self::Gateway => "gateway",
         }
     }
 
@@ -130,6 +135,9 @@ impl Way {
             Self::Python if leaves() || parts().any(|part| part.declared || part.lost_lease) => {
                 Some("Python has no `leave`, `at_commit` or leases")
             }
+            Self::Gateway if parts().any(|part| part.declared || part.lost_lease) => {
+                Some("the gateway has no `at_commit` or leases")
+            }
             _ if program.needs_second_run() => self.lacks_repetition(),
             Self::Connection
             | Self::AtCommit
@@ -142,7 +150,8 @@ impl Way {
             | Self::Python
             | Self::TokioPostgres
             | Self::SeaOrm
-            | Self::Diesel => None,
+            | Self::Diesel
+            | Self::Gateway => None,
         }
     }
 }

@@ -12,6 +12,7 @@ mod embedded;
 mod first_hour;
 mod forced_writes;
 mod forgotten_work;
+mod gateway_gauntlet;
 mod gauntlet;
 mod heuristics;
 mod identities;

@@ -33,6 +33,8 @@ pub(crate) enum Command {
     Dev(command::dev::Dev),
     /// Run a coordinator
     Serve(command::serve::Serve),
+    /// Let any PostgreSQL client take part in transactions, without an SDK
+    Gateway(command::gateway::GatewayCommand),
     /// See Pactum at work: complete systems that start, run and stop by themselves
     #[command(subcommand)]
     Demo(pactum_demo::Demo),
@@ -108,6 +110,7 @@ impl Cli {
         match self.command {
             Command::Dev(dev) => dev.run(global, output).await,
             Command::Serve(serve) => serve.run(global, output).await,
+            Command::Gateway(gateway) => Box::pin(gateway.run(global, output)).await,
             Command::Demo(demo) => pactum_demo::run(demo, &command::demo::Host, output).await,
             Command::Bench(bench) => interruptible(output, pactum_bench::run(bench, output)).await,
             // Ends what it has started, also if it is interrupted.

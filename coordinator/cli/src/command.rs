@@ -11,6 +11,7 @@ pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod explain;
+pub(crate) mod gateway;
 pub(crate) mod heuristic;
 pub(crate) mod log;
 pub(crate) mod package_files;

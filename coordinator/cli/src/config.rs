@@ -7,6 +7,7 @@
 
 mod environment;
 mod file;
+pub(crate) mod gateway;
 #[cfg(test)]
 mod reference;
 mod value;
@@ -69,6 +70,11 @@ impl Sources {
     /// Reads all sources. The result also has the source of each value. Whether a coordinator can be started with these
     /// settings is checked by [`server::check`](crate::server::check).
     pub(crate) fn read(self) -> Result<Config, Failure> {
+        self.read_all().map(|(config, _)| config)
+    }
+
+    /// The same, with the table `gateway`. So one file serves both commands.
+    pub(crate) fn read_all(self) -> Result<(Config, gateway::Settings), Failure> {
         let mut given = match &self.file {
             Some(path) => file::read(path)?,
             None => Vec::new(),
@@ -89,6 +95,10 @@ impl Sources {
                 place: place.to_owned(),
                 origin: option.to_owned(),
             });
+        }
+        let mut of_gateway = gateway::Settings::default();
+        for given in given.extract_if(.., |given| given.key.starts_with(gateway::TABLE)) {
+            of_gateway.set(&given.key, &given.value, &given.place)?;
         }
         let mut settings = Map::new();
         let mut origins = BTreeMap::new();
@@ -121,7 +131,7 @@ impl Sources {
         let mut config: Config = serde_json::from_value(settings.into())
             .map_err(|_may_repeat_it| Failure::usage("the settings cannot be used together"))?;
         config.origins = origins;
-        Ok(config)
+        Ok((config, of_gateway))
     }
 }
 

@@ -3,8 +3,8 @@
 //!
 //! * [`args`]: the command line. [`global`]: options of every subcommand. [`order`]: a tip if the verb comes before the
 //!   noun. [`command`]: one file per subcommand.
-//! * [`server`]: runs a coordinator for `dev`, `serve` and the demo. [`systemd`]: reports its state to the service
-//!   manager. [`admin`]: calls to a running coordinator.
+//! * [`server`]: runs a coordinator for `dev`, `serve` and the demo. [`service`]: its signals and ready file, and
+//!   a gateway's. [`systemd`]: reports its state to the service manager. [`admin`]: calls to a running coordinator.
 //! * [`act`]: plans, confirms and performs an operator's act. [`ids`]: arguments that name several transactions.
 //! * [`identities`]: the file that says who may use a coordinator. [`authority`]: certificates for trying out TLS.
 //! * [`output`]: tables and JSON. [`pages`]: explanations of the error codes.
@@ -12,7 +12,7 @@
 //!   and `~/` in values. [`logging`]: the log on stderr. [`otlp`]: traces for OpenTelemetry.
 //!
 //! The crate `pactum-terminal` has the output formats, errors and exit codes. The subcommands `bench`,
-//! `conformance` and `demo` have crates of their own.
+//! `conformance`, `demo` and `gateway` have crates of their own.
 
 mod act;
 mod address;
@@ -30,6 +30,7 @@ mod otlp;
 mod output;
 mod pages;
 mod server;
+mod service;
 mod systemd;
 mod typed;
 
@@ -72,7 +73,7 @@ fn main() -> ExitCode {
     drop(rustls::crypto::ring::default_provider().install_default());
     let unasked = if matches!(cli.command, Command::Demo(_)) {
         logging::DEMO
-    } else if matches!(cli.command, Command::Serve(_) | Command::Dev(_)) {
+    } else if matches!(cli.command, Command::Serve(_) | Command::Dev(_) | Command::Gateway(_)) {
         logging::SERVING
     } else {
         logging::USUAL

@@ -16,13 +16,12 @@ use pactum_coordinator::{
 use pactum_proto::error::ErrorCode;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config;
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 use crate::output::Output;
-use crate::systemd;
+use crate::service::{self, Signals};
 
 /// A running coordinator.
 #[derive(Debug)]
@@ -93,46 +92,22 @@ impl Running {
 
     /// Writes the URLs for programs that wait for this coordinator. The file appears atomically.
     pub(crate) async fn write_ready_file(&self, path: Option<&Path>) -> Result<(), Failure> {
-        let Some(path) = path else { return Ok(()) };
-        let text = serde_json::to_string(&self.addresses()).expect("two strings always serialise");
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(".new");
-        let written = async {
-            tokio::fs::write(&beside, text + "\n").await?;
-            tokio::fs::rename(&beside, path).await
-        };
-        written.await.context(format!("the ready file {} cannot be written", path.display()))
+        service::write_ready_file(path, &self.addresses()).await
     }
 
     /// Serves until SIGINT or SIGTERM, then drains. A second signal stops it at once. This is safe, since every
     /// decision is in the log, but waiting callers get no answer.
     pub(crate) async fn until_stopped(self, output: &Output) -> Result<Exit, Failure> {
-        let signals =
-            signal(SignalKind::interrupt()).and_then(|int| Ok((int, signal(SignalKind::terminate())?)));
-        let (mut interrupt, mut terminate) = signals.context("cannot wait for signals")?;
-        systemd::ready();
+        let mut signals = Signals::listen()?;
         tokio::select! {
-            never = systemd::keep_reporting(async || self.status().await) => match never {},
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+            () = signals.serve(async || self.status().await) => {}
             error = self.coordinator.failed() => {
                 return Err(Failure::new(Exit::Failed, "the coordinator failed").because(&error));
             }
         }
-        output.hint("stopping; interrupt again to stop at once");
-        systemd::stopping();
-        let stopping = async || {
-            // A task of its own shows that the runtime still works.
-            drop(tokio::spawn(async {}).await);
-            "stopping: finishing open transactions".to_owned()
-        };
-        tokio::select! {
-            never = systemd::keep_reporting(stopping) => match never {},
-            stopped = self.coordinator.stop() => stopped
-                .map(|()| Exit::Ok).context("the coordinator did not stop cleanly"),
-            _ = interrupt.recv() => Ok(Exit::Interrupted),
-            _ = terminate.recv() => Ok(Exit::Interrupted),
-        }
+        let stopping =
+            async { self.coordinator.stop().await.context("the coordinator did not stop cleanly") };
+        signals.stop(output, stopping).await
     }
 
     /// One line for the service manager. Does not return if the coordinator hangs.
@@ -251,7 +226,7 @@ pub(crate) fn log_failure(url: &LogUrl, error: &DecisionLogError) -> Failure {
     failure
 }
 
-async fn bind(key: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
+pub(crate) async fn bind(key: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
     TcpListener::bind(address).await.map_err(|error| {
         let failure =
             Failure::new(Exit::Failed, format!("{key}: cannot listen on {address}")).because(&error);

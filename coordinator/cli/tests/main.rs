@@ -16,6 +16,7 @@ mod demo;
 mod deployment;
 mod doctor;
 mod exit_codes;
+mod gateway;
 mod identities;
 mod log;
 mod log_servers;

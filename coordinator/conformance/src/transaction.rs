@@ -87,6 +87,18 @@ impl<'a> Transaction<'a> {
         self.work_for(TIME).await
     }
 
+    /// The same for a rule about the open local transaction. A gateway has prepared it at its client's COMMIT.
+    pub(crate) async fn open_work(&self) -> Checked<v1::Branch> {
+        let branch = self.work().await?;
+        let name = self.name(&branch)?.to_string();
+        if self.stage.database()?.prepared().await?.iter().any(|prepared| prepared.name == name) {
+            return Err(Problem::NotChecked(
+                "the branch is prepared when its work has ended, and has no session".into(),
+            ));
+        }
+        Ok(branch)
+    }
+
     pub(crate) async fn work_for(&self, left: Duration) -> Checked<v1::Branch> {
         let done = self.run(&self.stage.work, left).await?;
         let branch = self.must_enlist().await?;

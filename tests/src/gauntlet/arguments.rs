@@ -58,6 +58,12 @@ pub(crate) enum Mode {
         #[command(flatten)]
         run: Run,
     },
+    /// The same faults with a gateway in each process that reaches a bank in PostgreSQL. The services' transactions begin and
+    /// commit there.
+    Gateway {
+        #[command(flatten)]
+        run: Run,
+    },
     /// Measures how fast a new coordinator finishes the commits of one that is gone, beside a bare loop of COMMIT
     /// PREPARED on the same databases.
     RecoveryRate {
@@ -108,6 +114,9 @@ pub(crate) struct RoleArguments {
     /// The seed of an application's transfers.
     #[arg(long, default_value_t = 0)]
     pub(crate) seed: u64,
+    /// The banks in PostgreSQL are reached through gateways.
+    #[arg(long)]
+    pub(crate) gateways: bool,
     /// The step of its start at which the process kills itself.
     #[arg(long)]
     pub(crate) trap: Option<String>,

@@ -147,8 +147,11 @@ fn errors(transfers: &[Transfer]) -> Vec<String> {
 
 async fn read_decisions(stage: &Stage, history: &mut History) -> anyhow::Result<()> {
     let lost = std::mem::take(&mut *stage.lost_rows());
+    let with_gid = |transfer: &Transfer| Some((transfer.id?.gid, transfer.key.clone()));
+    let asked: HashMap<_, _> = history.transfers.iter().filter_map(with_gid).collect();
     for (key, decision) in register::read(&stage.servers.log_urls, lost).await? {
-        let Some(key) = key else {
+        // A transaction that begins at a gateway has no label.
+        let Some(key) = key.or_else(|| asked.get(&decision.gid).filter(|_| decision.commit).cloned()) else {
             history.unexpected.push(decision);
             continue;
         };

@@ -300,7 +300,12 @@ pub(crate) struct Stage {
 
 impl Stage {
     /// Starts everything. The applications start when all others serve.
-    pub(crate) async fn start(logs: &[&'static str], seed: u64, keep: Option<&Path>) -> anyhow::Result<Self> {
+    pub(crate) async fn start(
+        logs: &[&'static str],
+        has_gateways: bool,
+        seed: u64,
+        keep: Option<&Path>,
+    ) -> anyhow::Result<Self> {
         let (directory, temporary) = directory(keep)?;
         let tally = Arc::new(Tally::listing(&directory.join("faults"))?);
         let servers = Servers::start_mixed(logs, SETTINGS).await?;
@@ -334,7 +339,8 @@ impl Stage {
         }
 
         let start = |plans: Vec<Plan>| -> anyhow::Result<Vec<Arc<Child>>> {
-            plans.into_iter().map(|plan| Ok(Arc::new(Child::start(plan, Arc::clone(&tally))?))).collect()
+            let plans = plans.into_iter().map(|plan| if has_gateways { with_gateways(plan) } else { plan });
+            plans.map(|plan| Ok(Arc::new(Child::start(plan, Arc::clone(&tally))?))).collect()
         };
         let (coordinators, banks) = (start(coordinator_plans)?, start(bank_plans)?);
         let ready = futures::future::join_all(coordinators.iter().chain(&banks).map(|child| child.up()));
@@ -483,6 +489,14 @@ fn transferring(
     };
     let (directory, arguments) = (directory.join(&name), Box::new(as_role(arguments)));
     Plan { kind, directory, name, arguments, front: None }
+}
+
+fn with_gateways(plan: Plan) -> Plan {
+    let arguments = plan.arguments;
+    Plan {
+        arguments: Box::new(move |life| [arguments(life), vec![String::from("--gateways")]].concat()),
+        ..plan
+    }
 }
 
 /// The arguments with which this program runs a role.

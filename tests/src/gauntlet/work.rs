@@ -11,16 +11,19 @@ pub(crate) enum Way {
     AtCommit,
     /// On a connection to MariaDB.
     Mariadb,
+    /// In an ordinary transaction through a gateway.
+    Gateway,
 }
 
 impl Way {
-    const ALL: [Self; 3] = [Self::Connection, Self::AtCommit, Self::Mariadb];
+    const ALL: [Self; 4] = [Self::Connection, Self::AtCommit, Self::Mariadb, Self::Gateway];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Connection => "connection",
             Self::AtCommit => "at-commit",
             Self::Mariadb => "mariadb",
+            Self::Gateway => "gateway",
         }
     }
 
@@ -61,6 +64,15 @@ impl Flaw {
         (Way::AtCommit, Self::LostLease),
     ];
 
+    /// The same in a run with gateways.
+    pub(crate) const WITH_GATEWAYS: [(Way, Self); 5] = [
+        (Way::Gateway, Self::Frozen),
+        (Way::Mariadb, Self::Frozen),
+        (Way::Gateway, Self::Error),
+        (Way::Gateway, Self::Deferred),
+        (Way::Mariadb, Self::Error),
+    ];
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Frozen => "frozen",
@@ -79,7 +91,7 @@ impl Flaw {
     pub(crate) fn is_named_in(self, reason: &str) -> bool {
         let words: &[&str] = match self {
             Self::Frozen => &["frozen"],
-            Self::Error => &["missing", "had failed before"],
+            Self::Error => &["missing", "had failed"],
             Self::WrongCount => &["0 rows"],
             Self::Deferred => &["once_id_key"],
             Self::LostLease => &["lease is lost"],

@@ -21,6 +21,7 @@ use super::Way;
 use super::pools::Database;
 use super::program::{Answer, End, Part, Program};
 use super::session::Session;
+use super::through_gateway;
 use super::value::Value;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,6 +41,11 @@ pub(super) enum Order {
     Drop,
     /// Gives the pools the URLs for their next connections.
     Connect([String; 2]),
+}
+
+enum Driven {
+    Sdk(Box<Service>),
+    Gateway(Box<through_gateway::Service>),
 }
 
 struct Service {
@@ -68,7 +74,7 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
         std::process::exit(0);
     });
     tokio::runtime::Runtime::new()?.block_on(async {
-        let service = Box::pin(Service::start(serde_json::from_str(setup)?)).await?;
+        let service = Box::pin(Driven::start(serde_json::from_str(setup)?)).await?;
         println!("ready");
         while let Some(order) = orders.recv().await {
             let program = match order {
@@ -81,11 +87,7 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
                 }
                 Order::Drop => continue,
                 Order::Connect(urls) => {
-                    service
-                        .databases
-                        .iter()
-                        .zip(urls)
-                        .try_for_each(|(database, url)| database.connect_to(&url))?;
+                    service.connect_to(&urls)?;
                     continue;
                 }
             };
@@ -99,7 +101,7 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
     })
 }
 
-impl Service {
+impl Driven {
     async fn start(setup: Setup) -> anyhow::Result<Self> {
         let pactum = if setup.way.is_embedded() {
             Pactum::embedded(&setup.coordinator).await?
@@ -107,13 +109,38 @@ impl Service {
             // It would find a way around the relay.
             Pactum::builder([&setup.coordinator]).discovery(false).connect().await?
         };
+        if setup.way == Way::Gateway {
+            return Ok(Self::Gateway(Box::new(
+                through_gateway::Service::start(&pactum, &setup.databases).await?,
+            )));
+        }
         let [first, second] = &setup.databases;
         let add = |name, url| Database::add(&pactum, setup.way, name, url);
         let databases = [add("first", first).await?, add("second", second).await?];
         let lost_lease = lost_lease(databases[0].own_pool().context("the first must be PostgreSQL")?).await?;
-        Ok(Self { setup, pactum, databases, lost_lease })
+        Ok(Self::Sdk(Box::new(Service { setup, pactum, databases, lost_lease })))
     }
 
+    fn connect_to(&self, urls: &[String; 2]) -> anyhow::Result<()> {
+        match self {
+            Self::Sdk(service) => Ok(service
+                .databases
+                .iter()
+                .zip(urls)
+                .try_for_each(|(database, url)| database.connect_to(url))?),
+            Self::Gateway(service) => service.connect_to(urls),
+        }
+    }
+
+    async fn run(&self, program: &Program) -> Answer {
+        match self {
+            Self::Sdk(service) => service.run(program).await,
+            Self::Gateway(service) => service.run(program).await,
+        }
+    }
+}
+
+impl Service {
     async fn run(&self, program: &Program) -> Answer {
         if self.setup.way == Way::Http {
             return self.run_over_http(program).await;

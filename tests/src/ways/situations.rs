@@ -122,7 +122,8 @@ fn of_crowds() -> Vec<Situation> {
     let inserts = |id| Program::new([0, 1].map(|database| Part::new(database, [Sql::insert(id)])));
     vec![
         opposed("transfers in opposite order need the same rows", 4, Program::transfer),
-        opposed("transfers in opposite order use up both pools", 22, inserts),
+        opposed("transfers in opposite order use up both pools", 22, inserts)
+            .not_on(Way::Gateway, "the gateway does not see the pools of its clients"),
     ]
 }
 

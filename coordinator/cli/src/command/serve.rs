@@ -144,7 +144,7 @@ pub(crate) fn option_of(key: &str) -> (String, Option<&'static str>) {
     }
 }
 
-fn key_value(text: &str) -> Result<(String, String), String> {
+pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     text.split_once('=')
         .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
         .ok_or_else(|| "write it like retry_cap=3s".to_owned())

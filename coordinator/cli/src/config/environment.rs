@@ -56,7 +56,7 @@ pub(super) fn read(environment: &HashMap<String, String>) -> Result<Vec<Given>, 
         if OTHERS.contains(&name.as_str()) || name.starts_with(TEST_PREFIX) {
             continue;
         }
-        if !is_setting(&key) {
+        if !is_setting(&key) && !key.starts_with(super::gateway::TABLE) {
             if is_service_link(name, value) {
                 continue;
             }

@@ -124,11 +124,7 @@ pub(super) fn read(key: &str, given: &Value) -> Result<Value, Problem> {
 
 fn of_text(kind: Kind, text: &str) -> Result<Option<Value>, Problem> {
     Ok(match kind {
-        Kind::Flag => match text.to_lowercase().as_str() {
-            "1" | "true" | "on" | "yes" => Some(true.into()),
-            "0" | "false" | "off" | "no" => Some(false.into()),
-            _ => None,
-        },
+        Kind::Flag => flag(text).map(Value::from),
         Kind::Count => text.parse::<u64>().ok().map(Value::from),
         Kind::Time if text.parse::<f64>().is_ok_and(|number| number != 0.0) => {
             return Err(problem(
@@ -147,12 +143,20 @@ fn of_text(kind: Kind, text: &str) -> Result<Option<Value>, Problem> {
     })
 }
 
+pub(super) fn flag(text: &str) -> Option<bool> {
+    match text.to_lowercase().as_str() {
+        "1" | "true" | "on" | "yes" => Some(true),
+        "0" | "false" | "off" | "no" => Some(false),
+        _ => None,
+    }
+}
+
 fn problem(found: impl Into<String>, form: impl Into<String>) -> Problem {
     Problem { found: found.into(), form: form.into() }
 }
 
 /// An address to listen on: an IP address, or `localhost`, with a port.
-fn listen(text: &str) -> Result<SocketAddr, Problem> {
+pub(super) fn listen(text: &str) -> Result<SocketAddr, Problem> {
     const USUAL_PORT: u16 = 7600;
     if let Ok(address) = text.parse() {
         return Ok(address);

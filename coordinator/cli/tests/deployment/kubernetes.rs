@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Probe, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -158,4 +158,13 @@ fn a_coordinator_with_the_settings_of_the_manifest_answers_the_probes() {
 
     coordinator.signal(rustix::process::Signal::TERM);
     assert!(coordinator.ended().success());
+}
+
+#[test]
+fn the_sidecar_is_valid_and_the_gateway_accepts_its_arguments() {
+    let manifest = serde_saphyr::from_str(&read(&format!("{FOLDER}/gateway/sidecar.yaml"))).unwrap();
+    let pod = typed::<Deployment>(&manifest).spec.unwrap().template.spec.unwrap();
+    let arguments = pod.init_containers.unwrap().remove(0).args.unwrap();
+    let told = crate::support::stderr(&run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()));
+    assert!(told.contains("/etc/pactum/gateway/databases with the databases cannot be read"), "{told}");
 }

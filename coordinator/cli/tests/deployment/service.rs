@@ -87,15 +87,19 @@ fn the_unit_is_valid() {
     let root = Root::installed();
     // The check also looks for the program.
     let program = root.path("/usr/bin/pactum");
-    let unit = root.read(UNIT).replace("=/usr/bin/pactum", &format!("={}", program.display()));
-    let file = root.path("pactum.service");
-    std::fs::write(&file, unit).unwrap();
-    let mut verify = Command::new("systemd-analyze");
-    verify.args(["verify", "--man=no"]).arg(&file);
-    // Unknown keys are only warnings.
-    let output = verify.output().unwrap();
-    let told = crate::support::stderr(&output);
-    assert!(output.status.success() && !told.contains("pactum.service"), "{told}");
+    for name in ["pactum.service", "pactum-gateway.service"] {
+        let unit = root
+            .read(&UNIT.replace("pactum.service", name))
+            .replace("=/usr/bin/pactum", &format!("={}", program.display()));
+        let file = root.path(name);
+        std::fs::write(&file, unit).unwrap();
+        let mut verify = Command::new("systemd-analyze");
+        verify.args(["verify", "--man=no"]).arg(&file);
+        // Unknown keys are only warnings.
+        let output = verify.output().unwrap();
+        let told = crate::support::stderr(&output);
+        assert!(output.status.success() && !told.contains(name), "{told}");
+    }
 }
 
 #[test]

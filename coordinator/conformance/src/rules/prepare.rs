@@ -117,14 +117,14 @@ async fn failed_prepare(stage: &Stage) -> Checked {
     // This does work too, which could wait for the locks of the branch below.
     stage.habits().await?;
     let transaction = Transaction::begin(stage);
-    let branch = transaction.work().await?;
+    let branch = transaction.open_work().await?;
     transaction.prepare_elsewhere(&transaction.name(&branch)?).await?;
     transaction.no(&branch).await
 }
 
 async fn lost_session(stage: &Stage) -> Checked {
     let transaction = Transaction::begin(stage);
-    let branch = transaction.work().await?;
+    let branch = transaction.open_work().await?;
     if !stage.database()?.terminate(&transaction.application_name(&branch)).await? {
         return Err(Problem::NotChecked(
             "the session of the work was not found by its application_name".into(),

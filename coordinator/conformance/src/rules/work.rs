@@ -245,7 +245,7 @@ async fn unknown_operation(stage: &Stage) -> Checked {
 
 async fn application_name(stage: &Stage) -> Checked {
     let transaction = Transaction::begin(stage);
-    let branch = transaction.work().await?;
+    let branch = transaction.open_work().await?;
     let expected = transaction.application_name(&branch);
     let names = stage.database()?.application_names().await?;
     let seen = format!("the sessions of this database have the names {names:?}");

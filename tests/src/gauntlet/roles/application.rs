@@ -8,12 +8,15 @@ use std::time::Duration;
 use pactum::application::Standing;
 use pactum::error::Certainty;
 use pactum::{Branch, CommitError, Context, Outcome, Pactum, TransactionId};
+use pactum_proto::headers::{EnlistedHeader, format_enlisted, parse_enlisted};
+use sqlx::PgPool;
 use tokio::task::JoinSet;
 
-use super::teller::Teller;
+use super::teller::{Teller, at_postgres};
 use super::throttle::Throttle;
 use super::{Shared, ready};
 use crate::dice::Dice;
+use crate::gateway::{BEGIN, INCLUDE, call, is_unknown};
 use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::journal::{Journal, Shape, Told, Transfer};
 use crate::gauntlet::ledger::{ACCOUNTS, BANKS, Leg, POPULAR};
@@ -102,7 +105,8 @@ pub(super) async fn transfer(
     let throttle = Throttle::new(arguments.at_once, all_max);
     let mut transfers = JoinSet::new();
     // In turn, so that a short run has each of them.
-    let mut flaws = Flaw::ON_WAYS.into_iter().cycle().skip(dice.fork(u64::MAX).place(Flaw::ON_WAYS.len()));
+    let flaws: &[_] = if arguments.gateways { &Flaw::WITH_GATEWAYS } else { &Flaw::ON_WAYS };
+    let mut flaws = flaws.iter().copied().cycle().skip(dice.fork(u64::MAX).place(flaws.len()));
     for number in 0_u64.. {
         if let Some(gap) = GAP {
             tokio::time::sleep(gap).await;
@@ -118,7 +122,7 @@ pub(super) async fn transfer(
         let key = format!("{}-{:x}-{number}", arguments.name, arguments.seed & 0xffff_ffff);
         let mut dice = dice.fork(number);
         let flawed = if (number + 1).is_multiple_of(FLAWED_ONE_OF) { flaws.next() } else { None };
-        let order = draw(key, flawed, &mut dice);
+        let order = draw(key, flawed, arguments.gateways, &mut dice);
         transfers.spawn(turn.run(async move { application.transfer(&order, dice).await }));
     }
     while let Some(ended) = transfers.join_next().await {
@@ -130,9 +134,13 @@ pub(super) async fn transfer(
 impl Application {
     /// Returns whether it has committed.
     async fn transfer(&self, order: &Order, mut dice: Dice) -> bool {
-        let told = match order.transfer.shape {
-            Shape::OneShot => self.one_shot(order, &mut dice).await,
-            Shape::Interactive => self.interactive(order, &mut dice).await,
+        let first = if let Banks::Own(banks) = &self.banks { Some(&banks[order.work[0].0]) } else { None };
+        let told = match (order.transfer.shape, first) {
+            (Shape::OneShot, _) => self.one_shot(order, &mut dice).await,
+            (Shape::Interactive, Some(Teller::Gateway(pool, _))) => {
+                self.at_gateway(order, pool, &mut dice).await
+            }
+            (Shape::Interactive, _) => self.interactive(order, &mut dice).await,
         };
         if dice.chance(3) {
             self.ask_again().await;
@@ -213,6 +221,41 @@ impl Application {
         told
     }
 
+    /// The first leg's local transaction is the root.
+    async fn at_gateway(&self, order: &Order, pool: &PgPool, dice: &mut Dice) -> Told {
+        let [(_, first), (bank, second)] = &order.work[..] else { unreachable!("a transfer has two legs") };
+        let seconds = dice.time(TIMEOUT_MILLISECONDS).as_secs().to_string();
+        self.journal.begun(&order.transfer);
+        let working = async {
+            let mut root = pool.begin().await?;
+            let context = Context::parse(&call(&mut root, BEGIN, &seconds).await?)?;
+            at_postgres(&mut root, first).await?;
+            self.banks.work(*bank, &context, second, dice).await.map_err(anyhow::Error::msg)?;
+            let enlisted = format_enlisted(&EnlistedHeader {
+                branches: context.enlisted(),
+                ..EnlistedHeader::default()
+            });
+            let receipt = call(&mut root, INCLUDE, &enlisted.unwrap_or_default()).await?;
+            let branches = parse_enlisted(receipt.split_once('/').unwrap_or_default().1)?.branches;
+            anyhow::Ok((root, context.id(), branches))
+        };
+        let (root, id, branches) = match working.await {
+            Ok(worked) => worked,
+            Err(error) => return self.note(order, Told::Aborted, None, &error.to_string()),
+        };
+        self.journal.asked(&order.transfer.key, id, &branches);
+        self.shared.reporter.began(id.gid);
+        let answer = root.commit().await;
+        self.shared.reporter.ended(id.gid);
+        *self.asked.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((order.transfer.key.clone(), id, branches));
+        match answer {
+            Ok(()) => self.note(order, Told::Committed, Some(id), ""),
+            Err(error) if is_unknown(&error) => self.note(order, Told::Unknown, Some(id), &error.to_string()),
+            Err(error) => self.note(order, Told::Aborted, Some(id), &error.to_string()),
+        }
+    }
+
     fn answered(
         &self,
         order: &Order,
@@ -253,9 +296,9 @@ fn told(outcome: &Outcome) -> Told {
 }
 
 /// Draws a transfer between two banks. One of its legs gets the flaw.
-fn draw(key: String, flawed: Option<(Way, Flaw)>, dice: &mut Dice) -> Order {
+fn draw(key: String, flawed: Option<(Way, Flaw)>, has_gateways: bool, dice: &mut Dice) -> Order {
     // The handler of a one-shot operation has only a connection, on which it cannot check a lease.
-    let is_one_shot = dice.chance(50) && flawed != Some((Way::Connection, Flaw::LostLease));
+    let is_one_shot = dice.chance(50) && flawed != Some((Way::Connection, Flaw::LostLease)) && !has_gateways;
     let shape = if is_one_shot { Shape::OneShot } else { Shape::Interactive };
     let amount = i64::try_from(1 + dice.below(9)).expect("it is small");
     let banks: Vec<usize> =
@@ -268,6 +311,7 @@ fn draw(key: String, flawed: Option<(Way, Flaw)>, dice: &mut Dice) -> Order {
         let way = match flawed {
             Some((way, _)) => way,
             None if Way::Mariadb.is_at(bank) => Way::Mariadb,
+            None if has_gateways => Way::Gateway,
             None if dice.chance(35) => Way::AtCommit,
             None => Way::Connection,
         };

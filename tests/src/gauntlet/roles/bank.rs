@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pactum::Pactum;
 use pactum::observe::{Observer, Step};
 use pactum::participant::Participant;
 use tokio::net::TcpListener;
@@ -22,17 +23,30 @@ const CONNECTIONS_MAX: u32 = if cfg!(debug_assertions) { 16 } else { 100 };
 const REPORT: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow::Result<()> {
-    let bank = Teller::open(&arguments.name, &arguments.database, CONNECTIONS_MAX)?;
-    let participant = loop {
-        let observer = Arc::clone(&shared);
-        let builder = Participant::builder(arguments.coordinators.clone())
-            .observer(Observer::new(move |step| saw(&observer, step)));
-        match bank.join(builder).start().await {
-            Ok(participant) => break participant,
-            // Its database may be restarting.
-            Err(error) => tracing::warn!(%error, "the participant cannot start yet"),
+    let observer = observer(&shared);
+    let (bank, participant) = if arguments.gateways && arguments.database.starts_with("postgres") {
+        let pactum = Pactum::builder(arguments.coordinators.clone()).connect_lazy()?;
+        (
+            Teller::start_gateway(
+                &pactum,
+                (&arguments.name, &arguments.database),
+                CONNECTIONS_MAX,
+                &observer,
+            )
+            .await?,
+            None,
+        )
+    } else {
+        let bank = Teller::open(&arguments.name, &arguments.database, CONNECTIONS_MAX)?;
+        loop {
+            let builder = Participant::builder(arguments.coordinators.clone()).observer(observer.clone());
+            match bank.join(builder).start().await {
+                Ok(participant) => break (bank, Some(participant)),
+                // Its database may be restarting.
+                Err(error) => tracing::warn!(%error, "the participant cannot start yet"),
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     };
     let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
     ready(listener.local_addr()?);
@@ -49,7 +63,8 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
         let mut every = tokio::time::interval(REPORT);
         loop {
             every.tick().await;
-            shared.reporter.update(|status| status.violations = participant.violations());
+            let violations = bank.violations() + participant.as_ref().map_or(0, Participant::violations);
+            shared.reporter.update(|status| status.violations = violations);
         }
     };
     tokio::select! {
@@ -57,13 +72,20 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
         () = reports => {}
         () = shared.end.cancelled() => {}
     }
-    participant.shutdown().await;
+    if let Some(participant) = participant {
+        participant.shutdown().await;
+    }
     Ok(())
+}
+
+pub(super) fn observer(shared: &Arc<Shared>) -> Observer {
+    let shared = Arc::clone(shared);
+    Observer::new(move |step| saw(&shared, step))
 }
 
 /// Counts transactions in flight: from Prepare, or from being found prepared, to the acknowledgement.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others begin or end nothing, whatever is added")]
-pub(super) fn saw(shared: &Shared, step: &Step) {
+fn saw(shared: &Shared, step: &Step) {
     match step {
         Step::PrepareReceived { gid, .. } | Step::InquirySent { gid, .. } => shared.reporter.began(*gid),
         Step::Prepared { gid, .. } => shared.reporter.promised(*gid),

@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum::embedded::Config;
-use pactum::observe::Observer;
 use pactum::{Pactum, Participant};
 
 use super::application::{Banks, transfer};
 use super::teller::Teller;
 use super::{Shared, bank, coordinator};
 use crate::gauntlet::arguments::RoleArguments;
-use crate::gauntlet::ledger::BANKS;
+use crate::gauntlet::ledger::{BANKS, IN_POSTGRES};
 
 /// Transfers at once, and connections to each bank. With fewer connections, transfers that have one for their first bank
 /// could all wait for one to the second.
@@ -19,7 +18,9 @@ const ALL_MAX: u8 = if cfg!(debug_assertions) { 8 } else { 50 };
 
 pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut banks = Vec::new();
-    for (name, url) in BANKS.iter().zip(&arguments.databases) {
+    let all = BANKS.into_iter().zip(arguments.databases.iter().map(String::as_str));
+    let gateways = if arguments.gateways { IN_POSTGRES } else { 0 };
+    for (name, url) in all.clone().skip(gateways) {
         banks.push(Teller::open(name, url, ALL_MAX.into())?);
     }
     let (pactum, participant) = loop {
@@ -30,9 +31,16 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    let banks = Banks::Own(banks);
-    transfer(arguments, Arc::clone(&shared), pactum.clone(), banks, ALL_MAX.into()).await?;
-    shared.reporter.update(|status| status.violations = participant.violations());
+    for (place, bank) in all.take(gateways).enumerate() {
+        banks.insert(
+            place,
+            Teller::start_gateway(&pactum, bank, ALL_MAX.into(), &bank::observer(&shared)).await?,
+        );
+    }
+    transfer(arguments, Arc::clone(&shared), pactum.clone(), Banks::Own(banks.clone()), ALL_MAX.into())
+        .await?;
+    let violations = participant.violations() + banks.iter().map(Teller::violations).sum::<u64>();
+    shared.reporter.update(|status| status.violations = violations);
     pactum.shutdown().await;
     participant.shutdown().await;
     Ok(())
@@ -48,8 +56,7 @@ async fn start(
         pactum_coordinator::observe::Observer::new(move |step| coordinator::on_step(&observer, step));
     let config = Config { observer, ..Config::default() };
     let pactum = Pactum::embedded_with(log).config(config).start().await?;
-    let observer = Arc::clone(shared);
-    let builder = pactum.participant().observer(Observer::new(move |step| bank::saw(&observer, step)));
+    let builder = pactum.participant().observer(bank::observer(shared));
     let participant = banks.iter().fold(builder, |builder, bank| bank.join(builder)).start().await?;
     Ok((pactum, participant))
 }

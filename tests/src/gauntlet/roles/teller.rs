@@ -4,11 +4,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use pactum::observe::Observer;
 use pactum::participant::ParticipantBuilder;
 use pactum::resource::{MysqlResource, NoVote, PostgresResource};
-use pactum::{Context, Lease, Statement};
+use pactum::{Context, Lease, Pactum, Statement};
+use pactum_gateway::{Database, Gateway};
+use pactum_proto::headers::{format_context, parse_enlisted};
+use sqlx::postgres::PgPoolOptions;
 use sqlx::{MySqlConnection, PgConnection, PgPool};
 
+use crate::gateway;
 use crate::gauntlet::ledger::{self, mariadb};
 use crate::gauntlet::work::{Flaw, Way, Work};
 
@@ -22,6 +27,8 @@ const FAILS_AT_PREPARE: &str = "insert into once values (1), (1)";
 pub(super) enum Teller {
     Postgres(PostgresResource, LostLease),
     Mariadb(MysqlResource),
+    /// A pool whose connections lead through the gateway, which is a participant of its own.
+    Gateway(PgPool, Arc<Gateway>),
 }
 
 impl Teller {
@@ -45,11 +52,41 @@ impl Teller {
         Ok(Self::Postgres(resource, lease))
     }
 
+    /// Starts a gateway for a bank in PostgreSQL, as soon as that answers.
+    pub(super) async fn start_gateway(
+        pactum: &Pactum,
+        (name, url): (&str, &str),
+        connections_max: u32,
+        observer: &Observer,
+    ) -> anyhow::Result<Self> {
+        loop {
+            match gateway::start(pactum, &[Database::new(name, url)?], observer.clone()).await {
+                Ok((gateway, address)) => {
+                    let pool = PgPoolOptions::new()
+                        .max_connections(connections_max)
+                        .acquire_timeout(Duration::from_secs(5));
+                    return Ok(Self::Gateway(
+                        pool.connect_lazy_with(gateway::through(address, name, url)?),
+                        Arc::new(gateway),
+                    ));
+                }
+                Err(error) => tracing::warn!(%error, "the gateway cannot start yet"),
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// The violations that its gateway has seen.
+    pub(super) fn violations(&self) -> u64 {
+        if let Self::Gateway(_, gateway) = self { gateway.violations() } else { 0 }
+    }
+
     /// Adds it to a participant.
     pub(super) fn join(&self, builder: ParticipantBuilder) -> ParticipantBuilder {
         match self {
             Self::Postgres(resource, _) => builder.resource(resource.clone()),
             Self::Mariadb(resource) => builder.resource(resource.clone()),
+            Self::Gateway(..) => builder,
         }
     }
 
@@ -76,6 +113,16 @@ impl Teller {
                 at_mariadb(&mut branch, work).await?;
                 Ok(branch.enlist().await?)
             }
+            Self::Gateway(pool, _) => {
+                let (mut local, header) =
+                    (pool.begin().await?, format_context(&context.id(), context.time_left()));
+                let enlisted = parse_enlisted(&gateway::call(&mut local, gateway::JOIN, &header).await?)?;
+                enlisted.branches.into_iter().for_each(|branch| context.record_enlisted(branch));
+                at_postgres(&mut local, work).await?;
+                let committed = local.commit().await;
+                // As above.
+                if work.flaw.is_some() { Ok(()) } else { Ok(committed?) }
+            }
         }
     }
 }
@@ -93,7 +140,7 @@ fn not_on_its_way<T>(work: &Work) -> anyhow::Result<T> {
     anyhow::bail!("this way cannot do {}", work.text())
 }
 
-async fn at_postgres(connection: &mut PgConnection, work: &Work) -> anyhow::Result<()> {
+pub(super) async fn at_postgres(connection: &mut PgConnection, work: &Work) -> anyhow::Result<()> {
     ledger::apply(connection, &work.leg).await?;
     match work.flaw {
         None => {}

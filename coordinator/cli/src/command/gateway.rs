@@ -1,0 +1,367 @@
+//! `pactum gateway`: reads its settings, binds its addresses, and runs the crate `pactum-gateway`.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use pactum::embedded::{Credentials, EmbeddedError};
+use pactum::{Pactum, Tls};
+use pactum_coordinator::Config;
+use pactum_gateway::{Database, Gateway, Listener, Options};
+use pactum_proto::error::ErrorCode;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde::Serialize;
+use tokio::net::{TcpListener, UnixListener, UnixStream};
+
+use super::serve::key_value;
+use crate::address;
+use crate::config::Sources;
+use crate::config::gateway::{Named, Settings, read_databases};
+use crate::exit::Exit;
+use crate::failure::{Context as _, Failure};
+use crate::global::Global;
+use crate::output::Output;
+use crate::server::{self, Started};
+use crate::service::{Signals, write_ready_file};
+
+const PORT: u16 = 7602;
+const MONITOR_PORT: u16 = 7603;
+
+/// How often the file with the databases is read for a new login.
+const READ_AGAIN: Duration = Duration::from_secs(2);
+
+/// Arguments of `pactum gateway`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "A client connects to the gateway instead of its database, with its own login. Inside a transaction it \
+                  runs SELECT pactum.begin() or SELECT pactum.join(…). The COMMIT of a joined transaction means \"prepared\".\n\
+                  Settings come from defaults < --config FILE < PACTUM_* variables < flags, as for `pactum serve`.\n\
+                  The first interrupt drains and stops; the second one stops at once."
+)]
+pub(crate) struct GatewayCommand {
+    /// A database: the name that clients use, and a login with which the gateway ends branches. May be repeated
+    #[arg(long, value_name = "NAME=URL")]
+    database: Vec<String>,
+    /// File with a line NAME=URL for each database; this keeps passwords out of the command line, and lets them change
+    #[arg(long, value_name = "FILE")]
+    database_file: Option<String>,
+    /// A coordinator that runs elsewhere: `http://host:7600`. May be repeated
+    #[arg(long, value_name = "URL", conflicts_with_all = ["log", "log_file"])]
+    coordinator: Vec<String>,
+    /// Run a coordinator inside, with this decision log. It may be in one of the databases
+    #[arg(long, value_name = "URL")]
+    log: Vec<String>,
+    /// File that contains the log's URL
+    #[arg(long, env = "PACTUM_LOG_FILE", value_name = "FILE", conflicts_with = "log")]
+    log_file: Option<PathBuf>,
+    #[arg(long, value_name = "ADDRESS", help = "Address for clients [default: 127.0.0.1:7602]")]
+    listen: Option<String>,
+    /// Directory for a Unix socket for clients. Without --listen there is no other address then
+    #[arg(long, value_name = "DIRECTORY")]
+    socket: Option<String>,
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        help = "Address for health checks and metrics [default: 127.0.0.1:7603]"
+    )]
+    monitor_listen: Option<String>,
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        help = "With --log: address for operators [default: 127.0.0.1:7601]"
+    )]
+    admin_listen: Option<String>,
+    /// Role as which all branches are prepared, if clients have other logins than the gateway
+    #[arg(long, value_name = "ROLE")]
+    branch_owner: Option<String>,
+    /// Allow an address other than loopback, although clients have no TLS
+    #[arg(long)]
+    unsafe_plaintext: bool,
+    /// Let clients in without a password if the database trusts the gateway's address
+    #[arg(long)]
+    unsafe_trust: bool,
+    /// A TOML file with settings
+    #[arg(long, env = "PACTUM_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Any other setting
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
+    others: Vec<(String, String)>,
+    /// File to which the bound addresses are written as JSON, once ready
+    #[arg(long, env = "PACTUM_READY_FILE", value_name = "FILE")]
+    ready_file: Option<PathBuf>,
+}
+
+/// Where a gateway listens. A ready file contains this.
+#[derive(Debug, Default, Serialize)]
+struct Addresses {
+    clients: Option<SocketAddr>,
+    socket: Option<PathBuf>,
+    monitor: String,
+    admin: Option<String>,
+}
+
+impl GatewayCommand {
+    /// Serves until it is asked to stop.
+    pub(crate) async fn run(mut self, global: &Global, output: &Output) -> Result<Exit, Failure> {
+        let (started, ready_file) = (Started::now(), self.ready_file.take());
+        let sources = self.sources();
+        let credentials = sources.log_credentials();
+        let (mut config, settings) = sources.read_all()?;
+        let named = all_databases(&settings)?;
+        let databases =
+            named.iter().map(|named| database(named, &settings)).collect::<Result<Vec<_>, _>>()?;
+        check_coordinator(&config, &settings)?;
+        let (mut addresses, listeners, monitor) = bind(&config, &settings).await?;
+        allow_many_files();
+        let pactum = if settings.coordinators.is_empty() {
+            embed(&mut config, credentials, &mut addresses).await?
+        } else {
+            connect(global, &settings.coordinators)?
+        };
+        let mut options = Options::default();
+        (options.timeout, options.drain) = (config.timeout_default, config.drain);
+        (options.connections_max, options.unsafe_trust) = (config.connections_max, settings.unsafe_trust);
+        let gateway = match Gateway::start(pactum.clone(), databases.clone(), options).await {
+            Ok(gateway) => gateway,
+            Err(error) => {
+                pactum.shutdown().await;
+                return Err(Failure::failed("the gateway could not start").because(&error));
+            }
+        };
+        for listener in listeners {
+            gateway.listen(listener);
+        }
+        gateway.monitor(monitor);
+        let mut signals = Signals::listen()?;
+        show(output, &addresses, &named, &gateway.not_ready(), started)?;
+        write_ready_file(ready_file.as_deref(), &addresses).await?;
+        let status = async || match &gateway.not_ready()[..] {
+            [] => String::from("ready"),
+            reasons => format!("not ready: {}", reasons.join("; ")),
+        };
+        tokio::select! {
+            () = signals.serve(status) => {}
+            never = follow_logins(settings.database_file.as_deref(), &databases) => match never {},
+        }
+        let stopping = async {
+            gateway.stop().await;
+            Ok(())
+        };
+        signals.stop(output, stopping).await
+    }
+
+    fn sources(self) -> Sources {
+        let (mut flags, mut options) = (self.others, BTreeMap::new());
+        let set = |is_set: bool| is_set.then(|| String::from("true"));
+        for (key, option, value) in [
+            ("gateway.databases", "database", address::one_text(&self.database)),
+            ("gateway.database_file", "database-file", self.database_file),
+            ("gateway.coordinators", "coordinator", address::one_text(&self.coordinator)),
+            ("gateway.socket", "socket", self.socket),
+            ("gateway.monitor_listen", "monitor-listen", self.monitor_listen),
+            ("gateway.branch_owner", "branch-owner", self.branch_owner),
+            ("gateway.unsafe_trust", "unsafe-trust", set(self.unsafe_trust)),
+            ("log", "log", address::one_text(&self.log)),
+            ("listen", "listen", self.listen),
+            ("admin_listen", "admin-listen", self.admin_listen),
+            ("unsafe_plaintext", "unsafe-plaintext", set(self.unsafe_plaintext)),
+        ] {
+            if let Some(value) = value {
+                options.insert(key.to_owned(), format!("option --{option}"));
+                flags.push((key.to_owned(), value));
+            }
+        }
+        Sources {
+            file: self.config,
+            environment: Sources::environment(),
+            log_file: self.log_file,
+            flags,
+            options,
+        }
+    }
+}
+
+fn all_databases(settings: &Settings) -> Result<Vec<Named>, Failure> {
+    let in_file = settings.database_file.as_deref().map(read_databases).transpose()?;
+    let all: Vec<Named> = settings.databases.iter().cloned().chain(in_file.into_iter().flatten()).collect();
+    let is_repeated =
+        |(place, (name, _)): &(usize, &Named)| all[..*place].iter().any(|(earlier, _)| earlier == name);
+    if let Some((_, (name, _))) = all.iter().enumerate().find(is_repeated) {
+        return Err(Failure::usage(format!("database {name} is given twice")));
+    }
+    if all.is_empty() {
+        return Err(Failure::usage("no database is configured")
+            .next("give --database orders=postgres://user@host/orders"));
+    }
+    Ok(all)
+}
+
+fn database((name, url): &Named, settings: &Settings) -> Result<Database, Failure> {
+    let database = Database::new(name, url.reveal())
+        .map_err(|error| Failure::usage(format!("database {name} cannot be used")).because(&error))?;
+    Ok(settings.branch_owner.iter().fold(database, |database, role| database.branch_owner(role)))
+}
+
+fn check_coordinator(config: &Config, settings: &Settings) -> Result<(), Failure> {
+    let next = "give --log postgres://user@host/database for a coordinator inside, or --coordinator http://host:7600";
+    match (&config.log, &settings.coordinators[..]) {
+        (None, []) => Err(Failure::usage("the gateway has no coordinator").next(next)),
+        (Some(_), [_, ..]) => Err(Failure::usage("both a log and a coordinator are configured").next(next)),
+        // The address for clients is not the coordinator's.
+        (Some(_), []) => {
+            server::check(&Config { listen: Config::default().listen, ..config.clone() }).map(drop)
+        }
+        (None, [_, ..]) => Ok(()),
+    }
+}
+
+/// Binds before anything is started, so that nothing was touched if a port is in use.
+async fn bind(
+    config: &Config,
+    settings: &Settings,
+) -> Result<(Addresses, Vec<Listener>, TcpListener), Failure> {
+    let (mut addresses, mut listeners) = (Addresses::default(), Vec::new());
+    let is_given = config.origins.contains_key("listen");
+    let mut listen = if is_given { config.listen } else { (Ipv4Addr::LOCALHOST, PORT).into() };
+    if !listen.ip().to_canonical().is_loopback() && !config.unsafe_plaintext {
+        return Err(Failure::usage(format!("{listen} is not a loopback address, and clients of the gateway have no TLS"))
+            .code(ErrorCode::UnsafeAddress)
+            .next("run a gateway beside each service, or give --unsafe-plaintext on a network that nobody else can read"));
+    }
+    if is_given || settings.socket.is_none() {
+        let listener = bind_tcp("--listen", listen).await?;
+        listen = listener.local_addr().context("the address for clients is not known")?;
+        addresses.clients = Some(listen);
+        listeners.push(Listener::Tcp(listener));
+    }
+    if let Some(directory) = &settings.socket {
+        let path = directory.join(format!(".s.PGSQL.{}", listen.port()));
+        listeners.push(Listener::Unix(bind_socket(&path).await?));
+        addresses.socket = Some(path);
+    }
+    let monitor = settings.monitor_listen.unwrap_or((Ipv4Addr::LOCALHOST, MONITOR_PORT).into());
+    let monitor = bind_tcp("--monitor-listen", monitor).await?;
+    addresses.monitor =
+        format!("http://{}", monitor.local_addr().context("the address for metrics is not known")?);
+    Ok((addresses, listeners, monitor))
+}
+
+async fn bind_tcp(option: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
+    TcpListener::bind(address).await.map_err(|error| not_bound(option, address, &error))
+}
+
+fn not_bound(option: &str, address: SocketAddr, error: &std::io::Error) -> Failure {
+    let failure = Failure::failed(format!("cannot listen on {address}")).because(error);
+    let is_used = error.kind() == std::io::ErrorKind::AddrInUse;
+    if is_used { failure.code(ErrorCode::AddressInUse) } else { failure }
+        .next(format!("choose another address with {option}"))
+}
+
+/// Replaces the socket that an ended gateway has left. Everyone who may enter the directory can connect, as at PostgreSQL.
+async fn bind_socket(path: &Path) -> Result<UnixListener, Failure> {
+    let is_socket = std::fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
+    if is_socket
+        && UnixStream::connect(path).await.is_err_and(|it| it.kind() == std::io::ErrorKind::ConnectionRefused)
+    {
+        std::fs::remove_file(path).ok();
+    }
+    let everyone = std::os::unix::fs::PermissionsExt::from_mode(0o777);
+    let bound = UnixListener::bind(path)
+        .and_then(|listener| std::fs::set_permissions(path, everyone).map(|()| listener));
+    bound.context(format!("cannot listen on {}", path.display()))
+}
+
+/// Each client needs two file descriptors, and the usual soft limit is 1024.
+fn allow_many_files() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::debug!(%error, "the limit of open files stays as it is");
+    }
+}
+
+async fn embed(
+    config: &mut Config,
+    credentials: Option<Credentials>,
+    addresses: &mut Addresses,
+) -> Result<Pactum, Failure> {
+    config.listen = Config::default().listen;
+    let (log, mut admin) = (server::check(config)?.clone(), config.admin_listen);
+    if admin.port() == 0 {
+        // The SDK does not tell which port it got.
+        admin = bind_tcp("--admin-listen", admin).await?.local_addr().context("no port is free")?;
+    }
+    addresses.admin = Some(format!("{}://{admin}", if config.tls.is_some() { "https" } else { "http" }));
+    let embedded = Pactum::embedded_with(log.reveal()).config(config.clone()).admin(admin);
+    match credentials.into_iter().fold(embedded, pactum::embedded::Embedded::credentials).start().await {
+        Ok(pactum) => Ok(pactum),
+        Err(EmbeddedError::Log(error)) => Err(server::open_failure(&log, &error)),
+        Err(EmbeddedError::Admin { address, source }) => Err(not_bound("--admin-listen", address, &source)),
+        Err(error) => Err(Failure::failed("the coordinator could not start").because(&error)),
+    }
+}
+
+/// Does not wait for a coordinator: ordinary statements need none.
+fn connect(global: &Global, coordinators: &[String]) -> Result<Pactum, Failure> {
+    let mut builder = Pactum::builder(coordinators);
+    if global.tls_ca.is_some() || global.tls_cert.is_some() || global.token_file.is_some() {
+        let mut tls = global.tls_ca.as_ref().map(Tls::file).unwrap_or_default();
+        if let (Some(certificate), Some(key)) = (&global.tls_cert, &global.tls_key) {
+            tls = tls.identity_files(certificate, key);
+        }
+        builder = builder.tls(global.token_file.iter().fold(tls, Tls::token_file));
+    }
+    builder.connect_lazy().map_err(|error| Failure::usage("the coordinator cannot be used").because(&error))
+}
+
+fn show(
+    output: &Output,
+    addresses: &Addresses,
+    databases: &[Named],
+    not_ready: &[String],
+    started: Started,
+) -> Result<(), Failure> {
+    if !output.for_people() {
+        return output.line(addresses);
+    }
+    let lines = [
+        ("clients", addresses.clients.map(|address| format!("postgres://{address}/NAME"))),
+        ("clients", addresses.socket.as_ref().map(|path| path.display().to_string())),
+        ("health, metrics", Some(addresses.monitor.clone())),
+        ("operators", addresses.admin.clone()),
+    ];
+    for (what, address) in lines.into_iter().filter_map(|(what, address)| Some((what, address?))) {
+        output.text(format_args!("{what:<16} {address}"))?;
+    }
+    for (name, url) in databases {
+        output.text(format_args!("{:<16} {name} = {url}", "database"))?;
+    }
+    match not_ready {
+        [] => output.text(format_args!("ready in {}", started.elapsed())),
+        reasons => output.text(format_args!("serving, but not ready: {}", reasons.join("; "))),
+    }
+}
+
+/// Gives the databases the logins that their file has now. A pipe can be read only once.
+async fn follow_logins(file: Option<&Path>, databases: &[Database]) -> Infallible {
+    let Some(file) = file.filter(|file| file.is_file()) else { return std::future::pending().await };
+    let mut told = None;
+    loop {
+        tokio::time::sleep(READ_AGAIN).await;
+        let followed = read_databases(file).map_err(|failure| failure.line()).and_then(|named| {
+            named.iter().try_for_each(|(name, url)| {
+                let database = databases.iter().find(|database| database.name() == name);
+                let database =
+                    database.ok_or_else(|| format!("database {name} is new, and needs a restart"))?;
+                database.set_login(url.reveal()).map_err(|error| error.to_string())
+            })
+        });
+        if let Some(problem) = followed.as_ref().err().filter(|problem| told.as_ref() != Some(*problem)) {
+            tracing::warn!(problem, "the file with the databases cannot be followed");
+        }
+        told = followed.err();
+    }
+}

@@ -1,0 +1,130 @@
+//! The examples in Python. `tests/checks/gateway_clients` runs the others.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicI32, AtomicIsize, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use pactum_process::Relay;
+use rustix::process::{Pid, Signal};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::{Gateway, Shop, example};
+use crate::support::{assert_exit, stderr, stdout};
+
+static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
+    let made = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/python/environment"))
+        .output()
+        .unwrap();
+    assert_exit(&made, 0);
+    Path::new(stdout(&made).trim()).join("python")
+});
+
+fn buy(framework: &str, gateway: &Gateway, item: &str) -> Command {
+    let program: &[&str] =
+        if framework == "django" { &["-m", "django", "buy", "--settings", "settings"] } else { &["buy.py"] };
+    let mut command = Command::new(&*PYTHON);
+    command.arg("-B").args(program).arg(item).current_dir(example(framework));
+    command.env("GATEWAY_PORT", gateway.port().to_string());
+    command
+}
+
+#[test]
+fn django_and_sqlalchemy_commit_in_both_databases_or_in_none() {
+    for framework in ["django", "sqlalchemy"] {
+        let shop = Shop::open();
+        let gateway = Gateway::start(&mut shop.command(shop.0.port()));
+        // The stock has no chair, and the orders refuse a second vase at their COMMIT.
+        for (item, commits, sold) in
+            [("lamp", true, 1), ("chair", false, 1), ("vase", true, 2), ("vase", false, 2)]
+        {
+            let output = buy(framework, &gateway, item).output().unwrap();
+            assert_exit(&output, i32::from(!commits));
+            assert_eq!(stdout(&output).contains("bought"), commits);
+            assert!(commits || stderr(&output).contains("IntegrityError"), "{}", stderr(&output));
+            assert_eq!(shop.sold(), sold, "{framework}: {item}");
+        }
+    }
+}
+
+#[test]
+fn the_readme_has_the_helper_of_the_example() {
+    let readme = std::fs::read_to_string(example("../../README.md")).unwrap();
+    let helper = std::fs::read_to_string(example("django/everywhere.py")).unwrap();
+    assert!(readme.contains(&helper[helper.find("from collections").unwrap()..]));
+}
+
+/// Kills a process at a message between the gateway and its databases. Messages count from the first BEGIN on.
+#[derive(Default)]
+struct Trap {
+    victim: AtomicI32,
+    /// How many messages may still pass. Negative once it has sprung.
+    left: AtomicIsize,
+    is_counting: std::sync::atomic::AtomicBool,
+}
+
+impl Trap {
+    async fn forward(self: Arc<Self>, mut client: TcpStream, port: u16) -> std::io::Result<()> {
+        let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+        let (mut up, mut down) = ([0; 8192], [0; 8192]);
+        loop {
+            let (message, to) = tokio::select! {
+                length = client.read(&mut up) => (&up[..length?], &mut server),
+                length = server.read(&mut down) => (&down[..length?], &mut client),
+            };
+            if message.is_empty() {
+                return Ok(());
+            }
+            self.is_counting.fetch_or(message.ends_with(b"BEGIN\0"), Ordering::Relaxed);
+            if self.is_counting.load(Ordering::Relaxed) && self.left.fetch_sub(1, Ordering::Relaxed) == 0 {
+                pactum_process::send(
+                    Pid::from_raw(self.victim.load(Ordering::Relaxed)).unwrap(),
+                    Signal::KILL,
+                )
+                .ok();
+            }
+            to.write_all(message).await?;
+        }
+    }
+}
+
+/// `tests/full gateway` kills at each message, and this at every fifth.
+#[test]
+fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
+    let (shop, trap, runtime) =
+        (Shop::open(), Arc::<Trap>::default(), tokio::runtime::Runtime::new().unwrap());
+    let (forwarding, port) = (Arc::clone(&trap), shop.0.port());
+    let forward = move |client| futures::FutureExt::map(Arc::clone(&forwarding).forward(client, port), drop);
+    let relay = runtime.block_on(Relay::start(forward)).unwrap();
+    let start = || {
+        Gateway::start(shop.command(relay.address().port()).args(["--set=lease=2s", "--set=heartbeat=250ms"]))
+    };
+    let stride = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 1 } else { 5 };
+    let (mut gateway, mut sold) = (start(), 0);
+    for kills_gateway in [false, true] {
+        let mut outcomes = [0; 2];
+        for step in (0..).step_by(stride) {
+            trap.is_counting.store(false, Ordering::Relaxed);
+            let service =
+                buy("django", &gateway, "lamp").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+            let victim = if kills_gateway { &gateway.child } else { &service };
+            trap.victim.store(victim.id().try_into().unwrap(), Ordering::Relaxed);
+            trap.left.store(step, Ordering::Relaxed);
+            let told = stdout(&service.wait_with_output().unwrap());
+            let has_sprung = trap.left.swap(-1, Ordering::Relaxed) < 0;
+            if kills_gateway && has_sprung {
+                gateway = start();
+            }
+            let bought = shop.sold() - sold;
+            assert!(bought <= 1 && (bought == 1 || told.is_empty()), "step {step}: {told}");
+            sold += bought;
+            outcomes[bought as usize] += 1;
+            if !has_sprung && bought == 1 {
+                break;
+            }
+            assert!(step < 200, "it does not commit any more");
+        }
+        assert!(outcomes[0] >= 4, "{outcomes:?}");
+    }
+}

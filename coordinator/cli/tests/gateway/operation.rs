@@ -1,0 +1,140 @@
+//! What operators do with a gateway, and how much it bears.
+
+#![allow(clippy::print_stdout, reason = "a full run shows the memory that was needed")]
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use rustix::process::Signal;
+use sqlx::{Connection as _, PgConnection};
+
+use super::{Gateway, Shop, gateway, url};
+use crate::support::{Coordinator, assert_exit, pactum, run, send, stderr, stdout, until, wait};
+
+const ORDER: [&str; 4] =
+    ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+
+#[test]
+fn operators_see_its_health_its_metrics_and_its_coordinator_and_stop_it() {
+    let shop = Shop::open();
+    let mut gateway = Gateway::start(&mut shop.command(shop.0.port()));
+    assert_exit(&shop.psql(&url(gateway.port(), "orders"), &ORDER), 0);
+    assert_eq!([gateway.get("/health/live"), gateway.get("/health/ready")], ["live\n200", "ready\n200"]);
+    let (metrics, manual) = (gateway.get("/metrics"), include_str!("../../../../docs/gateway.md"));
+    assert!(
+        metrics.contains("pactum_gateway_branches_total{database=\"orders\",result=\"committed\"} 1\n"),
+        "{metrics}"
+    );
+    for line in metrics.lines().filter(|line| line.starts_with("pactum_")) {
+        assert!(manual.contains(&format!("| `{}` |", line.split(['{', ' ']).next().unwrap())), "{line}");
+    }
+    let listed = run(&["participant", "list", "--server", gateway.addresses["admin"].as_str().unwrap()]);
+    assert!(stdout(&listed).contains("stock"), "{}", stderr(&listed));
+    send(&gateway.child, Signal::TERM);
+    assert_eq!(wait(&mut gateway.child).code(), Some(0));
+}
+
+#[test]
+fn without_its_coordinator_it_relays_and_is_not_ready() {
+    let (shop, directory) = (Shop::open(), tempfile::tempdir().unwrap());
+    let coordinator = Coordinator::dev(directory.path());
+    let database = format!("orders={}", shop.url("orders"));
+    let gateway =
+        Gateway::start(&mut gateway(&["--coordinator", &coordinator.public, "--database", &database]));
+    let through = url(gateway.port(), "orders");
+    assert_exit(&shop.psql(&through, &ORDER), 0);
+    drop(coordinator);
+    until("it is not ready", || gateway.get("/health/ready").ends_with("orders\n503").then_some(()));
+    assert!(stderr(&shop.psql(&through, &ORDER)).contains("no transaction was begun"));
+    assert_eq!(stdout(&shop.psql(&through, &["SELECT count(*) FROM orders"])), "1\n");
+}
+
+#[test]
+fn it_passes_the_conformance_check() {
+    let (shop, port) = (Shop::open(), pactum_process::Port::reserve().unwrap());
+    let psql = format!("{} -XAtq {}", shop.0.bin().join("psql").display(), url(port.number(), "orders"));
+    // It fails if it cannot join, and goes on after any other error.
+    let work = |rest: &str| {
+        let insert = "INSERT INTO orders (item) VALUES ('lamp')";
+        let join = "SELECT pactum.join('$PACTUM_CONTEXT')";
+        format!(
+            "branch=$({psql} -c BEGIN -c \"{join}\" -c \"{insert}\" {rest}); [ \"$branch\" ] && echo \"pactum-enlisted: $branch\""
+        )
+    };
+    let program = format!(
+        "exec {} gateway --listen {} --monitor-listen 127.0.0.1:0 --coordinator $PACTUM_COORDINATOR --database orders={}",
+        env!("CARGO_BIN_EXE_pactum"),
+        port.address(),
+        shop.url("orders")
+    );
+    let mut command = pactum(&["conformance", "-o", "json", "--database", &shop.url("orders")]);
+    command.args(["--work", &work("-c COMMIT"), "--failing-work", &work("-c 'SELECT 1/0' -c COMMIT")]);
+    command.args(["--ending-work", &work("-c 'COMMIT; BEGIN' -c COMMIT"), "--abandoned-work", &work("")]);
+    let output = command.args(["--", "sh", "-c", &program]).output().unwrap();
+    assert_exit(&output, 0);
+    let report: serde_json::Value = serde_json::from_str(&stdout(&output)).unwrap();
+    // Three rules need a branch that is still open. The tests of the gateway's crate have these cases.
+    assert_eq!([&report["broken"], &report["not_checked"]], [0, 3], "{report:#}");
+}
+
+/// The most memory that the process has had, in MiB.
+#[cfg(target_os = "linux")]
+fn peak(gateway: &Gateway) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", gateway.child.id())).unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "tests/full gateway"]
+fn a_copy_of_a_gigabyte_and_a_slow_reader_cost_no_memory() {
+    let shop = Shop::open();
+    let gateway = Gateway::start(&mut shop.command(shop.0.port()));
+    let through = url(gateway.port(), "orders");
+    assert_exit(&shop.psql(&through, &ORDER), 0);
+    let (before, psql) = (peak(&gateway), || Command::new(shop.0.bin().join("psql")));
+    let copy = ["-X", &through, "-c", "COPY orders (item) FROM STDIN WHERE item = ''"];
+    let mut writer = psql().args(copy).stdin(Stdio::piped()).spawn().unwrap();
+    let (mut input, lines) = (writer.stdin.take().unwrap(), ("x".repeat(1023) + "\n").repeat(1024));
+    (0..1024).for_each(|_| input.write_all(lines.as_bytes()).unwrap());
+    drop(input);
+    assert!(writer.wait().unwrap().success());
+    let copy =
+        ["-X", &through, "-c", "COPY (SELECT repeat('x', 1048575) FROM generate_series(1, 1024)) TO STDOUT"];
+    let mut reader = psql().args(copy).stdout(Stdio::piped()).spawn().unwrap();
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";
+    until("the server waits for the reader", || {
+        (shop.0.psql("orders", waits).unwrap().trim() == "1").then_some(())
+    });
+    assert_eq!(std::io::copy(reader.stdout.as_mut().unwrap(), &mut std::io::sink()).unwrap(), 1 << 30);
+    assert!(reader.wait().unwrap().success());
+    println!("peak: {before} MiB before, {} MiB after", peak(&gateway));
+    assert!(peak(&gateway) < before + 16);
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+#[ignore = "tests/full gateway"]
+async fn a_thousand_clients_commit_at_once() {
+    let maximum = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+    rustix::process::setrlimit(
+        rustix::process::Resource::Nofile,
+        rustix::process::Rlimit { current: maximum, maximum },
+    )
+    .unwrap();
+    let shop = Shop::with(&[("max_connections", "1100"), ("max_prepared_transactions", "1100")]);
+    let gateway = Gateway::start(shop.command(shop.0.port()).arg("--set=timeout_default=5min"));
+    let (before, mut clients) = (peak(&gateway), Vec::new());
+    for _ in 0..1000 {
+        clients.push(PgConnection::connect(&url(gateway.port(), "orders")).await.unwrap());
+    }
+    for sql in ORDER {
+        futures::future::try_join_all(clients.iter_mut().map(|client| sqlx::raw_sql(sql).execute(client)))
+            .await
+            .unwrap();
+    }
+    assert_eq!(shop.0.psql("orders", "SELECT count(*) FROM orders").unwrap().trim(), "1000");
+    println!("peak: {before} MiB before, {} MiB after", peak(&gateway));
+    assert!(peak(&gateway) < before + 256);
+}

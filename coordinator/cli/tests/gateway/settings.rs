@@ -1,0 +1,68 @@
+//! Settings from options, files and variables.
+
+use super::{Gateway, Shop, gateway};
+use crate::support::{assert_exit, pactum, stderr, stdout, until};
+
+#[test]
+fn wrong_settings_are_refused_with_the_cure_and_without_the_password() {
+    let (url, log) =
+        ("postgres://me:hunter2@127.0.0.1:1/shop?sslmode=disable", "--coordinator=http://127.0.0.1:1");
+    let database = format!("--database=shop={url}");
+    let cases: [(&[&str], i32, &str); 10] = [
+        (&[log], 2, "no database is configured"),
+        (&[&database], 2, "--coordinator"),
+        (&[log, "--database", url], 2, "has no name"),
+        (&[log, "--database", "shop=mysql://me:hunter2@127.0.0.1:1/shop"], 2, "no URL of PostgreSQL"),
+        (&[log, "--database", &format!("Shop!={url}")], 2, "name of a database is invalid"),
+        (&[log, &database, &database], 2, "given twice"),
+        (&[log, &database, "--set", "gateway.databse=x"], 2, "its settings are"),
+        (&[log, &database, "--set", &format!("log={url}")], 2, "both a log and a coordinator"),
+        (&[log, "--database-file", "/no/such/file"], 2, "/no/such/file"),
+        (&[log, &database], 1, "resource shop cannot take part"),
+    ];
+    for (options, code, cure) in cases {
+        let output = gateway(options).output().unwrap();
+        assert_exit(&output, code);
+        assert!(
+            stderr(&output).contains(cure) && !stderr(&output).contains("hunter2"),
+            "{}",
+            stderr(&output)
+        );
+    }
+    let output = pactum(&["gateway", log, &database, "--listen", "0.0.0.0:0"]).output().unwrap();
+    assert!(stderr(&output).contains("--unsafe-plaintext"), "{}", stderr(&output));
+}
+
+#[test]
+fn files_and_variables_give_a_socket_and_databases_whose_password_may_change() {
+    let (shop, directory) = (Shop::open(), tempfile::tempdir().unwrap());
+    let [config, databases] = ["gateway.toml", "databases"].map(|name| directory.path().join(name));
+    let text = format!(
+        "log = {:?}\nadmin_listen = '127.0.0.1:0'\n[gateway]\nsocket = {:?}\n",
+        shop.0.url("stock"),
+        directory.path().to_str().unwrap()
+    );
+    std::fs::write(&config, text).unwrap();
+    std::fs::write(&databases, format!("\u{feff}# the shop\r\n\r\norders = \"{}\"\r\n", shop.url("orders")))
+        .unwrap();
+    let mut command = pactum(&["gateway", "-o", "json", "--config", config.to_str().unwrap()]);
+    command
+        .env("PACTUM_GATEWAY__DATABASE_FILE", &databases)
+        .env("PACTUM_GATEWAY__MONITOR_LISTEN", "127.0.0.1:0");
+    // The first one leaves its socket behind.
+    drop(Gateway::start(&mut command));
+    let gateway = Gateway::start(&mut command);
+    assert!(gateway.addresses["clients"].is_null());
+    assert!(stderr(&command.output().unwrap()).contains("cannot listen on"));
+
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'me'";
+    shop.0.psql("orders", "ALTER ROLE me PASSWORD 'new'").unwrap();
+    shop.0.psql("orders", end).unwrap();
+    std::fs::write(&databases, format!("orders={}", shop.url("orders").replace("secret", "new"))).unwrap();
+    let through = format!("host={} port=7602 user=me password=new dbname=orders", directory.path().display());
+    let order = ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+    assert_exit(&shop.psql(&through, &order), 0);
+    until("the order", || {
+        (stdout(&shop.psql(&through, &["SELECT count(*) FROM orders"])) == "1\n").then_some(())
+    });
+}

@@ -1,0 +1,179 @@
+//! One database behind the gateway, and the connections that its clients get.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pactum::Resource as _;
+use pactum::participant::StartError;
+use pactum::resource::postgres::LentResource;
+use socket2::{SockRef, TcpKeepalive};
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::timeout;
+
+use crate::link::Socket;
+use crate::protocol::wire;
+use crate::tls::Tls;
+
+/// The codes of two first messages.
+pub(crate) const CANCEL_REQUEST: i32 = 80_877_102;
+pub(crate) const SSL_REQUEST: i32 = 80_877_103;
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const CANCEL_WITHIN: Duration = Duration::from_secs(2);
+
+/// A client's own keepalives reach only the gateway. These keep firewalls open, and notice a dead server within a minute.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(5))
+    .with_retries(3);
+
+/// A database that clients reach through the gateway. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Database {
+    resource: LentResource,
+    tls: Option<Tls>,
+}
+
+/// A database cannot be used. The text never has its URL, which may contain a password.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DatabaseError {
+    /// Its name or its URL is invalid.
+    #[error(transparent)]
+    Invalid(#[from] StartError),
+    /// Its TLS settings are.
+    #[error("sslrootcert of database {name} cannot be used: {problem}")]
+    Tls {
+        /// The database.
+        name: String,
+        /// What is wrong.
+        problem: String,
+    },
+    /// A new URL leads to another address or database.
+    #[error("only the login of database {0} can change without a restart")]
+    Moved(String),
+}
+
+impl Database {
+    /// `name` is what clients give as the database, and the name of its resource. The login in `url` ends and recovers
+    /// branches. Clients get neither that login nor its certificate. This does not connect yet.
+    ///
+    /// # Errors
+    /// The name or the URL is invalid.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn new(name: &str, url: &str) -> Result<Self, DatabaseError> {
+        let resource = LentResource::new(name, url)?;
+        let mode = resource.own_pool().connect_options().get_ssl_mode();
+        let tls =
+            Tls::new(mode, url).map_err(|problem| DatabaseError::Tls { name: name.to_owned(), problem })?;
+        Ok(Self { resource, tls })
+    }
+
+    /// Prepares all branches as this role, which must be granted to the gateway's login and to those of its clients.
+    #[must_use]
+    pub fn branch_owner(self, role: &str) -> Self {
+        Self { resource: self.resource.branch_owner(role), ..self }
+    }
+
+    /// Uses the login in this URL for the gateway's next connections of its own.
+    ///
+    /// # Errors
+    /// The URL is invalid, or has another server, database or `sslmode`. Nothing has changed.
+    pub fn set_login(&self, url: &str) -> Result<(), DatabaseError> {
+        let new = Self::new(self.name(), url)?;
+        let place = |database: &Self| {
+            let options = database.options();
+            let server = (options.get_host().to_owned(), options.get_port(), options.get_socket().cloned());
+            (server, database.name_at_server(), std::mem::discriminant(&options.get_ssl_mode()))
+        };
+        if place(&new) != place(self) {
+            return Err(DatabaseError::Moved(self.name().to_owned()));
+        }
+        self.resource.own_pool().set_connect_options(PgConnectOptions::clone(&new.options()));
+        Ok(())
+    }
+
+    /// The name that clients use.
+    pub fn name(&self) -> &str {
+        self.resource.name().as_str()
+    }
+
+    pub(crate) fn resource(&self) -> &LentResource {
+        &self.resource
+    }
+
+    pub(crate) fn name_at_server(&self) -> String {
+        let options = self.options();
+        options.get_database().unwrap_or(options.get_username()).to_owned()
+    }
+
+    fn options(&self) -> Arc<PgConnectOptions> {
+        self.resource.own_pool().connect_options()
+    }
+
+    /// Opens a connection on which nothing was said yet, except for TLS.
+    pub(crate) async fn connect(&self) -> io::Result<Box<dyn Socket>> {
+        timeout(CONNECT_WITHIN, Box::pin(self.connect_now())).await?
+    }
+
+    async fn connect_now(&self) -> io::Result<Box<dyn Socket>> {
+        let options = self.options();
+        let (host, port) = (options.get_host().trim_matches(['[', ']']), options.get_port());
+        if let Some(directory) =
+            options.get_socket().cloned().or_else(|| host.starts_with('/').then(|| host.into()))
+        {
+            return Ok(Box::new(UnixStream::connect(directory.join(format!(".s.PGSQL.{port}"))).await?));
+        }
+        let mut socket = TcpStream::connect((host, port)).await?;
+        socket.set_nodelay(true)?;
+        SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        socket.write_all([8, SSL_REQUEST].map(i32::to_be_bytes).as_flattened()).await?;
+        match socket.read_u8().await? {
+            b'S' => Ok(Box::new(tls.connect(host, socket).await?)),
+            b'N' if matches!(options.get_ssl_mode(), PgSslMode::Prefer) => Ok(Box::new(socket)),
+            _ => Err(io::Error::other("the server has no TLS, and sslmode requires it")),
+        }
+    }
+}
+
+/// Cancels the running statement of one session.
+#[derive(Clone)]
+pub(crate) struct Cancel {
+    database: Database,
+    request: Arc<[u8]>,
+}
+
+impl Cancel {
+    /// `key` is what the server gave the session.
+    pub(crate) fn new(database: &Database, key: &[u8]) -> Self {
+        let head = [wire::length(8 + key.len()), CANCEL_REQUEST].map(i32::to_be_bytes);
+        Self { database: database.clone(), request: [head.as_flattened(), key].concat().into() }
+    }
+
+    /// Returns when the server has signalled the session, which it shows by closing the connection.
+    pub(crate) async fn send(&self) {
+        let sending = async {
+            let mut server = self.database.connect().await?;
+            server.write_all(&self.request).await?;
+            server.flush().await?;
+            drop(server.read_u8().await);
+            io::Result::Ok(())
+        };
+        if let Err(error) = timeout(CANCEL_WITHIN, sending).await.unwrap_or_else(|late| Err(late.into())) {
+            tracing::debug!(database = self.database.name(), %error, "a statement could not be cancelled");
+        }
+    }
+}
+
+impl std::fmt::Debug for Cancel {
+    /// The key is a secret.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cancel").finish_non_exhaustive()
+    }
+}

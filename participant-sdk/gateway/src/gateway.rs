@@ -1,0 +1,248 @@
+//! Starts a gateway, accepts its clients, and stops it in order.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use pactum::participant::{SessionState, StartError};
+use pactum::{Pactum, Participant};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use crate::database::Database;
+use crate::link::Socket;
+use crate::login;
+use crate::metrics::Metrics;
+use crate::monitor::{self, Monitored};
+use crate::shared::{Options, Served, Shared};
+
+/// The most connections that have not sent their first message. They do not count as clients, so a statement can be
+/// cancelled when the gateway is full.
+const ARRIVING_MAX: usize = 1024;
+
+/// The pause before the next look, or after a connection could not be accepted.
+const MOMENT: Duration = Duration::from_millis(100);
+
+/// How long the start waits for a coordinator. Transactions wait for one later.
+const ATTACH_WITHIN: Duration = Duration::from_secs(5);
+
+/// The least time that a stop gives prepared branches to end.
+const RECOVER_WITHIN: Duration = Duration::from_secs(2);
+
+/// Where clients connect.
+#[derive(Debug)]
+pub enum Listener {
+    /// Without TLS, so it should be on loopback.
+    Tcp(TcpListener),
+    /// A Unix socket.
+    Unix(UnixListener),
+}
+
+impl Listener {
+    async fn accept(&self) -> io::Result<Box<dyn Socket>> {
+        match self {
+            Self::Tcp(listener) => {
+                let (socket, _) = listener.accept().await?;
+                socket.set_nodelay(true)?;
+                Ok(Box::new(socket))
+            }
+            Self::Unix(listener) => Ok(Box::new(listener.accept().await?.0)),
+        }
+    }
+}
+
+/// A running gateway. It should end with [`stop`](Self::stop). Dropping it ends it at once, like a crash: prepared branches
+/// keep their locks until another gateway of their database ends them.
+#[derive(Debug)]
+pub struct Gateway {
+    state: Arc<State>,
+    sessions: TaskTracker,
+    ended: CancellationToken,
+    _ends: DropGuard,
+}
+
+#[derive(Debug)]
+struct State {
+    shared: Arc<Shared>,
+    /// One for each database, in their order.
+    participants: Mutex<Vec<Participant>>,
+}
+
+impl Gateway {
+    /// Checks the databases, and makes them participants at the coordinators of `pactum`.
+    ///
+    /// # Errors
+    /// A database cannot be reached or cannot take part, or two have the same name. Nothing is running.
+    pub async fn start(
+        pactum: Pactum,
+        databases: Vec<Database>,
+        options: Options,
+    ) -> Result<Self, StartError> {
+        let mut participants = Vec::new();
+        for (place, database) in databases.iter().enumerate() {
+            let resource = database.resource().clone();
+            if databases[..place].iter().any(|earlier| earlier.name() == database.name()) {
+                return Err(StartError::ResourceTwice {
+                    resource: pactum::Resource::name(&resource).clone(),
+                });
+            }
+            participants.push(
+                pactum.participant().observer(options.observer.clone()).resource(resource).start().await?,
+            );
+        }
+        timeout(ATTACH_WITHIN, join_all(participants.iter().map(Participant::attached))).await.ok();
+        let metrics = Metrics::new();
+        let served = |database: Database| Arc::new(Served { metrics: metrics.of(database.name()), database });
+        let shared = Arc::new(Shared {
+            pactum,
+            databases: databases.into_iter().map(served).collect(),
+            metrics,
+            places: Semaphore::new(options.connections_max.min(Semaphore::MAX_PERMITS)),
+            options,
+            branches: TaskTracker::new(),
+            draining: CancellationToken::new(),
+            closing: CancellationToken::new(),
+            keys: Mutex::default(),
+        });
+        let (state, ended) =
+            (Arc::new(State { shared, participants: Mutex::new(participants) }), CancellationToken::new());
+        Ok(Self { state, sessions: TaskTracker::new(), _ends: ended.clone().drop_guard(), ended })
+    }
+
+    /// Serves clients at this listener too, from now on.
+    pub fn listen(&self, listener: Listener) {
+        let (shared, sessions, ended) =
+            (Arc::clone(&self.state.shared), self.sessions.clone(), self.ended.clone());
+        let closing = shared.closing.clone();
+        let accepting = async move {
+            let arriving = Arc::new(Semaphore::new(ARRIVING_MAX));
+            while let Ok(permit) = Arc::clone(&arriving).acquire_owned().await {
+                match listener.accept().await {
+                    Ok(client) => {
+                        // A task of its own is not polled for the end of the gateway at each message.
+                        let session = sessions.spawn(login::serve(Arc::clone(&shared), client, permit));
+                        let abort = session.abort_handle();
+                        let ended = ended.clone();
+                        tokio::spawn(async move {
+                            ended.run_until_cancelled(session).await;
+                            abort.abort();
+                        });
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "a connection could not be accepted");
+                        sleep(MOMENT).await;
+                    }
+                }
+            }
+        };
+        tokio::spawn(
+            self.ended.clone().run_until_cancelled_owned(closing.run_until_cancelled_owned(accepting)),
+        );
+    }
+
+    /// Serves `/health/live`, `/health/ready` and `/metrics` at this listener, in plain HTTP.
+    pub fn monitor(&self, listener: TcpListener) {
+        let serving = axum::serve(listener, monitor::routes(Arc::clone(&self.state) as _));
+        tokio::spawn(serving.with_graceful_shutdown(self.ended.clone().cancelled_owned()).into_future());
+    }
+
+    /// Why a new transaction would fail now. Empty if the gateway is ready.
+    pub fn not_ready(&self) -> Vec<String> {
+        self.state.not_ready()
+    }
+
+    /// All metrics, in the format of Prometheus.
+    pub fn metrics(&self) -> String {
+        self.state.metrics()
+    }
+
+    /// How many protocol violations its participants have seen. It should be zero.
+    pub fn violations(&self) -> u64 {
+        self.state.participants().iter().map(Participant::violations).sum()
+    }
+
+    /// Drains, and stops the gateway and an embedded coordinator.
+    ///
+    /// First no transaction begins any more, while those that have begun can still join and commit. Then each session is
+    /// closed when it is idle. When [`Options::drain`] has passed, the others are closed too.
+    pub async fn stop(self) {
+        let shared = &self.state.shared;
+        let until = Instant::now() + shared.options.drain;
+        shared.draining.cancel();
+        shared.branches.close();
+        timeout_at(until, shared.branches.wait()).await.ok();
+        // Those that have committed may belong to a root elsewhere.
+        let has_open =
+            || shared.databases.iter().any(|served| served.database.resource().has_open_branches());
+        while has_open() && Instant::now() < until {
+            sleep(MOMENT).await;
+        }
+        shared.closing.cancel();
+        self.sessions.close();
+        // Idle sessions need a moment to tell their clients.
+        if timeout_at(until.max(Instant::now() + MOMENT), self.sessions.wait()).await.is_err() {
+            tracing::warn!(sessions = self.sessions.len(), "sessions with open transactions are closed");
+        }
+        self.ended.cancel();
+        let participants = std::mem::take(&mut *self.state.participants());
+        let within = until.saturating_duration_since(Instant::now()).max(RECOVER_WITHIN);
+        for error in join_all(participants.iter().map(|it| it.recovered(within)))
+            .await
+            .into_iter()
+            .filter_map(Result::err)
+        {
+            tracing::warn!(%error, "branches may keep their locks until another gateway finishes them");
+        }
+        shared.pactum.clone().shutdown().await;
+        join_all(participants.into_iter().map(Participant::shutdown)).await;
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        self.state.participants().clear();
+    }
+}
+
+impl State {
+    /// No panic is possible while the lock is held.
+    fn participants(&self) -> MutexGuard<'_, Vec<Participant>> {
+        self.participants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Monitored for State {
+    fn not_ready(&self) -> Vec<String> {
+        if self.shared.draining.is_cancelled() {
+            return vec![String::from("it is stopping")];
+        }
+        let problem = |(served, participant): (&Arc<Served>, &Participant)| {
+            let sessions = participant.sessions();
+            let takes_new =
+                |state: &SessionState| matches!(state, SessionState::Attached { incarnation: Some(_) });
+            if participant.is_draining() {
+                Some(format!("an operator drains {}", served.name()))
+            } else {
+                let is_ready = sessions.iter().any(|session| takes_new(&session.state));
+                (!is_ready).then(|| format!("no coordinator takes transactions of {}", served.name()))
+            }
+        };
+        self.shared.databases.iter().zip(&*self.participants()).filter_map(problem).collect()
+    }
+
+    fn metrics(&self) -> String {
+        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        for (served, participant) in self.shared.databases.iter().zip(&*self.participants()) {
+            served
+                .metrics
+                .attached
+                .set(number(participant.sessions().iter().filter(|it| it.is_attached()).count()));
+            served.metrics.quarantined.set(number(participant.quarantined().len()));
+        }
+        self.shared.metrics.text()
+    }
+}

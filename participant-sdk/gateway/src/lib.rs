@@ -1,0 +1,34 @@
+//! A gateway that speaks PostgreSQL's protocol, so that a service in any language takes part in transactions without an
+//! SDK. `pactum gateway` runs it, and `docs/gateway.md` is its manual.
+//!
+//! ```text
+//!  client ── one connection ──▶ gateway ── one connection ──▶ PostgreSQL
+//!                                  │ the SDK: application and participant
+//!                                  ▼
+//!                             coordinator
+//! ```
+//! All messages pass unchanged, except for four calls such as `SELECT pactum.begin()`, and the COMMIT of a transaction
+//! that has made one. What is sent to prepare a branch, and how it ends, is up to the SDK
+//! ([`LentResource`](pactum::resource::postgres::LentResource)).
+//!
+//! * `protocol`: one session as a pure state machine. It takes bytes, and returns bytes and events.
+//! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.
+//! * `login`: the start of a connection. `database` and `tls`: connections to a server.
+//! * `gateway`: listening and draining. `metrics` and `monitor`: what operators see.
+
+mod database;
+mod gateway;
+mod link;
+mod login;
+mod metrics;
+mod monitor;
+#[doc(hidden)]
+pub mod protocol;
+mod refusals;
+mod session;
+mod shared;
+mod tls;
+
+pub use self::database::{Database, DatabaseError};
+pub use self::gateway::{Gateway, Listener};
+pub use self::shared::Options;

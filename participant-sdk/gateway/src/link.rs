@@ -1,0 +1,207 @@
+//! Moves bytes between the two sockets of a session and its [`Relay`], and lends the session to the SDK.
+//!
+//! Both directions flow at once, and each stops reading when its buffer is full. So a slow reader slows its own server
+//! process down, and costs no memory.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use pactum::SqlError;
+use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFuture};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::io::poll_read_buf;
+
+use crate::protocol::{BUFFER_MAX, Event, Fault, Relay, Reply, Report};
+
+/// A connection by TCP, TLS or a Unix socket.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+/// The least room for one read.
+const READ_MIN: usize = 8 * 1024;
+
+/// How long the last bytes of a session may take.
+const LAST_BYTES_WITHIN: Duration = Duration::from_secs(5);
+
+/// Why a session cannot go on.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Closed {
+    #[error("the client has closed the connection")]
+    Client,
+    #[error("the connection to the database is lost")]
+    Server,
+    #[error(transparent)]
+    Fault(#[from] Fault),
+}
+
+/// One of the two sockets.
+struct Side {
+    socket: Box<dyn Socket>,
+    /// Nothing more will arrive.
+    has_ended: bool,
+    /// TLS may be keeping bytes back.
+    needs_flush: bool,
+}
+
+impl Side {
+    /// Returns whether anything has changed. What cannot be written is dropped: the next read shows the end.
+    fn write(&mut self, context: &mut Context<'_>, bytes: &mut BytesMut) -> bool {
+        let before = bytes.len();
+        if before > 0
+            && let Poll::Ready(written) = Pin::new(&mut self.socket).poll_write(context, bytes)
+        {
+            bytes.advance(written.ok().filter(|written| *written > 0).unwrap_or(before));
+            self.needs_flush = true;
+        }
+        self.needs_flush = self.needs_flush && Pin::new(&mut self.socket).poll_flush(context).is_pending();
+        bytes.len() < before
+    }
+
+    /// Returns whether anything has changed.
+    fn read(&mut self, context: &mut Context<'_>, bytes: &mut BytesMut) -> bool {
+        if self.has_ended || bytes.len() >= BUFFER_MAX {
+            return false;
+        }
+        bytes.reserve(READ_MIN);
+        let Poll::Ready(read) = poll_read_buf(Pin::new(&mut self.socket), context, bytes) else {
+            return false;
+        };
+        self.has_ended = !read.is_ok_and(|read| read > 0);
+        true
+    }
+}
+
+/// A session after its login.
+pub(crate) struct Link {
+    pub(crate) relay: Relay,
+    client: Side,
+    server: Side,
+    /// Whether a statement of the gateway was not answered. The session cannot go on then.
+    is_lost: bool,
+    /// The first error of the gateway's statements since this was taken.
+    pub(crate) error: Option<Report>,
+}
+
+impl Link {
+    pub(crate) fn new(client: Box<dyn Socket>, server: Box<dyn Socket>) -> Self {
+        let side = |socket| Side { socket, has_ended: false, needs_flush: false };
+        Self {
+            relay: Relay::default(),
+            client: side(client),
+            server: side(server),
+            is_lost: false,
+            error: None,
+        }
+    }
+
+    /// Relays up to the next event. With `until_idle` it returns `None` once the session is idle. The future may be dropped.
+    pub(crate) async fn next(&mut self, until_idle: bool) -> Result<Option<Event>, Closed> {
+        poll_fn(|context| {
+            loop {
+                if let Some(event) = self.relay.advance()? {
+                    return Poll::Ready(Ok(Some(event)));
+                }
+                if self.write(context) || self.read(context) {
+                    continue;
+                }
+                return Poll::Ready(match self.closed() {
+                    Some(closed) => Err(closed),
+                    None if until_idle && self.relay.is_idle() => Ok(None),
+                    None => return Poll::Pending,
+                });
+            }
+        })
+        .await
+    }
+
+    /// What has arrived before the end is still passed on, and a statement of the gateway needs no client.
+    fn closed(&self) -> Option<Closed> {
+        if self.server.has_ended && self.relay.to_client.len() < BUFFER_MAX {
+            return Some(Closed::Server);
+        }
+        (self.client.has_ended && !self.is_lost && !self.relay.has_waiting_input()).then_some(Closed::Client)
+    }
+
+    fn write(&mut self, context: &mut Context<'_>) -> bool {
+        self.server.write(context, &mut self.relay.to_server)
+            | self.client.write(context, &mut self.relay.to_client)
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) -> bool {
+        self.server.read(context, &mut self.relay.from_server)
+            | self.client.read(context, &mut self.relay.from_client)
+    }
+
+    /// Whether a statement of the gateway has left the session in an unknown state.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_lost
+    }
+
+    /// Writes what is left, and closes both sockets. The server's goes first, so that a slow client keeps no locks.
+    pub(crate) async fn close(self) {
+        let Self { mut relay, mut client, server, .. } = self;
+        let flush = async |side: &mut Side, bytes: &mut BytesMut| {
+            let written = poll_fn(|context| {
+                while side.write(context, bytes) {}
+                if bytes.is_empty() && !side.needs_flush { Poll::Ready(()) } else { Poll::Pending }
+            });
+            tokio::time::timeout(LAST_BYTES_WITHIN, written).await.ok();
+        };
+        flush(&mut { server }, &mut relay.to_server).await;
+        flush(&mut client, &mut relay.to_client).await;
+    }
+
+    /// Waits for the answer to a message of the gateway. If the future is dropped, the session stays lost.
+    async fn ask(&mut self, send: impl FnOnce(&mut Relay)) -> Result<Reply, SqlError> {
+        if std::mem::replace(&mut self.is_lost, true) {
+            return Err(SqlError::lost(Closed::Server));
+        }
+        send(&mut self.relay);
+        let Some(Event::Replied(reply)) = self.next(false).await.map_err(SqlError::lost)? else {
+            return Err(SqlError::lost("the server has answered something else"));
+        };
+        self.is_lost = false;
+        let Some(error) = reply.error else { return Ok(reply) };
+        let [sqlstate, message, hint, constraint] = [b'C', b'M', b'H', b'n'].map(|code| error.field(code));
+        self.error.get_or_insert(error);
+        let (sqlstate, message) = (sqlstate.unwrap_or_default(), message.unwrap_or_default());
+        Err(SqlError::refused(&sqlstate, &message, hint.as_deref(), constraint.as_deref()))
+    }
+
+    /// Runs commands of the gateway, up to the first that fails.
+    pub(crate) async fn commands(&mut self, commands: &[&str]) -> Result<(), SqlError> {
+        self.ask(|relay| relay.run(commands.iter().copied())).await.map(drop)
+    }
+}
+
+/// The rules for lent sessions need only `query` and `run`.
+impl Session for Link {
+    fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
+        Box::pin(async move { self.commands(&[commands]).await })
+    }
+
+    fn count<'a>(&'a mut self, _: &'a str) -> SqlFuture<'a, u64> {
+        Box::pin(async { Err(SqlError::lost("the gateway runs no statements of a service")) })
+    }
+
+    fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
+        Box::pin(async move {
+            let reply = self.ask(|relay| relay.query(query, values)).await?;
+            Ok(reply.rows.into_iter().map(Row::from_iter).collect())
+        })
+    }
+
+    fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
+        Box::pin(async move {
+            let (reply, mut answer) =
+                (self.ask(|relay| relay.run(message.commands())).await?, Answer::default());
+            reply.rows.into_iter().for_each(|row| answer.add_row(Row::from_iter(row)));
+            answer.set_warning(reply.warning);
+            Ok(answer)
+        })
+    }
+}

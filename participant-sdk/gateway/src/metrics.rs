@@ -1,0 +1,149 @@
+//! The metrics of a gateway. `docs/gateway.md` lists them.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+type Labels = Vec<(&'static str, String)>;
+
+/// How a branch has ended for its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Committed,
+    Prepared,
+    RolledBack,
+    Aborted,
+    Unknown,
+    Escaped,
+}
+
+/// The labels of [`Ending`], in its order.
+const ENDINGS: [&str; 6] = ["committed", "prepared", "rolled_back", "aborted", "unknown", "escaped"];
+
+#[derive(Debug)]
+pub(crate) struct Metrics {
+    registry: Registry,
+    connections: Family<Labels, Gauge>,
+    open: Family<Labels, Gauge>,
+    ended: Family<Labels, Counter>,
+    attached: Family<Labels, Gauge>,
+    quarantined: Family<Labels, Gauge>,
+    refused: Counter,
+    malformed: Counter,
+}
+
+/// Those of one database.
+#[derive(Debug)]
+pub(crate) struct DatabaseMetrics {
+    connections: Gauge,
+    open: Gauge,
+    ended: [Counter; ENDINGS.len()],
+    pub(crate) attached: Gauge,
+    pub(crate) quarantined: Gauge,
+}
+
+/// Counts in a gauge until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Counted(Gauge);
+
+/// A branch that a stop waits for.
+pub(crate) type OpenBranch = (Counted, TaskTrackerToken);
+
+impl Metrics {
+    pub(crate) fn new() -> Self {
+        fn add<M: prometheus_client::registry::Metric + Default + Clone>(
+            to: &mut Registry,
+            name: &str,
+            help: &str,
+        ) -> M {
+            let metric = M::default();
+            to.register(name, help, metric.clone());
+            metric
+        }
+        let mut registry = Registry::with_prefix("pactum_gateway");
+        Self {
+            connections: add(&mut registry, "connections", "Clients that are logged in"),
+            open: add(&mut registry, "branches_open", "Branches whose COMMIT was not answered yet"),
+            ended: add(&mut registry, "branches", "Branches by how they ended for their client"),
+            attached: add(
+                &mut registry,
+                "coordinators_attached",
+                "Coordinators that can reach the database's branches",
+            ),
+            quarantined: add(
+                &mut registry,
+                "branches_quarantined",
+                "Prepared branches that only an operator can end",
+            ),
+            refused: add(
+                &mut registry,
+                "connections_refused",
+                "Connections that the gateway refused at their start",
+            ),
+            malformed: add(
+                &mut registry,
+                "connections_malformed",
+                "Connections that broke the protocol later",
+            ),
+            registry,
+        }
+    }
+
+    pub(crate) fn of(&self, database: &str) -> DatabaseMetrics {
+        let labels = vec![("database", database.to_owned())];
+        let ended = |result: &str| [&labels[..], &[("result", result.to_owned())]].concat();
+        DatabaseMetrics {
+            connections: self.connections.get_or_create_owned(&labels),
+            open: self.open.get_or_create_owned(&labels),
+            ended: ENDINGS.map(|result| self.ended.get_or_create_owned(&ended(result))),
+            attached: self.attached.get_or_create_owned(&labels),
+            quarantined: self.quarantined.get_or_create_owned(&labels),
+        }
+    }
+
+    pub(crate) fn refused(&self) {
+        self.refused.inc();
+    }
+
+    pub(crate) fn malformed(&self) {
+        self.malformed.inc();
+    }
+
+    /// All metrics, in the format of Prometheus.
+    pub(crate) fn text(&self) -> String {
+        let mut text = String::new();
+        // Writing to a string cannot fail.
+        prometheus_client::encoding::text::encode(&mut text, &self.registry).ok();
+        text
+    }
+}
+
+impl DatabaseMetrics {
+    pub(crate) fn connected(&self) -> Counted {
+        Counted::new(&self.connections)
+    }
+
+    pub(crate) fn open(&self, all: &TaskTracker) -> OpenBranch {
+        (Counted::new(&self.open), all.token())
+    }
+
+    pub(crate) fn ended(&self, ending: Ending) {
+        self.ended[ending as usize].inc();
+    }
+}
+
+impl Counted {
+    fn new(gauge: &Gauge) -> Self {
+        gauge.inc();
+        Self(gauge.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}

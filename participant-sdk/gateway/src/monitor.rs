@@ -1,0 +1,32 @@
+//! Health checks and metrics over HTTP, at the same paths as a coordinator's.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::routing::get;
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+
+const METRICS_FORMAT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// What is shown.
+pub(crate) trait Monitored: Send + Sync + 'static {
+    fn not_ready(&self) -> Vec<String>;
+
+    fn metrics(&self) -> String;
+}
+
+pub(crate) fn routes(gateway: Arc<dyn Monitored>) -> Router {
+    let same = Arc::clone(&gateway);
+    let ready = move || match &gateway.not_ready()[..] {
+        [] => (StatusCode::OK, String::from("ready\n")),
+        reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
+    };
+    Router::new()
+        .route("/health/live", get(async || "live\n"))
+        .route("/health/ready", get(move || std::future::ready(ready())))
+        .route(
+            "/metrics",
+            get(move || std::future::ready(([(CONTENT_TYPE, METRICS_FORMAT)], same.metrics()))),
+        )
+}

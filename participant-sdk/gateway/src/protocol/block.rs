@@ -1,0 +1,142 @@
+//! The state of a session's transaction, as far as the server's answers show it.
+//!
+//! ReadyForQuery tells it exactly. In a pipeline there is none between two statements, so their tags count too.
+
+use super::scan::Function;
+use super::wire::Report;
+
+/// What a local transaction is in a global one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Its COMMIT commits all branches.
+    Root,
+    /// Its COMMIT prepares.
+    Joined,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Status {
+    #[default]
+    Idle,
+    Open,
+    Failed,
+}
+
+/// How a branch has ended without the gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    RolledBack,
+    /// The server has committed or prepared it.
+    Escaped,
+}
+
+/// The transaction block of a session.
+#[derive(Debug, Default)]
+pub(super) struct Block {
+    pub(super) status: Status,
+    /// At least as many as there are: a RELEASE may end several.
+    pub(super) savepoints: usize,
+    /// How many of them may be older than an `include`.
+    around_include: usize,
+    /// Whether work may have been rolled back that belongs to an included branch.
+    is_half_undone: bool,
+    pub(super) role: Option<Role>,
+    /// Why its global transaction has aborted. The client gets this instead of any error.
+    pub(super) doom: Option<Report>,
+    /// Whether it still has the work and the locks of that transaction.
+    pub(super) must_be_cleared: bool,
+}
+
+impl Block {
+    /// The server is ready for the next query.
+    pub(super) fn ready(&mut self, status: &[u8]) -> Option<End> {
+        self.status = match status {
+            b"I" => return self.end(End::RolledBack),
+            b"T" => Status::Open,
+            _ => Status::Failed,
+        };
+        None
+    }
+
+    /// A statement of the client has ended with this tag.
+    pub(super) fn completed(&mut self, tag: &[u8]) -> Option<End> {
+        match tag {
+            b"BEGIN\0" | b"START TRANSACTION\0" => self.status = Status::Open,
+            b"SAVEPOINT\0" => self.savepoints = self.savepoints.saturating_add(1),
+            b"RELEASE\0" => {
+                self.savepoints = self.savepoints.saturating_sub(1);
+                self.around_include = self.around_include.min(self.savepoints);
+            }
+            // ROLLBACK TO has the same tag. If the transaction has ended, its COMMIT fails.
+            b"ROLLBACK\0" if self.savepoints > 0 => {
+                self.status = Status::Open;
+                self.is_half_undone |= self.around_include > 0;
+            }
+            b"ROLLBACK\0" => return self.end(End::RolledBack),
+            b"COMMIT\0" | b"PREPARE TRANSACTION\0" => return self.end(End::Escaped),
+            _ => {}
+        }
+        None
+    }
+
+    pub(super) fn failed(&mut self) {
+        if self.status == Status::Open {
+            self.status = Status::Failed;
+        }
+    }
+
+    /// Returns `how` if the transaction was a branch.
+    pub(super) fn end(&mut self, how: End) -> Option<End> {
+        std::mem::take(self).role.map(|_| how)
+    }
+
+    /// Branches are included now.
+    pub(super) fn includes(&mut self) {
+        self.around_include = self.savepoints;
+    }
+
+    /// Why the branch cannot commit.
+    pub(super) fn flaw(&self) -> Option<&'static str> {
+        match (self.status, self.is_half_undone) {
+            (Status::Failed, _) => Some("one of its statements had failed"),
+            (_, true) => {
+                Some("it was rolled back to a savepoint after pactum.include, which cannot be undone")
+            }
+            (_, false) => None,
+        }
+    }
+
+    /// Why this call cannot be made now.
+    pub(super) fn refusal(&self, function: Function) -> Option<Report> {
+        let name = function.name();
+        let refuse = |code, problem: &str, hint| {
+            Some(Report::error(code, &format!("pactum.{name} {problem}")).hint(hint))
+        };
+        if self.doom.is_some() {
+            return self.doom.clone();
+        }
+        match (function, self.status, self.role) {
+            (_, Status::Failed, _) => refuse("25P02", "cannot run in a failed transaction", "Roll it back."),
+            (Function::Outcome, ..) | (Function::Include, Status::Open, Some(Role::Root)) => None,
+            (_, Status::Idle, _) => refuse(
+                "25P01",
+                "needs an open transaction",
+                "Call it after BEGIN, or inside your framework's transaction.",
+            ),
+            (Function::Include, ..) => refuse(
+                "25000",
+                "needs the transaction that has called pactum.begin",
+                "A service that has joined returns the branches to its caller, separated by commas.",
+            ),
+            (Function::Begin | Function::Join, _, Some(_)) => refuse(
+                "25001",
+                "was called in a transaction that is a branch already",
+                "Call it once in each transaction.",
+            ),
+            (Function::Begin | Function::Join, _, None) if self.savepoints > 0 => {
+                refuse("25001", "cannot run inside a savepoint", "Call it in the outermost transaction.")
+            }
+            (Function::Begin | Function::Join, _, None) => None,
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The gateway's own statements on a client's session, and their answers.
+//!
+//! They use a statement and a portal with names of their own, so that the client's unnamed ones survive.
+
+use bytes::BytesMut;
+
+use super::wire::{Reader, Report, length, put};
+
+/// The name of the portal, and of a statement that runs once.
+const NAME: &[u8] = b"pactum\0";
+
+/// More than any statement of the gateway returns.
+const ROWS_MAX: usize = 4;
+
+/// The server's answer to one message of the gateway.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Reply {
+    /// The columns of each row, as text.
+    pub rows: Vec<Vec<Option<String>>>,
+    /// The first warning.
+    pub warning: Option<String>,
+    /// The statements after the failed one did not run.
+    pub error: Option<Report>,
+}
+
+impl Reply {
+    /// Adds a message of the server.
+    pub(super) fn add(&mut self, kind: u8, body: &[u8]) {
+        match kind {
+            // The client can replace a prepared query with one that has no end.
+            b'D' if self.rows.len() < ROWS_MAX => {
+                let mut row = Reader(body);
+                let columns = (0..row.count().unwrap_or(0)).map_while(|_| row.value());
+                self.rows.push(
+                    columns.map(|text| text.map(|text| String::from_utf8_lossy(text).into_owned())).collect(),
+                );
+            }
+            b'N' if self.warning.is_none() => {
+                self.warning = Some(Report::read(body))
+                    .filter(|notice| notice.is("WARNING"))
+                    .and_then(|it| it.field(b'M'));
+            }
+            b'E' => self.error = Some(Report::read(body)),
+            _ => {}
+        }
+    }
+}
+
+/// The queries that are prepared on the session. There are only a few, and planning one costs more than running it.
+#[derive(Debug, Default)]
+pub(super) struct Prepared(Vec<Box<str>>);
+
+impl Prepared {
+    /// The session may have lost them.
+    pub(super) fn forget(&mut self) {
+        self.0.clear();
+    }
+
+    /// Writes the messages that run a query whose parameters are text. Returns their types.
+    pub(super) fn query(
+        &mut self,
+        out: &mut BytesMut,
+        query: &str,
+        values: &[Option<&str>],
+    ) -> &'static [u8] {
+        let known = self.0.iter().position(|known| **known == *query);
+        let name = format!("pactum_{}\0", known.unwrap_or(self.0.len()));
+        if known.is_none() {
+            self.0.push(query.into());
+            parse(out, name.as_bytes(), query);
+        }
+        execute(out, name.as_bytes(), values);
+        if known.is_none() { b"CPCBEC" } else { b"CBEC" }
+    }
+}
+
+/// Writes the messages that run a command. Returns their types.
+pub(super) fn command(out: &mut BytesMut, command: &str) -> &'static [u8] {
+    parse(out, NAME, command);
+    execute(out, NAME, &[]);
+    b"CPCBEC"
+}
+
+fn parse(out: &mut BytesMut, name: &[u8], text: &str) {
+    put(out, b'C', &[b"S", name]);
+    put(out, b'P', &[name, text.as_bytes(), &[0; 3]]);
+}
+
+fn execute(out: &mut BytesMut, statement: &[u8], values: &[Option<&str>]) {
+    let mut parameters = u16::try_from(values.len()).unwrap_or(u16::MAX).to_be_bytes().to_vec();
+    for value in values {
+        parameters.extend(value.map_or(-1, |value| length(value.len())).to_be_bytes());
+        parameters.extend(value.unwrap_or_default().bytes());
+    }
+    // After an error the last one is still there.
+    put(out, b'C', &[b"P", NAME]);
+    put(out, b'B', &[NAME, statement, &[0; 2], &parameters, &[0; 2]]);
+    put(out, b'E', &[NAME, &[0; 4]]);
+    put(out, b'C', &[b"P", NAME]);
+}

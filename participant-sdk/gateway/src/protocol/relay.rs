@@ -1,0 +1,464 @@
+//! Passes the messages of one session on, and holds those that need Pactum.
+//!
+//! Such a message waits until all earlier ones are answered, and then becomes an [`Event`]. Nothing more of the client is
+//! taken until that is answered. Meanwhile the gateway may run statements of its own.
+//!
+//! The server produces the result of a call, so descriptions and formats are its own. It also gets a statement that fails
+//! whenever the client gets an error. So both agree on the state of the transaction, and on what is skipped.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BytesMut};
+
+use super::block::{Block, End, Role, Status};
+use super::flow::{Flow, Owner};
+use super::names::{Meaning, Names, Value};
+use super::own::{self, Prepared, Reply};
+use super::scan::{Function, Statement, scan};
+use super::wire::{self, Fault, HEAD, Reader, Report, put};
+
+/// So much of a message is looked at. The rest is streamed, and a longer statement is not scanned.
+const LOOK_MAX: usize = 64 * 1024;
+
+/// Nothing more is added to a buffer of this size.
+pub const BUFFER_MAX: usize = HEAD + LOOK_MAX;
+
+/// The server's limits for the body of a message that carries data, and of any other.
+const LARGE_MAX: usize = 0x3fff_fffe - 4;
+const SMALL_MAX: usize = 10_000 - 4;
+
+const SET_ANSWER: &str = "SELECT pg_catalog.set_config('pactum.answer_' || $1, $2, true)";
+
+/// The result of a prepared call. It fails unless the gateway has seen the Execute, and has set the answer.
+fn set_answer(function: Function) -> String {
+    format!(
+        "coalesce(nullif(pg_catalog.current_setting('pactum.answer_{}', true), ''), \
+         pg_catalog.current_setting('pactum: the gateway did not see this call'))",
+        function.name()
+    )
+}
+
+/// What the shell must deal with.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Event {
+    /// Needs [`Relay::answer`] or [`Relay::refuse`]. `None` is a missing argument, or NULL.
+    Call(Function, Option<Arc<str>>),
+    /// The COMMIT of a branch. Needs [`Relay::committed`], or a rollback and [`Relay::refuse`]. If the branch cannot
+    /// commit, this says why.
+    Commit(Option<&'static str>),
+    /// The local transaction of a branch was rolled back.
+    RolledBack,
+    /// The server has committed a branch alone. The client was not told yet, and the session must end.
+    Escaped,
+    /// After [`Relay::doom`]: the local transaction can now be replaced by a failed one.
+    Clear,
+    /// The gateway's own message is answered.
+    Replied(Reply),
+}
+
+/// The client's message that waits for an answer to its event.
+#[derive(Debug)]
+enum Held {
+    /// The body of a Query.
+    Query(Vec<u8>),
+    /// The body of an Execute.
+    Execute(Vec<u8>),
+}
+
+/// The part of a message that has not arrived yet.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rest {
+    bytes: usize,
+    is_hidden: bool,
+}
+
+impl Rest {
+    /// Moves what has arrived. Returns whether the message is complete.
+    fn pass(&mut self, from: &mut BytesMut, to: &mut BytesMut) -> bool {
+        let bytes = self.bytes.min(from.len());
+        if !self.is_hidden {
+            to.extend_from_slice(&from[..bytes]);
+        }
+        from.advance(bytes);
+        self.bytes -= bytes;
+        self.bytes == 0
+    }
+}
+
+/// One session. The shell fills the two buffers `from_…`, calls [`advance`](Self::advance), and empties the two others.
+#[derive(Debug, Default)]
+pub struct Relay {
+    /// What the client has sent.
+    pub from_client: BytesMut,
+    /// What the server must get.
+    pub to_server: BytesMut,
+    /// What the server has sent.
+    pub from_server: BytesMut,
+    /// What the client must get.
+    pub to_client: BytesMut,
+    up: Rest,
+    down: Rest,
+    flow: Flow,
+    block: Block,
+    statements: Names,
+    portals: Names,
+    prepared: Prepared,
+    held: Option<Held>,
+    /// The name of the last call.
+    called: &'static str,
+    /// What has arrived of the answer to the gateway's own message.
+    reply: Option<Reply>,
+}
+
+/// What became of a message of the client.
+enum Taken {
+    Passed,
+    Waits,
+    Held(Event),
+}
+
+impl Relay {
+    /// Handles what has arrived, up to the next event.
+    ///
+    /// # Errors
+    /// One side has broken the protocol.
+    pub fn advance(&mut self) -> Result<Option<Event>, Fault> {
+        while self.to_client.len() < BUFFER_MAX && self.down.pass(&mut self.from_server, &mut self.to_client)
+        {
+            let Some((kind, length)) = wire::head(&self.from_server)? else { break };
+            let needed =
+                if b"CZEN".contains(&kind) || !self.flow.is_for_client() { length.min(LOOK_MAX) } else { 0 };
+            if self.from_server.len() < HEAD + needed {
+                break;
+            }
+            let input = std::mem::take(&mut self.from_server);
+            let event = self.take_of_server(kind, length, &input[HEAD..HEAD + needed]);
+            self.from_server = input;
+            if !matches!(event, Ok(None)) {
+                self.down.pass(&mut self.from_server, &mut self.to_client);
+                return event;
+            }
+        }
+        while self.to_server.len() < BUFFER_MAX && self.up.pass(&mut self.from_client, &mut self.to_server) {
+            if self.held.is_some() || self.reply.is_some() || self.flow.is_full() {
+                break;
+            }
+            if self.block.must_be_cleared && !self.flow.is_deaf() {
+                self.block.must_be_cleared = !self.settle();
+                return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
+            }
+            let Some((kind, length)) = wire::head(&self.from_client)? else { break };
+            let needed = looked_at(kind, length)?;
+            if self.from_client.len() < HEAD + needed {
+                break;
+            }
+            let input = std::mem::take(&mut self.from_client);
+            self.up = Rest { bytes: HEAD + length, is_hidden: false };
+            let taken = self.take_of_client(kind, &input[HEAD..HEAD + needed], needed == length);
+            self.from_client = input;
+            match taken {
+                Taken::Passed => {}
+                Taken::Waits => {
+                    self.up = Rest::default();
+                    break;
+                }
+                Taken::Held(event) => {
+                    self.up.pass(&mut self.from_client, &mut self.to_server);
+                    return Ok(Some(event));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn take_of_server(&mut self, kind: u8, length: usize, body: &[u8]) -> Result<Option<Event>, Fault> {
+        let owner = self.flow.received(kind, &mut self.statements)?;
+        let is_shown = match (&owner, kind) {
+            // A deferred trigger runs in the gateway's PREPARE.
+            (_, b'N') | (Owner::Client, _) | (Owner::Nobody, b'E') | (Owner::Refused(_), b'Z') => true,
+            (Owner::Gateway | Owner::Nobody | Owner::Refused(_), _) => false,
+        };
+        self.down = Rest { bytes: HEAD + length, is_hidden: !is_shown };
+        if kind == b'E' && owner != Owner::Client
+            || kind == b'C' && matches!(body, b"DISCARD ALL\0" | b"DEALLOCATE ALL\0")
+        {
+            self.prepared.forget();
+        }
+        if let (Owner::Gateway, Some(reply)) = (&owner, &mut self.reply) {
+            reply.add(kind, body);
+            return Ok(self.reply.take_if(|_| kind == b'Z').map(|reply| {
+                self.block.ready(body);
+                Event::Replied(reply)
+            }));
+        }
+        let end = match kind {
+            b'C' => self.block.completed(body),
+            b'Z' => {
+                if body == b"I" && !self.flow.is_busy() {
+                    self.portals.clear();
+                }
+                self.block.ready(body)
+            }
+            b'E' => {
+                self.replace_error(&owner, body);
+                None
+            }
+            _ => None,
+        };
+        self.down.is_hidden |= end == Some(End::Escaped);
+        Ok(end.map(|end| if end == End::Escaped { Event::Escaped } else { Event::RolledBack }))
+    }
+
+    fn replace_error(&mut self, owner: &Owner, body: &[u8]) {
+        self.block.failed();
+        let own = if let Owner::Refused(own) = owner { Some(&**own) } else { self.block.doom.as_ref() };
+        if let Some(own) = own {
+            self.down.is_hidden = Report::read(body).is("ERROR");
+            if self.down.is_hidden {
+                own.put(&mut self.to_client);
+            }
+        }
+    }
+
+    /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
+    fn take_of_client(&mut self, kind: u8, body: &[u8], is_whole: bool) -> Taken {
+        let (mut reader, mut undo) = (Reader(body), None);
+        let first = reader.text().unwrap_or_default();
+        let meaning = match kind {
+            b'Q' => scan(first).filter(|_| is_whole && reader.0.is_empty()).map(Meaning::of),
+            b'E' => self.portals.get(first).filter(|_| reader.0.len() == 4),
+            b'P' => {
+                let statement = reader.text().filter(|_| is_whole).and_then(scan);
+                undo = self.statements.set(first, statement.map(Meaning::of));
+                if let Some(Statement::Call(call)) = statement {
+                    self.up.is_hidden = true;
+                    put(
+                        &mut self.to_server,
+                        b'P',
+                        &[first, &[0], &call.instead(&set_answer(call.function)), &[0], reader.0],
+                    );
+                }
+                None
+            }
+            b'B' => {
+                let meaning = reader.text().and_then(|statement| self.statements.get(statement));
+                self.portals.set(first, meaning.map(|meaning| meaning.bound(reader)));
+                None
+            }
+            b'C' => {
+                match first.split_first() {
+                    Some((b'S', name)) => undo = self.statements.set(name, None),
+                    Some((b'P', name)) => drop(self.portals.set(name, None)),
+                    Some(_) | None => {}
+                }
+                None
+            }
+            _ => None,
+        };
+        let matters = |meaning: &Meaning| match meaning {
+            Meaning::Commit => self.block.role.is_some(),
+            Meaning::RollBack => {
+                self.block.role.is_some() && (self.block.savepoints > 0 || self.flow.is_busy())
+            }
+            Meaning::Call(..) => true,
+        };
+        let mut meaning = meaning.filter(|meaning| matters(meaning) && !self.flow.is_deaf());
+        if meaning.is_some() && !self.settle() {
+            return Taken::Waits;
+        }
+        if meaning.take_if(|meaning| *meaning == Meaning::RollBack).is_some() {
+            // So its tag is not taken for that of a ROLLBACK TO.
+            self.block.savepoints = 0;
+        }
+        if let Some(meaning) = meaning {
+            self.portals.set(if kind == b'E' { first } else { b"" }, None);
+            self.held =
+                Some(if kind == b'E' { Held::Execute(body.into()) } else { Held::Query(body.into()) });
+            self.up.is_hidden = true;
+            if kind == b'E' && meaning == Meaning::Commit && self.block.status == Status::Failed {
+                // The server would warn of a portal that was bound in a failed transaction, and never ran.
+                self.send(b'C', &[b"P", first, &[0]], &Owner::Nobody);
+            }
+            return self.event_of(&meaning).map_or(Taken::Passed, Taken::Held);
+        }
+        if kind == b'Q' {
+            undo = self.statements.set(b"", None);
+            self.portals.set(b"", None);
+        }
+        self.flow.sent(kind, Owner::Client, undo, &mut self.statements);
+        Taken::Passed
+    }
+
+    /// `None` if the held message was refused at once.
+    fn event_of(&mut self, meaning: &Meaning) -> Option<Event> {
+        let refusal = match *meaning {
+            Meaning::Commit | Meaning::RollBack => return Some(Event::Commit(self.block.flaw())),
+            Meaning::Call(_, Value::Parameter) => Report::error("42P02", "there is no parameter $1"),
+            Meaning::Call(function, Value::Known(ref argument)) => {
+                let Some(refusal) = self.block.refusal(function) else {
+                    self.called = function.name();
+                    return Some(Event::Call(function, argument.clone()));
+                };
+                refusal
+            }
+        };
+        self.refuse(refusal);
+        None
+    }
+
+    /// Returns whether everything is answered, and asks for the answers otherwise.
+    fn settle(&mut self) -> bool {
+        if self.flow.needs_flush() {
+            self.send(b'H', &[], &Owner::Client);
+        }
+        self.flow.is_quiet() && self.down.bytes == 0
+    }
+
+    fn send(&mut self, kind: u8, parts: &[&[u8]], owner: &Owner) {
+        put(&mut self.to_server, kind, parts);
+        self.count(&[kind], owner);
+    }
+
+    fn count(&mut self, kinds: &[u8], owner: &Owner) {
+        for kind in kinds {
+            self.flow.sent(*kind, owner.clone(), None, &mut self.statements);
+        }
+    }
+
+    /// Runs commands of the gateway, up to the first that fails. [`Event::Replied`] follows.
+    pub fn run<'a>(&mut self, commands: impl Iterator<Item = &'a str>) {
+        self.reply = Some(Reply::default());
+        if matches!(self.held, Some(Held::Query(_))) {
+            // This costs the server less, and the client's own Query would end its unnamed statement too.
+            return self.send(
+                b'Q',
+                &[commands.collect::<Vec<_>>().join("; ").as_bytes(), &[0]],
+                &Owner::Gateway,
+            );
+        }
+        for command in commands {
+            let kinds = own::command(&mut self.to_server, command);
+            self.count(kinds, &Owner::Gateway);
+        }
+        self.send(b'S', &[], &Owner::Gateway);
+    }
+
+    /// The same for one query that comes often.
+    pub fn query(&mut self, query: &str, values: &[Option<&str>]) {
+        self.reply = Some(Reply::default());
+        let kinds = self.prepared.query(&mut self.to_server, query, values);
+        self.count(kinds, &Owner::Gateway);
+        self.send(b'S', &[], &Owner::Gateway);
+    }
+
+    /// The open transaction has become a branch.
+    pub fn joined(&mut self, role: Role) {
+        self.block.role = Some(role);
+    }
+
+    /// Gives the held call its result, which must have no quote or backslash.
+    pub fn answer(&mut self, value: &str) {
+        if self.called == Function::Include.name() {
+            self.block.includes();
+        }
+        match self.held.take() {
+            Some(Held::Query(body)) => {
+                let Some(Statement::Call(call)) = Reader(&body).text().and_then(scan) else { return };
+                self.statements.set(b"", None);
+                self.send(b'Q', &[&call.instead(&format!("'{value}'::text")), &[0]], &Owner::Client);
+            }
+            Some(Held::Execute(body)) => {
+                let kinds =
+                    self.prepared.query(&mut self.to_server, SET_ANSWER, &[Some(self.called), Some(value)]);
+                self.count(kinds, &Owner::Nobody);
+                self.send(b'E', &[&body], &Owner::Client);
+            }
+            None => {}
+        }
+    }
+
+    /// Makes the held message fail, and with it an open transaction.
+    pub fn refuse(&mut self, error: Report) {
+        let owner = Owner::Refused(Box::new(error));
+        match self.held.take() {
+            Some(Held::Query(_)) => {
+                self.send(b'Q', &[b"SELECT pg_catalog.current_setting('pactum: refused')\0"], &owner);
+            }
+            Some(Held::Execute(_)) => self.send(b'E', &[b"pactum: refused\0", &[0; 4]], &owner),
+            None => {}
+        }
+    }
+
+    /// Answers the held COMMIT. The gateway's own statements have ended the transaction.
+    pub fn committed(&mut self, warning: Option<&Report>) {
+        warning.inspect(|warning| warning.put(&mut self.to_client));
+        put(&mut self.to_client, b'C', &[b"COMMIT\0"]);
+        if let Some(Held::Query(_)) = self.held.take() {
+            put(&mut self.to_client, b'Z', &[b"I"]);
+        }
+    }
+
+    /// The branch's global transaction has aborted. [`Event::Clear`] follows, unless the client ends it first.
+    pub fn doom(&mut self, error: Report) {
+        if self.block.role.is_some() {
+            (self.block.doom, self.block.must_be_cleared) = (Some(error), true);
+        }
+    }
+
+    /// Sends the client its last message, unless that would land inside another.
+    pub fn end_with(&mut self, error: &Report) {
+        if self.down.bytes == 0 || self.down.is_hidden {
+            error.fatal().put(&mut self.to_client);
+        }
+    }
+
+    /// What was given to [`doom`](Self::doom) in this transaction.
+    pub fn doomed(&self) -> Option<&Report> {
+        self.block.doom.as_ref()
+    }
+
+    /// Whether an aborted branch still waits for [`Event::Clear`].
+    pub fn must_be_cleared(&self) -> bool {
+        self.block.must_be_cleared
+    }
+
+    /// Whether the server may be running a statement.
+    pub fn is_busy(&self) -> bool {
+        self.flow.is_busy()
+    }
+
+    /// Whether a transaction is open at the server.
+    pub fn is_in_transaction(&self) -> bool {
+        self.block.status != Status::Idle
+    }
+
+    /// Whether the session could end now without losing anything.
+    pub fn is_idle(&self) -> bool {
+        self.flow.is_quiet() && !self.is_in_transaction() && self.from_client.is_empty() && self.up.bytes == 0
+    }
+
+    /// Whether a message of the client has arrived that must wait for the server.
+    pub fn has_waiting_input(&self) -> bool {
+        let is_complete = |(_, length): (u8, usize)| self.from_client.len() >= HEAD + length.min(LOOK_MAX);
+        !self.from_client.is_empty()
+            && (self.up.bytes > 0
+                || wire::head(&self.from_client).is_ok_and(|head| head.is_some_and(is_complete)))
+    }
+}
+
+/// How many bytes of a client's message are needed before it is passed on.
+fn looked_at(kind: u8, length: usize) -> Result<usize, Fault> {
+    let (limit, needed) = match kind {
+        b'Q' | b'P' | b'B' => (LARGE_MAX, length.min(LOOK_MAX)),
+        b'd' | b'F' => (LARGE_MAX, 0),
+        b'C' | b'D' | b'E' | b'H' | b'S' | b'X' | b'c' | b'f' => (SMALL_MAX, length),
+        _ => return Err(Fault(format!("there is no message of type {}", kind.escape_ascii()))),
+    };
+    if length > limit {
+        return Err(Fault(format!(
+            "a message of type {} has {length} bytes, and may have {limit}",
+            char::from(kind)
+        )));
+    }
+    Ok(needed)
+}

@@ -1,0 +1,272 @@
+//! Recognises a text that is a single COMMIT, ROLLBACK, or call of Pactum.
+//!
+//! It may miss one: the server then refuses the statement, since it has no such function, and since a branch has a guard
+//! against COMMIT. It must never see one where the server would not. So it gives up at everything that depends on a
+//! setting or an encoding, such as a backslash in a string.
+
+/// The four calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Function {
+    /// `pactum.begin([seconds])`
+    Begin,
+    /// `pactum.join(context)`
+    Join,
+    /// `pactum.include(enlisted)`
+    Include,
+    /// `pactum.outcome(receipt)`
+    Outcome,
+}
+
+impl Function {
+    const ALL: [Self; 4] = [Self::Begin, Self::Join, Self::Include, Self::Outcome];
+
+    /// Its name in SQL, without the schema.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Begin => "begin",
+            Self::Join => "join",
+            Self::Include => "include",
+            Self::Outcome => "outcome",
+        }
+    }
+}
+
+/// What stands between the brackets of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Argument<'a> {
+    /// Nothing, or NULL.
+    None,
+    /// The content of a string, or a whole number.
+    Literal(&'a [u8]),
+    /// `$1`
+    Parameter,
+}
+
+/// `SELECT pactum.…(…)`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Call<'a> {
+    /// Which one.
+    pub function: Function,
+    /// Its argument, without casts.
+    pub argument: Argument<'a>,
+    /// The name of its column, as it was written.
+    pub alias: Option<&'a [u8]>,
+}
+
+/// A statement that needs the gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Statement<'a> {
+    /// COMMIT or END, without a chain.
+    Commit,
+    /// ROLLBACK or ABORT of the whole transaction.
+    RollBack,
+    /// One of the four.
+    Call(Call<'a>),
+}
+
+/// How deep brackets and casts may nest.
+const DEPTH_MAX: usize = 8;
+
+/// The types to which an argument or a result may be cast.
+const TYPES: [&str; 11] = [
+    "text",
+    "varchar",
+    "character",
+    "int",
+    "integer",
+    "smallint",
+    "bigint",
+    "int2",
+    "int4",
+    "int8",
+    "numeric",
+];
+
+/// What the text is, if it is one of these statements and nothing else.
+pub fn scan(text: &[u8]) -> Option<Statement<'_>> {
+    let mut text = Text(text);
+    let statement = if text.word("select") {
+        Statement::Call(text.call()?)
+    } else if text.word("commit") || text.word("end") {
+        let _optional = text.word("work") || text.word("transaction");
+        if text.word("and") && !(text.word("no") && text.word("chain")) {
+            return None;
+        }
+        Statement::Commit
+    } else if text.word("rollback") || text.word("abort") {
+        let _optional = text.word("work") || text.word("transaction");
+        if text.word("and") {
+            let _optional = text.word("no");
+            text.word("chain").then_some(())?;
+        }
+        Statement::RollBack
+    } else {
+        return None;
+    };
+    while text.sign(b";") {}
+    text.skip();
+    text.0.is_empty().then_some(statement)
+}
+
+/// The rest of a text. A method that finds nothing takes only blanks and comments.
+#[derive(Clone, Copy)]
+struct Text<'a>(&'a [u8]);
+
+impl<'a> Text<'a> {
+    fn call(&mut self) -> Option<Call<'a>> {
+        (self.name("pactum") && self.sign(b".")).then_some(())?;
+        let function = Function::ALL.into_iter().find(|function| self.name(function.name()))?;
+        self.sign(b"(").then_some(())?;
+        let mut argument = Argument::None;
+        if !self.sign(b")") {
+            argument = self.argument(0)?;
+            self.sign(b")").then_some(())?;
+        }
+        while self.sign(b"::") {
+            (self.word("text") || self.word("varchar")).then_some(())?;
+        }
+        let alias = if self.word("as") { Some(self.identifier()?) } else { None };
+        Some(Call { function, argument, alias })
+    }
+
+    fn argument(&mut self, depth: usize) -> Option<Argument<'a>> {
+        (depth < DEPTH_MAX).then_some(())?;
+        let is_cast = self.word("cast");
+        let argument = if self.sign(b"(") {
+            let inner = self.argument(depth + 1)?;
+            if is_cast {
+                self.word("as").then(|| self.kind())??;
+            }
+            self.sign(b")").then_some(inner)?
+        } else if is_cast {
+            return None;
+        } else {
+            self.value()?
+        };
+        while self.sign(b"::") {
+            self.kind()?;
+        }
+        Some(argument)
+    }
+
+    fn value(&mut self) -> Option<Argument<'a>> {
+        if self.word("null") {
+            return Some(Argument::None);
+        }
+        if self.sign(b"'") || self.sign(b"E'") || self.sign(b"e'") {
+            let content = self.take_while(|byte| (b' '..=b'~').contains(&byte) && !b"'\\".contains(&byte));
+            self.0 = self.0.strip_prefix(b"'")?;
+            return Some(Argument::Literal(content));
+        }
+        let is_parameter = self.sign(b"$");
+        match self.take_while(is_of_word) {
+            b"1" if is_parameter => Some(Argument::Parameter),
+            digits @ [_, ..] if !is_parameter && digits.iter().all(u8::is_ascii_digit) => {
+                Some(Argument::Literal(digits))
+            }
+            _ => None,
+        }
+    }
+
+    /// A type without a length, which could cut the value.
+    fn kind(&mut self) -> Option<()> {
+        let kind = TYPES.into_iter().find(|kind| self.word(kind))?;
+        (kind != "character" || self.word("varying")).then_some(())
+    }
+
+    /// A name of ASCII, with its quotes if it has some.
+    fn identifier(&mut self) -> Option<&'a [u8]> {
+        self.skip();
+        let start = self.0;
+        if self.sign(b"\"") {
+            let content = self.take_while(|byte| (b' '..=b'~').contains(&byte) && byte != b'"');
+            self.0 = self.0.strip_prefix(b"\"").filter(|_| !content.is_empty())?;
+        } else {
+            let word = self.take_while(is_of_word);
+            (word.is_ascii()
+                && word.first().is_some_and(|first| first.is_ascii_alphabetic() || *first == b'_'))
+            .then_some(())?;
+        }
+        Some(&start[..start.len() - self.0.len()])
+    }
+
+    /// This name, with or without quotes.
+    fn name(&mut self, name: &str) -> bool {
+        if self.word(name) {
+            return true;
+        }
+        let rest = self
+            .0
+            .strip_prefix(b"\"")
+            .and_then(|rest| rest.strip_prefix(name.as_bytes())?.strip_prefix(b"\""));
+        rest.inspect(|rest| self.0 = rest).is_some()
+    }
+
+    /// This word, in any case.
+    fn word(&mut self, word: &str) -> bool {
+        self.skip();
+        let mut rest = *self;
+        let is_there = rest.take_while(is_of_word).eq_ignore_ascii_case(word.as_bytes());
+        if is_there {
+            *self = rest;
+        }
+        is_there
+    }
+
+    fn sign(&mut self, sign: &[u8]) -> bool {
+        self.skip();
+        self.0.strip_prefix(sign).inspect(|rest| self.0 = rest).is_some()
+    }
+
+    /// Takes blanks and comments. A comment without an end stays.
+    fn skip(&mut self) {
+        loop {
+            self.take_while(|byte| b" \t\n\r\x0c".contains(&byte));
+            if self.0.starts_with(b"--") {
+                self.take_while(|byte| !b"\n\r".contains(&byte));
+            } else if let Some(rest) = after_comment(self.0) {
+                self.0 = rest;
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn take_while(&mut self, fits: impl Fn(u8) -> bool) -> &'a [u8] {
+        let (taken, rest) =
+            self.0.split_at(self.0.iter().position(|byte| !fits(*byte)).unwrap_or(self.0.len()));
+        self.0 = rest;
+        taken
+    }
+}
+
+fn is_of_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
+}
+
+/// What follows the comment in `/* */` with which the text begins. These comments nest.
+fn after_comment(text: &[u8]) -> Option<&[u8]> {
+    let (mut rest, mut depth) = (text.strip_prefix(b"/*")?, 1_usize);
+    while depth > 0 {
+        (rest, depth) = match rest {
+            [b'*', b'/', rest @ ..] => (rest, depth - 1),
+            [b'/', b'*', rest @ ..] => (rest, depth + 1),
+            [_, rest @ ..] => (rest, depth),
+            [] => return None,
+        };
+    }
+    Some(rest)
+}
+
+impl Call<'_> {
+    /// The statement that the server gets instead. It has the same column and parameter, and returns `value`.
+    pub(super) fn instead(&self, value: &str) -> Vec<u8> {
+        let alias = self.alias.unwrap_or(self.function.name().as_bytes());
+        let parameter: &[u8] = match (self.argument, self.function) {
+            (Argument::Parameter, Function::Begin) => b" WHERE $1::int4 IS NULL OR true",
+            (Argument::Parameter, _) => b" WHERE $1::text IS NULL OR true",
+            (Argument::None | Argument::Literal(_), _) => b"",
+        };
+        [b"SELECT ", value.as_bytes(), b" AS ", alias, parameter].concat()
+    }
+}

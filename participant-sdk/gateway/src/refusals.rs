@@ -1,0 +1,86 @@
+//! The errors that clients get from Pactum, with their SQLSTATE. `docs/gateway.md` lists them.
+
+use std::error::Error;
+
+use pactum::error::is_worth_repeating;
+use pactum::participant::EnlistError;
+use pactum::resource::BranchError;
+use pactum::{AbortReason, BeginError, SqlError};
+
+use crate::protocol::Report;
+
+/// The transaction has aborted. Frameworks repeat one that ends with 40001.
+pub(crate) fn aborted(reason: &AbortReason) -> Report {
+    aborted_for(&reason.message, is_worth_repeating(reason))
+}
+
+pub(crate) fn aborted_for(why: &str, may_repeat: bool) -> Report {
+    Report::error(if may_repeat { "40001" } else { "40000" }, &format!("the transaction has aborted: {why}"))
+}
+
+/// A branch could not be prepared. `sent` is the server's error, which the client gets unchanged if its own work is the
+/// cause, as with a deferred constraint.
+pub(crate) fn not_prepared(reason: &AbortReason, sent: Option<Report>) -> Report {
+    let cause = SqlError::of(reason);
+    let is_cause = |sent: &Report| sent.field(b'C').as_deref() == cause.as_ref().and_then(SqlError::sqlstate);
+    sent.filter(is_cause).unwrap_or_else(|| aborted(reason))
+}
+
+/// The transaction may have committed. This ends the connection, so that no driver takes it for a rollback.
+pub(crate) fn unknown(why: &str, receipt: &str) -> Report {
+    Report::error("08007", why).hint(&format!("Ask later: SELECT pactum.outcome('{receipt}')"))
+}
+
+pub(crate) fn invalid(problem: &str, hint: &str) -> Report {
+    Report::error("22023", problem).hint(hint)
+}
+
+/// Nothing was done, and another gateway or a later attempt may succeed.
+pub(crate) fn unavailable(why: &str) -> Report {
+    Report::error("57P03", why)
+}
+
+pub(crate) fn stopping() -> Report {
+    Report::error("57P01", "the gateway is shutting down")
+}
+
+pub(crate) fn not_begun(error: &BeginError) -> Report {
+    unavailable(&format!("no transaction was begun: {error}"))
+}
+
+pub(crate) fn not_joined(error: &BranchError) -> Report {
+    match error {
+        BranchError::NotEnlisted(cause @ (EnlistError::Draining | EnlistError::Stopping)) => {
+            unavailable(&cause.to_string())
+        }
+        BranchError::NotEnlisted(cause @ (EnlistError::NotAttached | EnlistError::Unanswered)) => {
+            unavailable(&cause.to_string())
+                .hint("A transaction that uses several gateways needs --coordinator at each of them.")
+        }
+        BranchError::NotEnlisted(cause) => aborted_for(&cause.to_string(), cause.retry_after().is_some()),
+        BranchError::NotStarted | BranchError::NoConnection { .. } => unavailable(&error.to_string()),
+        BranchError::DeadlinePassed | BranchError::NotBegun { .. } | BranchError::Ended(_) => {
+            aborted_for(&error.to_string(), false)
+        }
+    }
+}
+
+pub(crate) fn other_login(problem: &str) -> Report {
+    Report::error("42501", problem).hint(
+        "Use the login of the gateway's --database. Or make a role without rights, GRANT it to both logins, and start the \
+         gateway with --branch-owner.",
+    )
+}
+
+/// The guard of a branch was closed, and then came a COMMIT that the gateway did not see.
+pub(crate) fn escaped() -> Report {
+    Report::error(
+        "2D000",
+        "this database has committed or prepared its part alone, and the other branches abort",
+    )
+    .hint("Send COMMIT as a statement of its own, and do not close the cursor pactum_guard.")
+}
+
+pub(crate) fn malformed(fault: &dyn Error) -> Report {
+    Report::error("08P01", &fault.to_string())
+}

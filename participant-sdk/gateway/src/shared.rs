@@ -1,0 +1,80 @@
+//! What all connections of a gateway share.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use pactum::Pactum;
+use pactum::observe::Observer;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::database::{Cancel, Database};
+use crate::metrics::{DatabaseMetrics, Metrics};
+
+/// The settings of a gateway. Change those of [`Options::default`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    /// The timeout of `pactum.begin()` without an argument.
+    pub timeout: Duration,
+    /// The most clients at once.
+    pub connections_max: usize,
+    /// How long a stop waits for open branches, and then for other transactions.
+    pub drain: Duration,
+    /// Lets clients in for which the database asks no password. Everyone who reaches the gateway can then use these logins.
+    pub unsafe_trust: bool,
+    /// Gets each step of the participants, for tests.
+    pub observer: Observer,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            timeout: Duration::from_secs(30),
+            connections_max: 4096,
+            drain: Duration::from_secs(10),
+            unsafe_trust: false,
+            observer: Observer::default(),
+        }
+    }
+}
+
+/// One database of a running gateway.
+#[derive(Debug)]
+pub(crate) struct Served {
+    pub(crate) database: Database,
+    pub(crate) metrics: DatabaseMetrics,
+}
+
+impl Served {
+    pub(crate) fn name(&self) -> &str {
+        self.database.name()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) pactum: Pactum,
+    pub(crate) options: Options,
+    pub(crate) databases: Vec<Arc<Served>>,
+    pub(crate) metrics: Metrics,
+    /// One permit for each client.
+    pub(crate) places: Semaphore,
+    /// The branches whose COMMIT was not answered yet.
+    pub(crate) branches: TaskTracker,
+    /// No transaction begins any more.
+    pub(crate) draining: CancellationToken,
+    /// Sessions end when they are idle.
+    pub(crate) closing: CancellationToken,
+    /// The sessions, by the key that their server gave them.
+    pub(crate) keys: Mutex<HashMap<Vec<u8>, Cancel>>,
+}
+
+impl Shared {
+    /// No panic is possible while the lock is held.
+    pub(crate) fn keys(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Cancel>> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,299 @@
+//! The four calls and COMMIT, in both protocols.
+
+use pactum_postgres_server::{MysqlKind, MysqlServer};
+use sqlx::{Connection as _, PgConnection};
+
+use crate::client::{bind, execute, extended, message, parse, query, sync};
+use crate::stand::{NONE, Stand};
+
+#[tokio::test]
+async fn a_joined_commit_prepares_and_the_roots_commits_everywhere() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    let branch = b.join(&a.begin().await).await;
+    b.run("INSERT INTO items VALUES (1)").await;
+    assert_eq!(b.ask("COMMIT").await, ["C COMMIT", "Z I"]);
+    assert_eq!(b.run("SELECT count(*) FROM items").await, "0");
+    a.run("INSERT INTO items VALUES (1)").await;
+    let outcome = format!("SELECT pactum.outcome('{}')", a.include(&branch).await);
+    assert_eq!(b.run(&outcome).await, "pending");
+    assert_eq!(a.ask("end work; -- done").await, ["C COMMIT", "Z I"]);
+    assert_eq!(b.run("SELECT count(*) FROM items").await, "1");
+    assert_eq!(
+        b.exchange(&[extended(&outcome), sync()]).await,
+        ["1", "2", "D committed", "C SELECT 1", "Z I"]
+    );
+    assert_eq!(stand.items().await, [[1], [1]]);
+    assert!(stand.counts(r#"branches_total{database="a",result="committed"} 1"#));
+    assert!(stand.counts(r#"branches_total{database="b",result="prepared"} 1"#));
+}
+
+/// As JDBC does: it prepares COMMIT once, and sends BEGIN together with the first statement.
+#[tokio::test]
+async fn prepared_statements_act_at_each_execute_and_the_unnamed_one_survives() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    let statements = [("b", "BEGIN"), ("c", "COMMIT"), ("j", "SELECT pactum.join($1) AS branch")];
+    b.send(&statements.map(|(name, text)| parse(name, text)).concat()).await;
+    b.exchange(&[parse("", "INSERT INTO items VALUES ($1)"), sync()]).await;
+    let run = |name, value: Option<&str>| [bind("", name, value), execute("")].concat();
+    for id in ["1", "2"] {
+        let context = a.begin().await;
+        let all = [run("b", None), run("j", Some(&context)), run("", Some(id)), run("c", None), sync()];
+        let mut answers = b.exchange(&all).await;
+        let branch = answers.remove(3);
+        assert_eq!(answers, ["2", "C BEGIN", "2", "C SELECT 1", "2", "C INSERT 0 1", "2", "C COMMIT", "Z I"]);
+        a.include(&branch[2..]).await;
+        a.run(if id == "1" { "COMMIT" } else { "ROLLBACK" }).await;
+    }
+    assert_eq!(stand.items().await, [vec![], vec![1]]);
+}
+
+#[tokio::test]
+async fn a_parse_that_was_skipped_or_refused_does_not_change_what_a_name_means() {
+    let stand = Stand::start().await;
+    let mut a = stand.client("a").await;
+    a.exchange(&[parse("x", "SELECT 7"), parse("c", "COMMIT"), sync()]).await;
+    assert_eq!(a.exchange(&[parse("x", "COMMIT"), message(b'C', b"Sc\0"), sync()]).await, ["E 42P05", "Z I"]);
+    a.begin().await;
+    a.run("INSERT INTO items VALUES (1)").await;
+    assert_eq!(
+        a.exchange(&[bind("", "x", None), execute(""), sync()]).await,
+        ["2", "D 7", "C SELECT 1", "Z T"]
+    );
+    assert_eq!(a.exchange(&[bind("", "c", None), execute(""), sync()]).await, ["2", "C COMMIT", "Z I"]);
+    assert_eq!(stand.items().await, [vec![1], vec![]]);
+}
+
+#[tokio::test]
+async fn binary_arguments_and_results_work_also_after_a_pools_reset() {
+    let stand = Stand::start().await;
+    let mut a =
+        PgConnection::connect(&format!("postgres://scram:secret@127.0.0.1:{}/a", stand.port)).await.unwrap();
+    stand.send(0, "GRANT app TO scram").await;
+    for id in [1, 2] {
+        let mut local = a.begin().await.unwrap();
+        let begin = sqlx::query_scalar("SELECT pactum.begin($1)").bind(77_i64).persistent(false);
+        let context: String = begin.fetch_one(&mut *local).await.unwrap();
+        assert!(
+            (20..77).contains(&pactum::Context::parse(&context).unwrap().time_left().as_secs()),
+            "{context}"
+        );
+        sqlx::query("INSERT INTO items VALUES ($1)")
+            .bind(id)
+            .persistent(false)
+            .execute(&mut *local)
+            .await
+            .unwrap();
+        local.commit().await.unwrap();
+        sqlx::raw_sql("DISCARD ALL").execute(&mut a).await.unwrap();
+    }
+    assert_eq!(stand.items().await, [vec![1, 2], vec![]]);
+}
+
+#[tokio::test]
+async fn a_refused_call_fails_its_transaction() {
+    let stand = Stand::start().await;
+    let mut a = stand.client("a").await;
+    let cases: [(&[&str], &str, &str); 10] = [
+        (&[], "begin()", "25P01"),
+        (&["BEGIN", "SAVEPOINT s"], "begin()", "25001"),
+        (&["BEGIN", "SELECT pactum.begin()"], "begin()", "25001"),
+        (&["BEGIN", "SELECT 1/0"], "begin()", "25P02"),
+        (&["BEGIN"], "begin(0)", "22023"),
+        (&["BEGIN"], "join(NULL)", "22023"),
+        (&["BEGIN"], "join('nonsense')", "22023"),
+        (&["BEGIN"], "include('x')", "25000"),
+        (&["BEGIN", "SELECT pactum.begin()"], "include('')", "22023"),
+        (&[], "outcome('nonsense')", "22023"),
+    ];
+    for (before, call, code) in cases {
+        let call = format!("SELECT pactum.{call}");
+        for messages in [vec![query(&call)], vec![extended(&call), extended("SELECT 'skipped'"), sync()]] {
+            for statement in before {
+                a.ask(statement).await;
+            }
+            let answers = a.exchange(&messages).await;
+            let expected = [format!("E {code}"), format!("Z {}", if before.is_empty() { 'I' } else { 'E' })];
+            assert!(answers.ends_with(&expected), "{before:?} {call}: {answers:?} {}", a.report);
+            a.run("ROLLBACK").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_branch_that_is_not_committed_or_not_included_aborts_all() {
+    let stand = Stand::start().await;
+    for end in ["ROLLBACK", "SELECT 'still open'"] {
+        let (mut a, mut b) = stand.open(1).await;
+        b.run(end).await;
+        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+        assert!(a.report.contains("in b had not committed"), "{}", a.report);
+        assert_eq!(stand.items().await, NONE);
+    }
+    let (mut a, mut b) = stand.both().await;
+    b.join(&a.begin().await).await;
+    for client in [&mut b, &mut a] {
+        client.run("INSERT INTO items VALUES (1)").await;
+    }
+    b.run("COMMIT").await;
+    assert_eq!(
+        a.exchange(&[extended("COMMIT"), extended("SELECT 1"), sync()]).await,
+        ["1", "2", "E 40000", "Z I"]
+    );
+    assert_eq!(stand.items().await, NONE);
+}
+
+/// PostgreSQL itself would answer the first COMMIT with success.
+#[tokio::test]
+async fn a_swallowed_error_and_a_deferred_constraint_fail_the_commit() {
+    let stand = Stand::start().await;
+    for (statement, error) in [("SELECT 1/0", "E 40000"), ("INSERT INTO once VALUES (1), (1)", "E 23505")] {
+        let (mut a, mut b) = stand.open(1).await;
+        b.ask(statement).await;
+        assert_eq!(b.ask("COMMIT").await, [error, "Z I"]);
+        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+        let (mut a, mut b) = stand.open(2).await;
+        b.run("COMMIT").await;
+        a.ask(statement).await;
+        assert_eq!(a.ask("COMMIT").await, [error, "Z I"]);
+        assert_eq!(stand.items().await, NONE);
+    }
+}
+
+/// C13.
+#[tokio::test]
+async fn a_commit_that_the_gateway_misses_never_commits_half_in_silence() {
+    let stand = Stand::start().await;
+    let long = format!("COMMIT /*{}*/", " ".repeat(70_000));
+    let hidden = [
+        "SELECT 1; COMMIT",
+        "COMMIT AND CHAIN",
+        "; COMMIT",
+        "PREPARE TRANSACTION 'x'",
+        "DO 'BEGIN COMMIT; END'",
+        &long,
+    ];
+    for text in hidden {
+        let (mut a, mut b) = stand.open(1).await;
+        assert!(b.ask(text).await.iter().any(|answer| answer.starts_with('E')), "{text}");
+        b.run("ROLLBACK").await;
+        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+        assert_eq!(stand.items().await, NONE);
+    }
+    let (mut a, mut b) = stand.open(1).await;
+    assert_eq!(b.ask("CLOSE ALL; COMMIT").await, ["C CLOSE CURSOR ALL", "F 2D000"]);
+    assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+    assert!(stand.counts(r#"branches_total{database="b",result="escaped"} 1"#));
+}
+
+/// Django's `iterator()` has such a cursor.
+#[tokio::test]
+async fn cursors_and_savepoints_of_the_client_work_and_a_branch_may_only_read() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    a.run("DECLARE outer_loop CURSOR WITH HOLD FOR SELECT 5").await;
+    let branch = b.join(&a.begin().await).await;
+    b.run("SELECT count(*) FROM items").await;
+    b.run("COMMIT").await;
+    for statement in
+        ["INSERT INTO items VALUES (1)", "SAVEPOINT s", "INSERT INTO items VALUES (1)", "ROLLBACK TO s"]
+    {
+        a.ask(statement).await;
+    }
+    a.include(&branch).await;
+    a.run("COMMIT").await;
+    assert_eq!(a.run("FETCH outer_loop").await, "5");
+    assert_eq!(stand.items().await, [vec![1], vec![]]);
+}
+
+#[tokio::test]
+async fn a_root_whose_settings_outlive_an_abort_is_closed() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.open(1).await;
+    b.run("ROLLBACK").await;
+    a.run("SET search_path = tenant").await;
+    assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
+    assert_eq!(stand.items().await, NONE);
+}
+
+/// Marker tables would make a single branch commit in one phase, which a prepared one cannot.
+#[tokio::test]
+async fn a_single_branch_commits_in_a_database_with_marker_tables() {
+    let stand = Stand::with(crate::stand::server(), pactum_gateway::Options::default(), |name, url| {
+        let (server, database) = (crate::stand::server(), url.rsplit('/').next().unwrap());
+        server.psql(database, pactum::PostgresResource::install_sql()).unwrap();
+        pactum_gateway::Database::new(name, &server.url(database)).unwrap()
+    })
+    .await;
+    let mut b = stand.client("b").await;
+    b.begin().await;
+    b.run("INSERT INTO items VALUES (1)").await;
+    b.run("COMMIT").await;
+    assert_eq!(stand.items().await, [vec![], vec![1]]);
+}
+
+/// In both directions: the gateway's client is the root, and then the Rust service.
+#[tokio::test]
+async fn one_transaction_spans_a_client_and_a_rust_service_on_mariadb() {
+    let (stand, server) = (Stand::start().await, MysqlServer::start(MysqlKind::MariaDb).unwrap());
+    let pool = sqlx::MySqlPool::connect(&server.url("bank_a")).await.unwrap();
+    sqlx::raw_sql("CREATE TABLE items (id INT PRIMARY KEY)").execute(&pool).await.unwrap();
+    let mariadb = stand.pactum.mysql("mariadb", pool.clone()).await.unwrap();
+    let work = async |context: &pactum::Context, id: i32| {
+        let mut branch = mariadb.begin(context).await.unwrap();
+        sqlx::query("INSERT INTO items VALUES (?)").bind(id).execute(&mut *branch).await.unwrap();
+        branch.enlist().await.unwrap();
+    };
+    let mut a = stand.client("a").await;
+    for (id, end) in [(1, "ROLLBACK"), (2, "COMMIT")] {
+        let context = pactum::Context::parse(&a.begin().await).unwrap();
+        a.run(&format!("INSERT INTO items VALUES ({id})")).await;
+        work(&context, id).await;
+        let enlisted = pactum_proto::headers::EnlistedHeader {
+            branches: context.enlisted(),
+            more: false,
+            too_many: false,
+        };
+        a.include(&pactum_proto::headers::format_enlisted(&enlisted).unwrap()).await;
+        a.run(end).await;
+    }
+    let transaction = stand.pactum.begin().await.unwrap();
+    let branch = a.join(&transaction.context().header_value()).await;
+    a.run("INSERT INTO items VALUES (3)").await;
+    a.run("COMMIT").await;
+    let response = [(http::HeaderName::from_static("pactum-enlisted"), branch.parse().unwrap())];
+    transaction.context().record_response(&response.into_iter().collect());
+    work(transaction.context(), 3).await;
+    assert!(transaction.commit().await.unwrap().is_committed());
+    let rows: Vec<i32> =
+        sqlx::query_scalar("SELECT id FROM items ORDER BY id FOR UPDATE").fetch_all(&pool).await.unwrap();
+    assert_eq!((rows, stand.items().await), (vec![2, 3], [vec![2, 3], vec![]]));
+}
+
+#[tokio::test]
+async fn a_rollback_to_a_savepoint_cannot_undo_an_include_and_aborts_all() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    for (end, answer) in [("ROLLBACK TO s", "E 40000"), ("RELEASE s; SAVEPOINT t; ROLLBACK TO t", "C COMMIT")]
+    {
+        let branch = b.join(&a.begin().await).await;
+        a.run("SAVEPOINT s; INSERT INTO items VALUES (1)").await;
+        b.run("INSERT INTO items VALUES (1)").await;
+        b.run("COMMIT").await;
+        a.include(&branch).await;
+        a.run(end).await;
+        assert_eq!(a.ask("COMMIT").await, [answer, "Z I"]);
+    }
+    assert_eq!(stand.items().await, [[1], [1]]);
+}
+
+#[tokio::test]
+async fn the_transaction_after_a_chained_rollback_is_an_ordinary_one() {
+    let stand = Stand::start().await;
+    let (mut a, _b) = stand.open(1).await;
+    let statements = ["SAVEPOINT s", "ROLLBACK AND CHAIN", "INSERT INTO items VALUES (2)", "COMMIT"];
+    let answers = a.exchange(&[statements.map(extended).concat(), sync()]).await;
+    assert_eq!(answers[11..], ["C COMMIT", "Z I"]);
+    assert_eq!(stand.items().await, [vec![2], vec![]]);
+}

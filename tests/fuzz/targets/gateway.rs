@@ -1,0 +1,35 @@
+//! A session of the gateway, with any bytes from both sides: it never panics or spins, and its buffers stay small.
+//!
+//! The input is a list of pieces. The first byte of each has its length, and in its highest bit the side that sends it.
+
+#![no_main]
+
+use pactum_gateway::protocol::{BUFFER_MAX, Event, Relay, Report, Role};
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let (mut relay, mut rest) = (Relay::default(), bytes);
+    while let [head, after @ ..] = rest {
+        let (piece, after) = after.split_at(usize::from(head & 0x7f).min(after.len()));
+        rest = after;
+        if head & 0x80 == 0 { &mut relay.from_client } else { &mut relay.from_server }.extend_from_slice(piece);
+        loop {
+            match relay.advance() {
+                Err(_) | Ok(Some(Event::Escaped)) => return,
+                Ok(None) => break,
+                Ok(Some(Event::Call(..))) => {
+                    relay.joined(Role::Root);
+                    relay.answer("x");
+                }
+                Ok(Some(Event::Commit(_) | Event::Clear)) => relay.run(["ROLLBACK"].into_iter()),
+                Ok(Some(Event::Replied(_))) => relay.refuse(Report::error("40000", "x")),
+                Ok(Some(Event::RolledBack)) => {}
+            }
+        }
+        if piece.is_empty() {
+            relay.doom(Report::error("40001", "x"));
+        }
+        assert!(relay.to_client.len() < 3 * BUFFER_MAX && relay.to_server.len() < 3 * BUFFER_MAX);
+        relay.to_client.clear();
+        relay.to_server.clear();
+    }
+});

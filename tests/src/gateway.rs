@@ -1,0 +1,52 @@
+//! A gateway inside a test's process, and what its clients do.
+
+use std::net::SocketAddr;
+
+use pactum::Pactum;
+use pactum::observe::Observer;
+use pactum_gateway::{Database, Gateway, Listener, Options};
+use sqlx::PgConnection;
+use sqlx::postgres::PgConnectOptions;
+use tokio::net::TcpListener;
+
+/// Starts a gateway on a free port.
+pub(crate) async fn start(
+    pactum: &Pactum,
+    databases: &[Database],
+    observer: Observer,
+) -> anyhow::Result<(Gateway, SocketAddr)> {
+    let (mut options, listener) = (Options::default(), TcpListener::bind("127.0.0.1:0").await?);
+    options.observer = observer;
+    let (gateway, address) =
+        (Gateway::start(pactum.clone(), databases.to_vec(), options).await?, listener.local_addr()?);
+    gateway.listen(Listener::Tcp(listener));
+    Ok((gateway, address))
+}
+
+/// How a client reaches a database through the gateway, with the login of `url`.
+pub(crate) fn through(address: SocketAddr, name: &str, url: &str) -> sqlx::Result<PgConnectOptions> {
+    Ok(url.parse::<PgConnectOptions>()?.host("127.0.0.1").port(address.port()).database(name))
+}
+
+/// Runs one of the four calls.
+pub(crate) async fn call(
+    connection: &mut PgConnection,
+    sql: &'static str,
+    argument: &str,
+) -> sqlx::Result<String> {
+    sqlx::query_scalar(sql).bind(argument).fetch_one(connection).await
+}
+
+pub(crate) const BEGIN: &str = "SELECT pactum.begin($1::int)";
+pub(crate) const JOIN: &str = "SELECT pactum.join($1)";
+pub(crate) const INCLUDE: &str = "SELECT pactum.include($1)";
+
+/// The SQLSTATE of an error of the server or the gateway.
+pub(crate) fn sqlstate(error: &sqlx::Error) -> Option<String> {
+    Some(error.as_database_error()?.code()?.into_owned())
+}
+
+/// Whether a root may have committed although its COMMIT has this error.
+pub(crate) fn is_unknown(error: &sqlx::Error) -> bool {
+    sqlstate(error).is_none_or(|code| code == "08007")
+}

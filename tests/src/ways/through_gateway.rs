@@ -1,0 +1,118 @@
+//! The service of the way *gateway*: ordinary pools of sqlx, and no SDK. The gateway runs in the same process.
+//!
+//! The database of a program's first part is the root. All parts of one database share its transaction.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::ensure;
+use pactum::Pactum;
+use pactum::observe::Observer;
+use pactum_gateway::{Database, Gateway};
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{Connection as _, PgPool, PgTransaction};
+
+use super::program::{Answer, End, Program};
+use super::session::Session;
+use crate::gateway::{self, BEGIN, INCLUDE, JOIN, call, is_unknown, sqlstate};
+
+const NAMES: [&str; 2] = ["first", "second"];
+
+/// How often a transaction is run that ends with SQLSTATE 40001.
+const RUNS_MAX: usize = 20;
+
+/// A pool must notice by itself that a firewall has dropped a connection.
+const PING_WITHIN: Duration = Duration::from_secs(2);
+
+pub(super) struct Service {
+    _gateway: Gateway,
+    address: SocketAddr,
+    databases: [Database; 2],
+    pools: [PgPool; 2],
+}
+
+impl Service {
+    pub(super) async fn start(pactum: &Pactum, urls: &[String; 2]) -> anyhow::Result<Self> {
+        let databases = [Database::new(NAMES[0], &urls[0])?, Database::new(NAMES[1], &urls[1])?];
+        let (gateway, address) = gateway::start(pactum, &databases, Observer::default()).await?;
+        let pool = |place: usize| {
+            let options = PgPoolOptions::new().test_before_acquire(false).before_acquire(|connection, _| {
+                Box::pin(async {
+                    Ok(matches!(tokio::time::timeout(PING_WITHIN, connection.ping()).await, Ok(Ok(()))))
+                })
+            });
+            gateway::through(address, NAMES[place], &urls[place])
+                .map(|through| options.connect_lazy_with(through))
+        };
+        Ok(Self { _gateway: gateway, address, databases, pools: [pool(0)?, pool(1)?] })
+    }
+
+    pub(super) fn connect_to(&self, urls: &[String; 2]) -> anyhow::Result<()> {
+        for (place, url) in urls.iter().enumerate() {
+            self.databases[place].set_login(url)?;
+            self.pools[place].set_connect_options(gateway::through(self.address, NAMES[place], url)?);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run(&self, program: &Program) -> Answer {
+        let mut runs = 0;
+        loop {
+            runs += 1;
+            let error = match self.work(program).await {
+                Ok((root, _forgotten)) => match root.commit().await {
+                    Ok(()) => return Answer::Committed,
+                    Err(error) if is_unknown(&error) => return Answer::Unknown(error.to_string()),
+                    Err(error) => error.into(),
+                },
+                Err(error) => error,
+            };
+            if runs == RUNS_MAX || error.downcast_ref().and_then(sqlstate).is_none_or(|code| code != "40001")
+            {
+                return Answer::Failed(error.to_string());
+            }
+        }
+    }
+
+    /// Does all but the root's COMMIT. Returns the root, and the branches that the program does not commit.
+    async fn work(
+        &self,
+        program: &Program,
+    ) -> anyhow::Result<(PgTransaction<'static>, Vec<PgTransaction<'static>>)> {
+        let first = program.parts.first().map_or(0, |part| part.database);
+        let mut root = self.pools[first].begin().await?;
+        let context = call(&mut root, BEGIN, &program.timeout.as_secs().to_string()).await?;
+        let (mut other, mut forgotten, mut enlisted) = (None, Vec::new(), Vec::new());
+        for part in &program.parts {
+            let is_forgotten = part.end == End::Forget;
+            if is_forgotten || (part.database != first && other.is_none()) {
+                let mut joined = self.pools[part.database].begin().await?;
+                enlisted.push(call(&mut joined, JOIN, &context).await?);
+                if is_forgotten { forgotten.push(joined) } else { other = Some(joined) }
+            }
+            let joined = if is_forgotten {
+                forgotten.last_mut()
+            } else {
+                other.as_mut().filter(|_| part.database != first)
+            };
+            let mut session = Session::Postgres(joined.unwrap_or(&mut root));
+            if part.end == End::Leave {
+                session.send("SAVEPOINT part").await?;
+            }
+            for sql in &part.statements {
+                session.perform(sql).await?;
+            }
+            if part.end == End::Leave {
+                session.send("ROLLBACK TO part").await?;
+            }
+        }
+        if let Some(other) = other {
+            other.commit().await?;
+        }
+        ensure!(!program.fails, "the program fails");
+        if !enlisted.is_empty() {
+            call(&mut root, INCLUDE, &enlisted.join(",")).await?;
+        }
+        Ok((root, forgotten))
+    }
+}
