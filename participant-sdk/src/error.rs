@@ -21,7 +21,8 @@ use crate::application::outcome::Outcome;
 /// Whether a failed request may have committed its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Certainty {
-    /// This request committed nothing, and it never will.
+    /// This request committed nothing, and it never will. That says nothing about a `COMMIT` that your
+    /// own code has sent on a branch's connection.
     DidNotHappen,
     /// It may have committed, or may still commit. Ask with [`Pactum::outcome`](crate::Pactum::outcome).
     MayHaveHappened,

@@ -54,6 +54,7 @@ LAYERS = {
     ),
     "gateway_clients": Layer("the gateway's examples in Java, Go and JavaScript", "tests/checks/gateway_clients"),
     "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),
+    "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "package": Layer("the published crates and the Debian package", "tests/checks/package"),

@@ -6,7 +6,6 @@ from django.core.management.base import BaseCommand
 from django.db import transaction
 from django.db.models import F
 from everywhere import atomic_everywhere
-
 from shop.models import Item, Order
 
 
