@@ -3,7 +3,6 @@
 Each round measures both sides of a ratio, and every other round in the opposite order.
 """
 
-import multiprocessing
 import random
 import re
 import socket
@@ -12,6 +11,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -45,6 +45,8 @@ def start_pgbouncer(directory: Path, server: Any) -> int:
         f"[databases]\npostgres = host=127.0.0.1 port={server.port}\n"
         f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = session\n"
         f"auth_type = scram-sha-256\nauth_file = {directory / 'users'}\n"
+        # Each client gets a new server process, as at the gateway. A used one has its memory mapped, and is faster.
+        "server_lifetime = 0\n"
     )
     processes.start(["pgbouncer", "--quiet", directory / "pgbouncer.ini"], **postgres.account())
 
@@ -57,12 +59,13 @@ def start_pgbouncer(directory: Path, server: Any) -> int:
 
 
 def pgbench(url: str, options: str) -> str:
-    return str(processes.run([f"{postgres.binaries()}/pgbench", *options.split(), url]))
+    return str(processes.run(["pgbench", *options.split(), url]))
 
 
 def rate_of_pgbench(url: str, load: str) -> float:
-    output = pgbench(url, f"--no-vacuum --time={SECONDS} {load}")
-    return float(re.findall(r"^tps = ([\d.]+)", output, re.MULTILINE)[0])
+    """The first second does not count, since PgBouncer logs in at the server only then."""
+    output = pgbench(url, f"--no-vacuum --time={1 + SECONDS} --progress=1 {load}")
+    return statistics.mean(map(float, re.findall(r"^progress: .* s, ([\d.]+) tps", output, re.MULTILINE)[1:]))
 
 
 def change(bank: Connection, amount: int) -> None:
@@ -103,8 +106,8 @@ def client(transfer: Transfer, urls: list[str], start: float) -> int:
 
 
 def rate_of_transfers(transfer: Transfer, urls: list[str], clients: int) -> float:
-    with multiprocessing.get_context("fork").Pool(clients) as pool:
-        return sum(pool.starmap(client, [(transfer, urls, time.time() + 1)] * clients, 1)) / SECONDS
+    with ProcessPoolExecutor(clients) as pool:
+        return sum(pool.map(partial(client, transfer, urls), [time.time() + 1] * clients)) / SECONDS
 
 
 def compare(what: str, ours: Callable[[], float], theirs: Callable[[], float]) -> float:

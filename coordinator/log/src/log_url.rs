@@ -81,10 +81,11 @@ impl LogUrl {
         let (found, remedy) = if text.trim().is_empty() {
             ("empty", FORM)
         } else if let Some((_, rest)) = postgres(text) {
-            let (_, path, _) = parts(rest);
+            let (_, path, end) = parts(rest);
             let is_one = !text.trim().contains(char::is_whitespace);
             if is_one
                 && !path.contains('@')
+                && !(end.starts_with('#') && end.contains('@'))
                 && PostgresLogOptions::from_url(&parameters::known(text).0).is_ok()
             {
                 return Ok(());
@@ -205,6 +206,7 @@ mod tests {
             ("postgres://u:canary/x@h/db", "%2F"),
             ("postgres://u:12/canary@h/db", "%2F"),
             ("postgres://u:canary#x@h/db", "%23"),
+            ("postgres://u:x@canary#y@h/db", "%23"),
             ("postgres://u:canary@h:port/db", "%3A"),
             ("postgres://host=h password=canary", "can be read"),
             ("sqlite:", "without a file"),

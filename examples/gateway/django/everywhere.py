@@ -13,10 +13,10 @@ def call(alias: str, sql: str, *values: str) -> str:
 
 
 @contextmanager
-def atomic_everywhere(root: str, *others: str) -> Iterator[None]:
+def atomic_everywhere(root: str, *others: str) -> Iterator[str]:
     with transaction.atomic(root, durable=True), ExitStack() as branches:
-        context = call(root, "SELECT pactum.begin()")
+        receipt = context = call(root, "SELECT pactum.begin()")
         for alias in others:
             branches.enter_context(transaction.atomic(alias, durable=True))
-            call(root, "SELECT pactum.include(%s)", call(alias, "SELECT pactum.join(%s)", context))
-        yield
+            receipt = call(root, "SELECT pactum.include(%s)", call(alias, "SELECT pactum.join(%s)", context))
+        yield receipt  # for pactum.outcome, if the connection is lost

@@ -19,6 +19,7 @@ use crate::login;
 use crate::metrics::Metrics;
 use crate::monitor::{self, Monitored};
 use crate::shared::{Options, Served, Shared};
+use crate::watch::{LOOK_EVERY, Watch};
 
 /// The most connections that have not sent their first message. They do not count as clients, so a statement can be
 /// cancelled when the gateway is full.
@@ -96,7 +97,9 @@ impl Gateway {
         }
         timeout(ATTACH_WITHIN, join_all(participants.iter().map(Participant::attached))).await.ok();
         let metrics = Metrics::new();
-        let served = |database: Database| Arc::new(Served { metrics: metrics.of(database.name()), database });
+        let served = |database: Database| {
+            Arc::new(Served { metrics: metrics.of(database.name()), database, watch: Watch::default() })
+        };
         let shared = Arc::new(Shared {
             pactum,
             databases: databases.into_iter().map(served).collect(),
@@ -110,6 +113,7 @@ impl Gateway {
         });
         let (state, ended) =
             (Arc::new(State { shared, participants: Mutex::new(participants) }), CancellationToken::new());
+        tokio::spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&state).watch()));
         Ok(Self { state, sessions: TaskTracker::new(), _ends: ended.clone().drop_guard(), ended })
     }
 
@@ -209,6 +213,14 @@ impl Drop for Gateway {
 }
 
 impl State {
+    async fn watch(self: Arc<Self>) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let Some(cluster) = self.participants().iter().find_map(Participant::cluster) else { continue };
+            join_all(self.shared.databases.iter().map(|it| it.watch.look(&it.database, &cluster))).await;
+        }
+    }
+
     /// No panic is possible while the lock is held.
     fn participants(&self) -> MutexGuard<'_, Vec<Participant>> {
         self.participants.lock().unwrap_or_else(PoisonError::into_inner)
@@ -226,9 +238,10 @@ impl Monitored for State {
                 |state: &SessionState| matches!(state, SessionState::Attached { incarnation: Some(_) });
             if participant.is_draining() {
                 Some(format!("an operator drains {}", served.name()))
+            } else if sessions.iter().any(|session| takes_new(&session.state)) {
+                served.watch.problem()
             } else {
-                let is_ready = sessions.iter().any(|session| takes_new(&session.state));
-                (!is_ready).then(|| format!("no coordinator takes transactions of {}", served.name()))
+                Some(format!("no coordinator takes transactions of {}", served.name()))
             }
         };
         self.shared.databases.iter().zip(&*self.participants()).filter_map(problem).collect()

@@ -14,7 +14,7 @@
 //! * `protocol`: one session as a pure state machine. It takes bytes, and returns bytes and events.
 //! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.
 //! * `login`: the start of a connection. `database` and `tls`: connections to a server.
-//! * `gateway`: listening and draining. `metrics` and `monitor`: what operators see.
+//! * `gateway`: listening and draining. `metrics`, `monitor` and `watch`: what operators see.
 
 mod database;
 mod gateway;
@@ -28,6 +28,7 @@ mod refusals;
 mod session;
 mod shared;
 mod tls;
+mod watch;
 
 pub use self::database::{Database, DatabaseError};
 pub use self::gateway::{Gateway, Listener};

@@ -5,7 +5,8 @@ use std::error::Error;
 use pactum::error::is_worth_repeating;
 use pactum::participant::EnlistError;
 use pactum::resource::BranchError;
-use pactum::{AbortReason, BeginError, SqlError};
+use pactum::{AbortReason, BeginError, OutcomeError, SqlError};
+use pactum_proto::error::ErrorCode;
 
 use crate::protocol::Report;
 
@@ -48,14 +49,25 @@ pub(crate) fn not_begun(error: &BeginError) -> Report {
     unavailable(&format!("no transaction was begun: {error}"))
 }
 
+pub(crate) fn no_outcome(error: &OutcomeError) -> Report {
+    match error {
+        OutcomeError::Refused { refusal, .. } if refusal.reason() == ErrorCode::PermissionDenied.reason() => {
+            Report::error("42501", &error.to_string())
+                .hint("Ask at a gateway with the identity of the root's.")
+        }
+        _ => unavailable(&error.to_string()),
+    }
+}
+
 pub(crate) fn not_joined(error: &BranchError) -> Report {
     match error {
         BranchError::NotEnlisted(cause @ (EnlistError::Draining | EnlistError::Stopping)) => {
             unavailable(&cause.to_string())
         }
         BranchError::NotEnlisted(cause @ (EnlistError::NotAttached | EnlistError::Unanswered)) => {
-            unavailable(&cause.to_string())
-                .hint("A transaction that uses several gateways needs --coordinator at each of them.")
+            unavailable(&cause.to_string()).hint(
+                "The gateway's log has the cause. All gateways of a transaction need the same coordinators.",
+            )
         }
         BranchError::NotEnlisted(cause) => aborted_for(&cause.to_string(), cause.retry_after().is_some()),
         BranchError::NotStarted | BranchError::NoConnection { .. } => unavailable(&error.to_string()),

@@ -187,6 +187,9 @@ impl Session {
     }
 
     async fn enlist(&mut self, context: Context, root: Option<Transaction>) -> Result<Branch, Failed> {
+        if let Some(problem) = self.served.watch.problem_now(&self.served.database).await {
+            return Err(refusals::unavailable(&problem).into());
+        }
         let branch = match self.served.database.resource().join(&context, &mut self.link).await {
             Ok(branch) => branch,
             // A new connection goes where the address leads now.
@@ -379,11 +382,7 @@ async fn outcome(shared: &Shared, receipt: Option<&str>) -> Result<String, Repor
             "Pass the last result of pactum.include.",
         ));
     };
-    let standing = shared
-        .pactum
-        .outcome(id, branches)
-        .await
-        .map_err(|error| refusals::unavailable(&error.to_string()))?;
+    let standing = shared.pactum.outcome(id, branches).await.map_err(|error| refusals::no_outcome(&error))?;
     Ok(String::from(match standing {
         Standing::Decided(outcome) if outcome.heuristic().is_some() => "heuristic",
         Standing::Decided(Outcome::Committed { .. }) => "committed",

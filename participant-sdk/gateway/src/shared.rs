@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::database::{Cancel, Database};
 use crate::metrics::{DatabaseMetrics, Metrics};
+use crate::watch::Watch;
 
 /// The settings of a gateway. Change those of [`Options::default`].
 #[derive(Clone, Debug)]
@@ -46,6 +47,7 @@ impl Default for Options {
 pub(crate) struct Served {
     pub(crate) database: Database,
     pub(crate) metrics: DatabaseMetrics,
+    pub(crate) watch: Watch,
 }
 
 impl Served {

@@ -1,6 +1,7 @@
 //! A client has the rights of its own login, and no more.
 
 use pactum_gateway::{Database, Options};
+use pactum_process::wait::eventually;
 use sqlx::{Connection as _, PgConnection};
 
 use crate::client::{Client, query, start_message};
@@ -64,6 +65,29 @@ async fn another_login_needs_a_common_role_or_a_superuser_that_ends_its_branches
         assert_eq!(client.run("SELECT current_user").await, "other");
         assert_eq!(stand.items().await, [vec![], vec![1]]);
     }
+}
+
+#[tokio::test]
+async fn while_its_own_login_fails_a_gateway_is_not_ready_and_no_branch_begins() {
+    server().psql("postgres", "CREATE ROLE fickle LOGIN SUPERUSER PASSWORD 'secret'").unwrap();
+    let as_fickle = |name: &str, url: &str| as_given(name, &url.replace("//app:", "//fickle:"));
+    let stand = Stand::with(server(), Options::default(), as_fickle).await;
+    stand.send(0, "ALTER ROLE fickle PASSWORD 'new'").await;
+    stand.send(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'fickle'").await;
+    let is_named = |reason: &String| reason.contains("own login cannot use a");
+    eventually("not ready", async || stand.gateway.not_ready().iter().any(is_named).then_some(())).await;
+    let mut client = stand.client("a").await;
+    client.run("BEGIN").await;
+    assert_eq!(client.ask("SELECT pactum.begin()").await, ["E 57P03", "Z E"]);
+    assert!(client.report.contains("own login"), "{}", client.report);
+    client.run("ROLLBACK").await;
+
+    stand.send(0, "ALTER ROLE fickle PASSWORD 'secret'").await;
+    eventually("ready", async || stand.gateway.not_ready().is_empty().then_some(())).await;
+    client.begin().await;
+    client.run("INSERT INTO items VALUES (1)").await;
+    client.run("COMMIT").await;
+    assert_eq!(stand.items().await, [vec![1], vec![]]);
 }
 
 #[tokio::test]

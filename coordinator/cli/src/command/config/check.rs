@@ -17,12 +17,16 @@ pub(crate) struct Check {
 
 impl Check {
     pub(super) fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
-        let config = self.from.sources(global)?.read()?;
-        let log = server::check(&config)?;
+        let (config, gateway) = self.from.sources(global)?.read_all()?;
+        // A gateway whose coordinators run elsewhere has no log.
+        let needs_log = config.log.is_some() || gateway.coordinators.is_empty();
+        let log = needs_log.then(|| server::check(&config)).transpose()?;
         let set = config.origins.len();
         if output.for_people() {
             output.text(format_args!("the configuration is valid ({set} settings changed)"))?;
-            output.hint("Next: pactum doctor --log URL looks at the log itself");
+            if needs_log {
+                output.hint("Next: pactum doctor --log URL looks at the log itself");
+            }
         } else {
             output.document(&serde_json::json!({ "ok": true, "log": log, "set": set }))?;
         }

@@ -1,0 +1,74 @@
+//! Whether the gateway's own login reaches a database. Clients have other connections, so they could prepare branches that
+//! the gateway cannot end.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use pactum::resource::OtherCluster;
+use pactum::{Cluster, Resource as _};
+use tokio::time::timeout;
+
+use crate::database::Database;
+
+/// The time between two looks, and the most that one may take.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// What the last look at a database has found.
+#[derive(Debug, Default)]
+pub(crate) struct Watch(Mutex<Found>);
+
+#[derive(Debug, Default)]
+struct Found {
+    failure: Option<(Cluster, String)>,
+    /// The other clusters whose branches had been prepared for a while.
+    others: Vec<Cluster>,
+}
+
+impl Watch {
+    /// Why the last look has failed.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.found().failure.as_ref().map(|(_, problem)| problem.clone())
+    }
+
+    /// The same, but a failure is not believed without a new look.
+    pub(crate) async fn problem_now(&self, database: &Database) -> Option<String> {
+        let (cluster, _) = self.found().failure.clone()?;
+        self.look(database, &cluster).await;
+        self.problem()
+    }
+
+    pub(crate) async fn look(&self, database: &Database, cluster: &Cluster) {
+        let (name, listing) = (database.name(), database.resource().examine_all(cluster, 0));
+        let why = match timeout(LOOK_EVERY, listing).await {
+            Ok(Ok(listed)) => return self.reached(name, listed.others),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => String::from("it does not answer"),
+        };
+        let problem = format!("the gateway's own login cannot use {name}: {why}");
+        if self.found().failure.replace((cluster.clone(), problem.clone())).is_none() {
+            tracing::warn!(problem, "no transaction can join");
+        }
+    }
+
+    fn reached(&self, database: &str, mut others: Vec<OtherCluster>) {
+        let mut found = self.found();
+        if found.failure.take().is_some() {
+            tracing::info!(database, "the gateway's own login works again");
+        }
+        others.retain(|other| other.oldest >= LOOK_EVERY);
+        for other in others.iter().filter(|other| !found.others.contains(&other.cluster)) {
+            tracing::warn!(
+                database,
+                cluster = %other.cluster,
+                branches = other.count,
+                "branches of another decision log hold locks: only a gateway or service on that log can end them"
+            );
+        }
+        found.others = others.into_iter().map(|other| other.cluster).collect();
+    }
+
+    /// No panic is possible while the lock is held.
+    fn found(&self) -> MutexGuard<'_, Found> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
