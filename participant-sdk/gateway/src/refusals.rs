@@ -50,13 +50,13 @@ pub(crate) fn not_begun(error: &BeginError) -> Report {
 }
 
 pub(crate) fn no_outcome(error: &OutcomeError) -> Report {
-    match error {
-        OutcomeError::Refused { refusal, .. } if refusal.reason() == ErrorCode::PermissionDenied.reason() => {
-            Report::error("42501", &error.to_string())
-                .hint("Ask at a gateway with the identity of the root's.")
-        }
-        _ => unavailable(&error.to_string()),
+    if let OutcomeError::Refused { refusal, .. } = error
+        && refusal.reason() == ErrorCode::PermissionDenied.reason()
+    {
+        return Report::error("42501", &error.to_string())
+            .hint("Ask at a gateway with the identity of the root's.");
     }
+    unavailable(&error.to_string())
 }
 
 pub(crate) fn not_joined(error: &BranchError) -> Report {

@@ -69,7 +69,7 @@ async fn a_client_beyond_the_limit_is_refused_until_another_leaves() {
 #[test]
 fn a_message_of_a_gigabyte_is_streamed_and_waits_for_a_slow_reader() {
     let (mut relay, piece, pieces) = (Relay::default(), vec![b' '; 1 << 16], 16_000);
-    let head = |kind| [&[kind], &(4 + (pieces << 16) as u32).to_be_bytes()[..]].concat();
+    let head = |kind| [&[kind], &u32::try_from(4 + (pieces << 16)).unwrap().to_be_bytes()[..]].concat();
     relay.from_client.extend(head(b'Q'));
     for to_server in [true, false] {
         let (mut written, mut passed) = (0, 0);
