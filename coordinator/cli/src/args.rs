@@ -147,7 +147,8 @@ async fn interruptible(
     command: impl Future<Output = Result<Exit, Failure>>,
 ) -> Result<Exit, Failure> {
     tokio::select! {
-        result = command => result,
+        // The handler must be installed before the command does anything.
+        biased;
         _ = tokio::signal::ctrl_c() => {
             if act::is_under_way() {
                 return Err(Failure::new(Exit::Unknown, "interrupted: the change may or may not have happened")
@@ -157,6 +158,7 @@ async fn interruptible(
             output.hint("interrupted; changes that were already confirmed remain");
             Ok(Exit::Interrupted)
         }
+        result = command => result,
     }
 }
 

@@ -166,7 +166,7 @@ fn a_missing_vote_says_what_its_database_says() {
     );
     assert_eq!(said(report(Prepared, 0, "")), "votes of bank-b (prepared; its vote has not arrived yet)");
     assert!(said(report(Aborted, 0, "")).contains("cannot vote commit any more"));
-    assert!(said(report(Unknown, 0, "")).contains("cannot tell"));
+    assert_eq!(said(report(Unknown, 0, "")), "votes of bank-b (not prepared in its database yet)");
     let silent = v1::BranchReport { problem: "nobody answered".to_owned(), ..v1::BranchReport::default() };
     assert_eq!(said(silent), "votes of bank-b (nobody answered)");
 }
