@@ -68,11 +68,16 @@ fn it_passes_the_conformance_check() {
         shop.url("orders")
     );
     let mut command = pactum(&["conformance", "-o", "json", "--database", &shop.url("orders")]);
-    command.args(["--work", &work("-c COMMIT"), "--failing-work", &work("-c 'SELECT 1/0' -c COMMIT")]);
+    // The server writes more after the PREPARE, as it does by itself from time to time.
+    let commit = "-c COMMIT -c '\\o /dev/null' -c \"SELECT pg_logical_emit_message(true, '', '')\"";
+    command.args(["--work", &work(commit), "--failing-work", &work("-c 'SELECT 1/0' -c COMMIT")]);
     command.args(["--ending-work", &work("-c 'COMMIT; BEGIN' -c COMMIT"), "--abandoned-work", &work("")]);
     let output = command.args(["--", "sh", "-c", &program]).output().unwrap();
+    let report: serde_json::Value = serde_json::from_str(&stdout(&output)).unwrap_or_default();
+    let rules = report["rules"].as_array().into_iter().flatten();
+    let broken: Vec<_> = rules.filter(|rule| rule["result"] == "broken").collect();
+    assert!(broken.is_empty(), "{broken:#?}");
     assert_exit(&output, 0);
-    let report: serde_json::Value = serde_json::from_str(&stdout(&output)).unwrap();
     // Three rules need a branch that is still open. The tests of the gateway's crate have these cases.
     assert_eq!([&report["broken"], &report["not_checked"]], [0, 3], "{report:#}");
 }

@@ -150,14 +150,20 @@ async fn execution(stage: &Stage) -> Checked {
 async fn anchor(stage: &Stage) -> Checked {
     let database = stage.database()?;
     let transaction = Transaction::begin(stage);
+    let before_work = database.anchor().await?;
     let branch = transaction.work().await?;
-    let before = database.anchor().await?;
+    // A gateway has prepared by now, and the server may have written more since.
+    let before = if transaction.is_prepared(&branch).await? {
+        Anchor { position: before_work.position + 1, ..before_work }
+    } else {
+        database.anchor().await?
+    };
     let evidence = transaction.yes(&branch).await?;
     let after = database.anchor().await?;
     let holds = Anchor::parse(&evidence.anchor).is_some_and(|anchor| {
         let same_server = (&anchor.system, anchor.timeline) == (&after.system, after.timeline);
         same_server && (before.position..=after.position).contains(&anchor.position)
     });
-    let expected = format!("an anchor between {before}, before Prepare was sent, and {after}");
+    let expected = format!("an anchor between {before}, before the PREPARE, and {after}");
     expect(holds, expected, format!("anchor {:?}", evidence.anchor))
 }
