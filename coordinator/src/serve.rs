@@ -210,8 +210,7 @@ impl Coordinator {
     /// The services for applications and participants, for calls within this process.
     #[doc(hidden)]
     pub fn calls(&self) -> Routes {
-        let (transactions, participants) = self.parts.calls(&self.config);
-        Routes::new(transactions).add_service(participants).prepare()
+        self.parts.routes(&self.config).prepare()
     }
 
     fn start_on(
@@ -303,7 +302,7 @@ impl Coordinator {
             addresses.serve_calls(
                 &server,
                 socket,
-                parts.calls(&config),
+                parts.routes(&config),
                 parts.http(&config, tls.as_ref()),
             )?;
         }

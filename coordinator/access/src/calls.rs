@@ -31,7 +31,7 @@ impl Needed {
 }
 
 /// The table. Planning changes nothing, so viewers may do it.
-const CALLS: [(&str, &str, Needed); 33] = {
+const CALLS: [(&str, &str, Needed); 34] = {
     use Needed::{Application, Identity, Nothing, Participant, Role as Of};
     const ADMIN: &str = "pactum.v1.AdminService";
     const TRANSACTIONS: &str = "pactum.v1.TransactionsService";
@@ -51,6 +51,7 @@ const CALLS: [(&str, &str, Needed); 33] = {
         (HTTP, "abort", Application),
         (HTTP, "ask", Application),
         ("pactum.v1.ParticipantsService", "Attach", Participant),
+        ("pactum.v1.RelaysService", "GetUnfinished", Identity),
         (ADMIN, "GetServerInfo", Of(Role::Viewer)),
         (ADMIN, "GetConfig", Of(Role::Viewer)),
         (ADMIN, "GetWaiting", Of(Role::Viewer)),

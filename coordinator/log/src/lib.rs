@@ -583,6 +583,7 @@ mod schema;
 pub mod sqlite;
 mod status;
 mod task;
+mod unfinished;
 pub mod writer;
 
 pub use access::Access;
@@ -596,3 +597,4 @@ pub use status::{
     DoubtedIncarnation, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,
     SURVIVES, ServerIdentity, ServerState, standbys_required, waits_for_release,
 };
+pub use unfinished::unfinished_of;

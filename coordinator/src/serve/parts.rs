@@ -10,8 +10,10 @@ use pactum_core::id::Gid;
 use pactum_core::time::Timestamp;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
+use pactum_proto::v1::relays_service_server::RelaysServiceServer;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
+use tonic::service::Routes;
 
 use super::ports::{self, Calls};
 use super::tls;
@@ -24,9 +26,11 @@ use crate::metrics::scrape::Monitoring;
 use crate::metrics::{History, Metrics, not_ready};
 use crate::outbox::{BATCH_MESSAGES_MAX, OutboxLimits};
 use crate::registry::Registry;
+use crate::service::UNARY_BYTES_MAX;
 use crate::service::admin::{Admin, Latest, Trail};
 use crate::service::participants::Participants;
 use crate::service::pipeline::PipelineContext;
+use crate::service::relays::Relays;
 use crate::service::transactions::Transactions;
 use crate::service::{STREAM_BYTES_MAX, http};
 use crate::shard::history::STEPS_MAX;
@@ -205,6 +209,18 @@ impl Parts {
                 .max_decoding_message_size(STREAM_BYTES_MAX),
             ParticipantsServiceServer::new(participants).max_decoding_message_size(STREAM_BYTES_MAX),
         )
+    }
+
+    /// These services, and the one for relays.
+    pub(super) fn routes(&self, config: &Config) -> Routes {
+        let (transactions, participants) = self.calls(config);
+        let relays = Relays {
+            shards: Arc::clone(&self.shards),
+            lifecycle: Arc::clone(&self.lifecycle),
+            log: Arc::clone(&self.journal.log),
+        };
+        let relays = RelaysServiceServer::new(relays).max_decoding_message_size(UNARY_BYTES_MAX);
+        Routes::new(transactions).add_service(participants).add_service(relays)
     }
 
     /// The calls of applications without gRPC.

@@ -88,10 +88,10 @@ impl Ports {
         &self,
         server: &Server<'_, impl Health>,
         socket: Socket,
-        (transactions, participants): Calls,
+        calls: Routes,
         http: axum::Router,
     ) -> Result<(), ServeError> {
-        let routes = Routes::new(transactions).add_service(participants).add_service(server.health.clone());
+        let routes = calls.add_service(server.health.clone());
         let grpc = with_reflection(routes)?.into_axum_router();
         let mut routes =
             Routes::from(crate::service::http::beside(grpc, http, server.config.handshake_timeout));
