@@ -8,6 +8,8 @@
 //!   its own PostgreSQL database (see `src/transfer/`)
 //! * `cargo run -p pactum-examples --bin custom_resource`: hooks for something that is not a database, here a
 //!   directory of files ([`custom_resource`])
+//! * `messages` and `payments`, each with the feature of its name: an order with a message to NATS, and one with a hold at a
+//!   payment service
 //! * `bank`: a bank account as an HTTP service, in Rust and in Python, for an application that uses curl (see
 //!   `docs/http.md`)
 //! * `publisher`: a participant and an application with mutual TLS, each a process of its own (see

@@ -4,5 +4,6 @@
 
 mod custom_resource;
 mod locks;
+mod pages;
 mod shop;
 mod transfer;

@@ -31,6 +31,8 @@ mod pipeline;
 mod runs;
 mod submit;
 mod transaction;
+#[cfg(feature = "outbox")]
+mod unfinished;
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;

@@ -147,6 +147,8 @@
 //! * [`context`]: pass a transaction along with calls, by one tower layer for tonic and axum
 //! * `embedded`: run a coordinator inside the service (with the feature of that name)
 //! * [`error`]: errors, which say whether something may have happened
+//! * `journal`: a payment provider or another remote system as a resource (with the feature of that name)
+//! * `outbox`: messages that are sent if the transaction commits (with the feature of that name)
 //! * [`participant`]: connect a service's resources to the coordinators
 //! * [`resource`]: PostgreSQL, MySQL and MariaDB (with the feature `mysql`), and the trait for your own resource
 //! * [`testing`]: a Pactum for the tests of your service, and tests for your own resource
@@ -177,6 +179,10 @@ pub use crate::error::{
     TransactionError,
 };
 pub use crate::participant::Participant;
+#[cfg(feature = "journal")]
+pub use crate::resource::journal;
+#[cfg(feature = "outbox")]
+pub use crate::resource::postgres::outbox;
 pub use crate::resource::{
     Lease, LeaseError, PostgresBranch, PostgresResource, Resource, SqlError, Statement,
 };

@@ -22,6 +22,8 @@ mod errors;
 mod examine;
 mod full_pool;
 mod hooks;
+#[cfg(feature = "journal")]
+pub mod journal;
 mod limits;
 mod lookup;
 #[cfg(feature = "mysql")]

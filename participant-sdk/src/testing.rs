@@ -73,6 +73,12 @@ pub trait Fixture: Sync {
     fn refused_operation(&self) -> Option<Operation> {
         None
     }
+
+    /// Whether the resource keeps one durable entry for each branch, from before its work until after its end, as a journal
+    /// does. It may then list open work as prepared, and must refuse a second execution of a branch.
+    fn keeps_entries(&self) -> bool {
+        false
+    }
 }
 
 /// A branch with a new name, in a transaction that has no coordinator.
@@ -114,6 +120,23 @@ pub async fn begin_mysql(
     options: BeginOptions,
 ) -> Result<MysqlBranch, BranchError> {
     resource.open(branch, options).await
+}
+
+/// Reserves in a branch without a coordinator. The resource's hooks then end it.
+///
+/// # Errors
+/// As [`Journaled::reserve`](crate::journal::Journaled::reserve).
+#[cfg(feature = "journal")]
+pub async fn reserve<Request, Receipt>(
+    resource: &crate::journal::Journaled<Request, Receipt>,
+    branch: &BranchContext,
+    request: Request,
+) -> Result<(), crate::journal::ReserveError>
+where
+    Request: serde::Serialize + serde::de::DeserializeOwned + 'static,
+    Receipt: serde::Serialize + serde::de::DeserializeOwned + 'static,
+{
+    resource.reserve_in(branch, request).await
 }
 
 /// Gives a PostgreSQL branch to its resource without the checks that `enlist` makes, as if the branch had

@@ -7,6 +7,8 @@ mod application_coordinators;
 mod application_run;
 mod application_submit;
 mod context_layer;
+#[cfg(all(feature = "embedded-lean", feature = "journal"))]
+mod journal;
 #[cfg(any(feature = "embedded", feature = "mysql"))]
 mod logged;
 #[cfg(feature = "mysql")]

@@ -60,3 +60,12 @@ in_release() (
     cd "$target/released/tree"
     CARGO_TARGET_DIR=$target/released/build CARGO_INCREMENTAL=0 "${@:2}"
 )
+
+# find_kafka: sets PACTUM_KAFKA_JARS to a directory with Kafka's broker, which it gets with Maven if necessary.
+find_kafka() {
+    export PACTUM_KAFKA_JARS=${PACTUM_KAFKA_JARS:-$target/kafka/jars}
+    [ ! -d "$PACTUM_KAFKA_JARS" ] || return 0
+    command -v mvn >/dev/null || stop "Maven is missing. Install it with Java 17 or newer (Debian: apt-get install maven)."
+    run mvn -q -B -f tests/checks/kafka.pom.xml dependency:copy-dependencies "-DoutputDirectory=$PACTUM_KAFKA_JARS.new"
+    mv "$PACTUM_KAFKA_JARS.new" "$PACTUM_KAFKA_JARS"
+}

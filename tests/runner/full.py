@@ -34,6 +34,11 @@ class Layer:
 LAYERS = {
     "exhaustive": Layer("the model checker on the protocol", f"{LARGE} {TEST} exhaustive {ALOUD}", CORE),
     "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}", CORE),
+    "journal": Layer(
+        "the model checker on the journal",
+        f"{LARGE} {TEST} journal {ALOUD}",
+        ("proto/core/checks/tests/journal", "participant-sdk/src/resource/journal/rules.rs"),
+    ),
     "simulation": Layer("the simulator on the protocol", f"{LARGE} {TEST} simulation {ALOUD}", CORE),
     "full_stack": Layer(
         "SDK and coordinator in simulated time",
@@ -48,6 +53,9 @@ LAYERS = {
     "last_branch_gauntlet": Layer("the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json"),
     "gateway_gauntlet": Layer("the same through gateways", f"{GAUNTLET} gateway -o json"),
     "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),
+    "effects_gauntlet": Layer("the same with payments and messages", f"{LARGE} {TEST} system effects_gauntlet::"),
+    "brokers": Layer("the relay with NATS and Kafka", "tests/checks/brokers"),
+    "relay_speed": Layer("the relay beside the brokers' bare clients", "tests/checks/relay_speed"),
     "gateway": Layer(
         "the gateway's scanner, pipelines, kills, memory and connections",
         f"{LARGE} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",

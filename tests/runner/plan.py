@@ -24,6 +24,7 @@ GROUPS = {
     "coordinator": ["coordinator/*"],
     "sdk": ["*sdk/*"],
     "gateway": ["gateway/*", "cli/gateway"],
+    "relay": ["relay/*", "cli/relay"],
     "python": ["system/python_sdk", "system/other_language", "cli/plain_http"],
     "conformance": ["*/conformance", "conformance/*"],
     "bench": ["cli/bench_*", "bench/*"],

@@ -14,6 +14,7 @@ pub mod authority;
 pub mod bank;
 pub mod cluster;
 mod dice;
+pub mod effects;
 pub mod faults;
 mod gateway;
 pub mod gauntlet;

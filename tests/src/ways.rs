@@ -15,9 +15,11 @@ mod cuts;
 mod databases;
 pub mod driver;
 mod events;
+mod messages;
 mod pools;
 mod program;
 mod random;
+mod remote;
 mod session;
 mod situations;
 mod tap;
@@ -33,6 +35,7 @@ pub use self::cuts::cuts;
 use self::program::{End, Program};
 pub use self::random::random_programs;
 pub use self::situations::{situations, table};
+pub(crate) use self::world::tail;
 
 /// A way of taking part. Unless its name says otherwise, it uses sqlx connections to two PostgreSQL databases, and a
 /// coordinator in another process.
@@ -64,10 +67,14 @@ pub enum Way {
     Diesel,
     /// Ordinary transactions through `pactum gateway`, without an SDK.
     Gateway,
+    /// The second database is reached only by three closures, whose journal is in the first.
+    Journal,
+    /// All work also publishes a message. A relay in the service sends it to a consumer with an inbox.
+    Messages,
 }
 
 impl Way {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 15] = [
         Self::Connection,
         Self::AtCommit,
         Self::Embedded,
@@ -81,6 +88,8 @@ impl Way {
         Self::SeaOrm,
         Self::Diesel,
         Self::Gateway,
+        Self::Journal,
+        Self::Messages,
     ];
 
     fn title(self) -> &'static str {
@@ -98,6 +107,8 @@ impl Way {
             Self::SeaOrm => "SeaORM",
             Self::Diesel => "Diesel",
             Self::Gateway => "gateway",
+            Self::Journal => "journal",
+            Self::Messages => "messages",
         }
     }
 
@@ -151,7 +162,9 @@ impl Way {
             | Self::TokioPostgres
             | Self::SeaOrm
             | Self::Diesel
-            | Self::Gateway => None,
+            | Self::Gateway
+            | Self::Journal
+            | Self::Messages => None,
         }
     }
 }

@@ -8,6 +8,7 @@ mod conformance;
 mod console;
 mod crash_points;
 mod deadlocks;
+mod effects_gauntlet;
 mod embedded;
 mod first_hour;
 mod forced_writes;

@@ -30,7 +30,8 @@ macro_rules! suite {
 suite!(
     connection: Connection, at_commit: AtCommit, embedded: Embedded, mariadb: MariaDb, majority: Majority, http: Http,
     last_branch: LastBranch, last_at_commit: LastAtCommit, python: Python, tokio_postgres: TokioPostgres,
-    gateway: Gateway, sea_orm: SeaOrm #[ignore = "tests/full ways"], diesel: Diesel #[ignore = "tests/full ways"]
+    gateway: Gateway, journal: Journal, messages: Messages,
+    sea_orm: SeaOrm #[ignore = "tests/full ways"], diesel: Diesel #[ignore = "tests/full ways"]
 );
 
 #[test]

@@ -35,6 +35,9 @@ pub(crate) enum Command {
     Serve(command::serve::Serve),
     /// Let any PostgreSQL client take part in transactions, without an SDK
     Gateway(command::gateway::GatewayCommand),
+    /// Send the messages that transactions have published to NATS, Kafka or a webhook
+    #[cfg(feature = "relay")]
+    Relay(command::relay::RelayCommand),
     /// See Pactum at work: complete systems that start, run and stop by themselves
     #[command(subcommand)]
     Demo(pactum_demo::Demo),
@@ -75,6 +78,10 @@ pub(crate) enum Command {
     /// List and end prepared branches directly in a database, without a coordinator
     #[command(subcommand)]
     Branch(command::branch::Branch),
+    /// Show the messages that wait in a database, and retry or drop them
+    #[cfg(feature = "relay")]
+    #[command(subcommand)]
+    Outbox(command::outbox::OutboxCommand),
     /// Check a coordinator for monitoring: exits with 0 ok, 1 warning, 2 critical, 3 unknown
     Check(command::check::Check),
     /// Find present and coming problems: coordinator, log, participants, certificates
@@ -103,6 +110,17 @@ pub(crate) enum Command {
     BenchChild,
 }
 
+impl Command {
+    /// Whether it runs until it is stopped.
+    pub(crate) fn serves(&self) -> bool {
+        #[cfg(feature = "relay")]
+        if matches!(self, Self::Relay(_)) {
+            return true;
+        }
+        matches!(self, Self::Serve(_) | Self::Dev(_) | Self::Gateway(_))
+    }
+}
+
 impl Cli {
     /// Runs the subcommand.
     pub(crate) async fn run(self, output: &Output) -> Result<Exit, Failure> {
@@ -111,6 +129,10 @@ impl Cli {
             Command::Dev(dev) => dev.run(global, output).await,
             Command::Serve(serve) => serve.run(global, output).await,
             Command::Gateway(gateway) => Box::pin(gateway.run(global, output)).await,
+            #[cfg(feature = "relay")]
+            Command::Relay(relay) => Box::pin(relay.run(global, output)).await,
+            #[cfg(feature = "relay")]
+            Command::Outbox(outbox) => interruptible(output, Box::pin(outbox.run(global, output))).await,
             Command::Demo(demo) => pactum_demo::run(demo, &command::demo::Host, output).await,
             Command::Bench(bench) => interruptible(output, pactum_bench::run(bench, output)).await,
             // Ends what it has started, also if it is interrupted.

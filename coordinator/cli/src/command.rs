@@ -14,9 +14,13 @@ pub(crate) mod explain;
 pub(crate) mod gateway;
 pub(crate) mod heuristic;
 pub(crate) mod log;
+#[cfg(feature = "relay")]
+pub(crate) mod outbox;
 pub(crate) mod package_files;
 pub(crate) mod participant;
 pub(crate) mod quarantine;
+#[cfg(feature = "relay")]
+pub(crate) mod relay;
 pub(crate) mod serve;
 pub(crate) mod status;
 pub(crate) mod token;

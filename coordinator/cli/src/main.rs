@@ -12,7 +12,7 @@
 //!   and `~/` in values. [`logging`]: the log on stderr. [`otlp`]: traces for OpenTelemetry.
 //!
 //! The crate `pactum-terminal` has the output formats, errors and exit codes. The subcommands `bench`,
-//! `conformance`, `demo` and `gateway` have crates of their own.
+//! `conformance`, `demo`, `gateway` and `relay` have crates of their own.
 
 mod act;
 mod address;
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
     drop(rustls::crypto::ring::default_provider().install_default());
     let unasked = if matches!(cli.command, Command::Demo(_)) {
         logging::DEMO
-    } else if matches!(cli.command, Command::Serve(_) | Command::Dev(_) | Command::Gateway(_)) {
+    } else if cli.command.serves() {
         logging::SERVING
     } else {
         logging::USUAL

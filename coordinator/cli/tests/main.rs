@@ -25,6 +25,8 @@ mod operations;
 mod otlp;
 mod plain_http;
 mod records;
+#[cfg(feature = "relay")]
+mod relay;
 mod released_logs;
 mod serving;
 mod settings;

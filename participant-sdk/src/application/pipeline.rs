@@ -35,6 +35,7 @@ use self::batch::{BATCH_CALLS_MAX, cut};
 use super::claims::{Claim, Claims};
 use super::endpoint::{Target, chain};
 use super::gid::{LogClock, Mark};
+use super::here::Connection;
 use crate::members::{self, Member};
 
 /// The most calls that wait for the task. If the queue is full, callers wait until their own deadlines.
@@ -111,6 +112,8 @@ pub(super) struct Pipeline {
     learned: bool,
     queue: mpsc::Sender<Queued>,
     state: watch::Receiver<State>,
+    #[cfg_attr(not(feature = "outbox"), expect(dead_code, reason = "only relays make unary calls"))]
+    connection: watch::Receiver<Option<Connection>>,
 }
 
 #[derive(Debug)]
@@ -147,6 +150,7 @@ impl Pipeline {
     ) -> Self {
         let (queue, calls) = mpsc::channel(QUEUE_MAX);
         let (state_sender, state) = watch::channel(State::Down { problem: "not connected yet".into() });
+        let (connected, connection) = watch::channel(None);
         let learned = claims.is_none();
         let task = Task {
             address: address.clone(),
@@ -154,12 +158,13 @@ impl Pipeline {
             connect_timeout,
             calls,
             state: state_sender,
+            connected,
             changes,
             claims,
             claim: None,
         };
         tokio::spawn(task.run());
-        Self { address, learned, queue, state }
+        Self { address, learned, queue, state, connection }
     }
 
     pub(super) fn is_learned(&self) -> bool {
@@ -172,6 +177,12 @@ impl Pipeline {
 
     pub(super) fn state(&self) -> State {
         self.state.borrow().clone()
+    }
+
+    /// The connection of the stream, for unary calls.
+    #[cfg(feature = "outbox")]
+    pub(super) fn connection(&self) -> Option<Connection> {
+        self.connection.borrow().clone()
     }
 
     /// Whether calls can be sent.
@@ -240,6 +251,7 @@ struct Task {
     connect_timeout: Duration,
     calls: mpsc::Receiver<Queued>,
     state: watch::Sender<State>,
+    connected: watch::Sender<Option<Connection>>,
     changes: watch::Sender<u64>,
     /// The claims of all given addresses. `None` for a learned address.
     claims: Option<Claims>,
@@ -249,6 +261,7 @@ struct Task {
 
 /// One open stream.
 struct Open {
+    connection: Connection,
     outbox: mpsc::Sender<v1::PipelineRequest>,
     responses: Streaming<v1::PipelineResponse>,
     in_flight: HashMap<u64, oneshot::Sender<Answer>>,
@@ -276,10 +289,12 @@ impl Task {
                 Some(Ok(Ok((open, welcome)))) => {
                     info!(address = self.address, "connected to the coordinator");
                     delays = reconnect_delays();
+                    self.connected.send_replace(Some(open.connection.clone()));
                     let end = match self.welcomed(welcome) {
                         Ok(()) => self.serve(open).await,
                         Err(end) => end,
                     };
+                    self.connected.send_replace(None);
                     self.claim = None;
                     match end {
                         End::Closed => return,
@@ -461,8 +476,9 @@ async fn open(target: Target) -> Result<(Open, Welcome), String> {
 }
 
 async fn dial(target: &Target) -> Result<(Open, Welcome), String> {
-    let channel = target.connect().await?;
-    let mut client = TransactionsServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let connection = target.connect().await?;
+    let mut client =
+        TransactionsServiceClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let (outbox, requests) = mpsc::channel(OUTBOX_MAX);
     let response = client.pipeline(ReceiverStream::new(requests)).await;
     let mut responses = response.map_err(|status| status_text(&status))?.into_inner();
@@ -470,7 +486,7 @@ async fn dial(target: &Target) -> Result<(Open, Welcome), String> {
     let welcome = first.and_then(|first| first.welcome);
     let welcome = welcome.ok_or("the stream did not open with a Welcome")?;
     let welcome = read_welcome(&welcome)?;
-    let open = Open { outbox, responses, in_flight: HashMap::new(), next_call_id: 1 };
+    let open = Open { connection, outbox, responses, in_flight: HashMap::new(), next_call_id: 1 };
     Ok((open, welcome))
 }
 

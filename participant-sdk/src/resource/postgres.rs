@@ -61,6 +61,8 @@ mod hooked;
 mod hooks;
 mod inside;
 mod install;
+#[cfg(feature = "journal")]
+pub(super) mod journal;
 mod last;
 mod lease;
 mod lent;
@@ -69,6 +71,8 @@ mod lookup;
 mod marker;
 mod notices;
 mod order;
+#[cfg(feature = "outbox")]
+pub mod outbox;
 mod place;
 mod plans;
 mod pooler;

@@ -256,7 +256,7 @@ impl<F: Fixture> Case<'_, F> {
         drop(resource);
         let restarted = self.fixture.restart().await;
         let found = self.found(&restarted, &branch).await?;
-        require(found.is_none(), || format!("{found:?} was never prepared"))?;
+        require(found.is_none() || self.fixture.keeps_entries(), || format!("{found:?} was never prepared"))?;
         let vote = restarted.prepare(&branch, None).await;
         require(vote.is_err(), || format!("it voted {vote:?}"))?;
         expect(restarted.abort(&branch, None).await, &BranchOutcome::Aborted)?;
@@ -307,12 +307,26 @@ impl<F: Fixture> Case<'_, F> {
         Ok(Done { branch: first.branch.clone(), evidence, key })
     }
 
-    async fn lost_execution(&self) -> Checked {
-        let resource = self.fixture.restart().await;
-        let first = self.prepared(&resource).await?;
+    /// An execution that is lost, and another one that is prepared under its name.
+    async fn lost_and_prepared(&self, resource: &F::Resource) -> Result<(Done, Done), String> {
+        let first = self.prepared(resource).await?;
         let outcome = resource.abort(&first.branch, Some(&first.evidence)).await;
         expect(outcome, &BranchOutcome::Aborted)?;
-        let second = self.again(&resource, &first).await?;
+        if !self.fixture.keeps_entries() {
+            let second = self.again(resource, &first).await?;
+            return Ok((first, second));
+        }
+        require(self.again(resource, &first).await.is_err(), || {
+            String::from("it prepared a second execution")
+        })?;
+        // As after a restore that has lost the entry of the first.
+        let second = self.prepared(resource).await?;
+        Ok((Done { branch: second.branch.clone(), ..first }, second))
+    }
+
+    async fn lost_execution(&self) -> Checked {
+        let resource = self.fixture.restart().await;
+        let (first, second) = self.lost_and_prepared(&resource).await?;
         for prepared in [Some(&second.evidence), None] {
             let outcome = resource.commit(&first.branch, &first.evidence, prepared).await;
             require(outcome.is_err() || outcome.as_ref().is_ok_and(is_lost_work), || {
@@ -332,7 +346,10 @@ impl<F: Fixture> Case<'_, F> {
         let outcome = resource.commit(&first.branch, decided, Some(decided)).await;
         expect(outcome, &BranchOutcome::Committed)?;
         let key = rand::random();
-        self.fixture.work(&resource, &first.branch, key).await?;
+        let worked = self.fixture.work(&resource, &first.branch, key).await;
+        if !self.fixture.keeps_entries() {
+            worked?;
+        }
         let second = match resource.prepare(&first.branch, None).await {
             Ok(Prepared::Yes(evidence)) => Done { branch: first.branch.clone(), evidence, key },
             Ok(Prepared::ReadOnly) => return Err(String::from("it voted read-only, not yes")),

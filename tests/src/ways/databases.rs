@@ -8,9 +8,9 @@ use pactum::Lease;
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer};
 use sqlx::{Connection as _, MySqlConnection, PgConnection, PgPool};
 
-use super::Way;
-use super::program::{End, Guard, Program};
+use super::program::Program;
 use super::session::Session;
+use super::{Way, messages};
 use crate::postgres;
 use crate::wait::SOON;
 
@@ -86,6 +86,7 @@ pub(super) struct Databases {
     /// For the administrator.
     pub(super) urls: [String; 2],
     both: [Database; 2],
+    has_messages: bool,
 }
 
 impl Databases {
@@ -95,7 +96,8 @@ impl Databases {
         first.session().send(TENANT).await?;
         let (second_url, second) =
             if way == Way::MariaDb { Database::mysql().await? } else { Database::postgres(server).await? };
-        let mut databases = Self { urls: [first_url, second_url], both: [first, second] };
+        let mut databases =
+            Self { urls: [first_url, second_url], both: [first, second], has_messages: way == Way::Messages };
         let login = databases.add_login("tenant").await?;
         for (database, url) in databases.both.iter_mut().zip(&databases.urls) {
             let (name, owner) = (name(url), &login.name);
@@ -110,6 +112,9 @@ impl Databases {
         if way.has_last_branch() {
             let grant = |what| format!("ALTER DEFAULT PRIVILEGES GRANT ALL ON {what} TO {};", login.name);
             databases.both[0].session().send(&["SCHEMAS", "TABLES"].map(grant).concat()).await?;
+        }
+        for url in databases.urls.iter().filter(|_| databases.has_messages) {
+            messages::install(&PgPool::connect(&login.url(url)).await?).await?;
         }
         let pool = PgPool::connect(&login.url(&databases.urls[0])).await?;
         Lease::install(&pool).await?;
@@ -169,12 +174,18 @@ impl Databases {
         Ok(())
     }
 
-    /// Waits until no branch is open or prepared, and returns the rows.
+    /// Waits until no branch is open or prepared and all messages have arrived, and returns the rows.
     pub(super) async fn settled(&mut self) -> anyhow::Result<Rows> {
         let deadline = tokio::time::Instant::now() + SOON;
         for database in &mut self.both {
             while let Err(error) = database.is_free().await {
                 ensure!(tokio::time::Instant::now() < deadline, "a lock is left: {error}");
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            }
+            while self.has_messages
+                && let Err(error) = database.session().send(messages::JUDGE).await
+            {
+                ensure!(tokio::time::Instant::now() < deadline, "{error}");
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         }
@@ -205,15 +216,7 @@ impl Databases {
     async fn perform(&mut self, program: &Program) -> anyhow::Result<Rows> {
         let (declared, begun): (Vec<_>, Vec<_>) = program.parts.iter().partition(|part| part.declared);
         for part in begun.into_iter().chain(declared) {
-            let mut session = self.both[part.database].session();
-            session.send("SAVEPOINT part").await?;
-            for sql in part.statements.iter().filter(|sql| sql.guard != Guard::Conflict) {
-                session.perform(sql).await?;
-            }
-            ensure!(!part.lost_lease && part.end != End::Forget);
-            if part.end == End::Leave {
-                session.send("ROLLBACK TO SAVEPOINT part").await?;
-            }
+            self.both[part.database].session().perform_part(part).await?;
         }
         ensure!(!program.fails);
         for database in &mut self.both {

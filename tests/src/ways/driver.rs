@@ -10,6 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use pactum::resource::postgres::driver::Driver;
 use pactum::{Certainty, Context, Lease, Pactum, PostgresResource, Statement, TransactionError};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted};
+use pactum_relay::Relay;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sqlx::PgPool;
@@ -18,8 +19,10 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::Way;
+use super::messages::{self, Consumer};
 use super::pools::Database;
 use super::program::{Answer, End, Part, Program};
+use super::remote::Remote;
 use super::session::Session;
 use super::through_gateway;
 use super::value::Value;
@@ -53,6 +56,7 @@ struct Service {
     pactum: Pactum,
     databases: [Database; 2],
     lost_lease: Lease,
+    _relays: Vec<Relay>,
 }
 
 /// Runs the driver.
@@ -116,9 +120,18 @@ impl Driven {
         }
         let [first, second] = &setup.databases;
         let add = |name, url| Database::add(&pactum, setup.way, name, url);
-        let databases = [add("first", first).await?, add("second", second).await?];
-        let lost_lease = lost_lease(databases[0].own_pool().context("the first must be PostgreSQL")?).await?;
-        Ok(Self::Sdk(Box::new(Service { setup, pactum, databases, lost_lease })))
+        let first = add("first", first).await?;
+        let pool = first.own_pool().context("the first must be PostgreSQL")?;
+        let second = if setup.way == Way::Journal {
+            Database::Remote(Remote::add(&pactum, pool, second).await?)
+        } else {
+            add("second", second).await?
+        };
+        let (lost_lease, databases, mut relays) = (lost_lease(pool).await?, [first, second], Vec::new());
+        for pool in databases.iter().filter_map(Database::own_pool).filter(|_| setup.way == Way::Messages) {
+            relays.push(Relay::start(&pactum, pool, "suite", Consumer(pool.clone())).await?);
+        }
+        Ok(Self::Sdk(Box::new(Service { setup, pactum, databases, lost_lease, _relays: relays })))
     }
 
     fn connect_to(&self, urls: &[String; 2]) -> anyhow::Result<()> {
@@ -150,6 +163,7 @@ impl Service {
             return run.unwrap_or_else(|error| Answer::Unknown(error.to_string()));
         }
         let work = async |tx| {
+            self.reserve(&tx, program).await?;
             for part in &program.parts {
                 self.work(&tx, part, part.end).await?;
             }
@@ -177,6 +191,7 @@ impl Service {
 
     async fn run_without_closure(&self, program: &Program) -> anyhow::Result<Answer> {
         let tx = self.pactum.begin().timeout(program.timeout).await?;
+        self.reserve(tx.context(), program).await?;
         for part in &program.parts {
             self.work(tx.context(), part, part.end.without_closure()).await?;
         }
@@ -184,8 +199,18 @@ impl Service {
         Ok(outcome.abort_reason().map_or(Answer::Committed, |reason| Answer::Failed(reason.to_string())))
     }
 
+    async fn reserve(&self, tx: &Context, program: &Program) -> anyhow::Result<()> {
+        if let Database::Remote(remote) = &self.databases[1] {
+            remote.work(tx, program).await
+        } else {
+            Ok(())
+        }
+    }
+
     async fn work(&self, tx: &Context, part: &Part, end: End) -> anyhow::Result<()> {
         match &self.databases[part.database] {
+            // It was reserved first.
+            Database::Remote(_) => Ok(()),
             Database::Postgres(database) => {
                 self.work_in(database, |it| Session::Postgres(it), tx, part, end).await
             }
@@ -221,15 +246,30 @@ impl Service {
         part: &Part,
         end: End,
     ) -> anyhow::Result<()> {
+        let message = (self.setup.way == Way::Messages).then(|| messages::of(tx, part));
         if part.declared || self.setup.way.declares() {
             let statements = part.statements.iter().map(|sql| {
                 let statement = sql.values.iter().fold(Statement::new(sql.numbered(|_| "")), Value::declare);
                 sql.rows.into_iter().fold(statement, Statement::rows)
             });
             let check = part.lost_lease.then(|| Statement::check(&self.lost_lease));
-            return Ok(database.at_commit(tx, statements.chain(check).collect::<Vec<_>>()).await?);
+            return Ok(database
+                .at_commit(
+                    tx,
+                    message
+                        .into_iter()
+                        .flat_map(messages::statements)
+                        .chain(statements)
+                        .chain(check)
+                        .collect::<Vec<_>>(),
+                )
+                .await?);
         }
         let mut branch = database.begin(tx).await?;
+        if let Some((message, note)) = message {
+            branch.publish(message).await?;
+            session(&mut branch).perform(&note).await?;
+        }
         for sql in &part.statements {
             session(&mut branch).perform(sql).await?;
         }
@@ -302,7 +342,9 @@ impl Service {
 /// A lease that another holder has taken.
 async fn lost_lease(pool: &PgPool) -> anyhow::Result<Lease> {
     let take = async || {
-        sqlx::raw_sql("UPDATE pactum_participant.lease SET until = '-infinity'").execute(pool).await?;
+        sqlx::raw_sql("UPDATE pactum_participant.lease SET until = '-infinity' WHERE name LIKE 'job-%'")
+            .execute(pool)
+            .await?;
         Lease::acquire(pool, &format!("job-{}", std::process::id()), Duration::from_hours(1))
             .await?
             .context("it is free")

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use tokio_postgres::{Client, Config, NoTls};
 
 use super::Way;
+use super::remote::Remote;
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
 
@@ -26,6 +27,7 @@ pub(super) enum Database {
     TokioPostgres(PostgresResource<deadpool_postgres::Pool>, Address),
     SeaOrm(PostgresResource<DatabaseConnection>),
     Diesel(PostgresResource<DieselPool>, Address),
+    Remote(Remote),
 }
 
 /// Where the next connection of a pool leads.
@@ -82,6 +84,7 @@ impl Database {
             Self::TokioPostgres(resource, _) => Some(resource.own_pool()),
             Self::SeaOrm(resource) => Some(resource.own_pool()),
             Self::Diesel(resource, _) => Some(resource.own_pool()),
+            Self::Remote(remote) => Some(&remote.address),
             Self::Mysql(..) => None,
         }
     }
@@ -90,7 +93,7 @@ impl Database {
         match self {
             Self::Mysql(_, pool) => pool.set_connect_options(url.parse()?),
             Self::TokioPostgres(_, address) | Self::Diesel(_, address) => url.clone_into(&mut address.url()),
-            Self::Postgres(_) | Self::SeaOrm(_) => {}
+            Self::Postgres(_) | Self::SeaOrm(_) | Self::Remote(_) => {}
         }
         if let Some(pool) = self.own_pool() {
             pool.set_connect_options(url.parse()?);

@@ -7,7 +7,7 @@ use sea_orm::{ConnectionTrait as _, DatabaseTransaction, DbBackend};
 use sqlx::{AssertSqlSafe, MySqlConnection, PgConnection};
 use tokio_postgres::types::{ToSql, Type};
 
-use super::program::{Guard, Sql};
+use super::program::{End, Guard, Part, Sql};
 use super::value::Value;
 
 /// A connection with an open transaction.
@@ -34,6 +34,19 @@ impl Session<'_> {
                 }
                 self.send("RELEASE SAVEPOINT own").await?;
             }
+        }
+        Ok(())
+    }
+
+    /// As a plain local transaction would, which meets no conflict.
+    pub(super) async fn perform_part(&mut self, part: &Part) -> anyhow::Result<()> {
+        self.send("SAVEPOINT part").await?;
+        for sql in part.statements.iter().filter(|sql| sql.guard != Guard::Conflict) {
+            self.perform(sql).await?;
+        }
+        ensure!(!part.lost_lease && part.end != End::Forget);
+        if part.end == End::Leave {
+            self.send("ROLLBACK TO SAVEPOINT part").await?;
         }
         Ok(())
     }

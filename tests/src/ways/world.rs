@@ -279,7 +279,8 @@ async fn start_driver(setup: &Setup, log: &NamedTempFile) -> anyhow::Result<Chil
     Ok(driver)
 }
 
-fn tail(log: &NamedTempFile) -> String {
+/// The last lines of a log.
+pub(crate) fn tail(log: &NamedTempFile) -> String {
     let log = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(40)..].join("\n")

@@ -250,7 +250,7 @@ async fn bind(
     Ok((addresses, listeners, monitor))
 }
 
-async fn bind_tcp(option: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
+pub(super) async fn bind_tcp(option: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
     TcpListener::bind(address).await.map_err(|error| not_bound(option, address, &error))
 }
 
@@ -305,7 +305,7 @@ async fn embed(
 }
 
 /// Does not wait for a coordinator: ordinary statements need none.
-fn connect(global: &Global, coordinators: &[String]) -> Result<Pactum, Failure> {
+pub(super) fn connect(global: &Global, coordinators: &[String]) -> Result<Pactum, Failure> {
     let mut builder = Pactum::builder(coordinators);
     if global.tls_ca.is_some() || global.tls_cert.is_some() || global.token_file.is_some() {
         let mut tls = global.tls_ca.as_ref().map(Tls::file).unwrap_or_default();

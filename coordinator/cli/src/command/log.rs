@@ -85,12 +85,15 @@ impl Which {
 #[derive(Debug)]
 pub(crate) struct Opened {
     url: LogUrl,
-    log: Arc<dyn DecisionLog>,
+    pub(super) log: Arc<dyn DecisionLog>,
 }
 
 impl Opened {
     async fn open(which: Which, access: Access) -> Result<Self, Failure> {
-        let url = which.url()?;
+        Self::at(which.url()?, access).await
+    }
+
+    pub(super) async fn at(url: LogUrl, access: Access) -> Result<Self, Failure> {
         if url.reveal().starts_with("memory:") {
             return Err(Failure::usage("a log in memory cannot be opened by another process")
                 .next("use a URL like postgres://user@host/database or sqlite:path/to/log.db"));
@@ -139,7 +142,7 @@ impl Log {
 /// The maximum length of a reason, in bytes.
 const REASON_BYTES_MAX: usize = 1024;
 
-fn check_reason(reason: &str) -> Result<(), Failure> {
+pub(super) fn check_reason(reason: &str) -> Result<(), Failure> {
     if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX {
         return Err(Failure::usage(format!("--reason must be 1 to {REASON_BYTES_MAX} bytes")));
     }

@@ -35,7 +35,7 @@
 //! older copy of itself ([`PostgresServer::copy`], [`PostgresServer::restore`]), as after a
 //! restore from backup.
 //!
-//! A [`PgBouncer`] can stand in front of it, in any of its pool modes.
+//! A [`PgBouncer`] can stand in front of it, in any of its pool modes. A [`Broker`] is a NATS server or a Kafka broker.
 //!
 //! If `TEST_SERVER_TEMPLATES` names a directory, new servers are copied from templates that are made there
 //! once, for all processes. Such servers share a password, and each has its own system identifier or
@@ -45,6 +45,7 @@
 
 mod account;
 pub mod binaries;
+mod broker;
 mod daemon;
 mod error;
 mod mysql;
@@ -55,6 +56,7 @@ mod settings;
 mod template;
 mod watchdog;
 
+pub use broker::Broker;
 pub use error::ServerError;
 pub use mysql::{MysqlKind, MysqlServer};
 pub use pooler::{PgBouncer, PoolMode};

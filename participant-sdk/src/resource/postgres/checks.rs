@@ -98,6 +98,10 @@ async fn ask(
     if let Err(error) = judge(inner, &facts)? {
         return Ok(Err(error));
     }
+    let (system, database): (String, String) = (facts.try_get("system")?, facts.try_get("database")?);
+    if inner.settings().is_journal {
+        return Ok(Ok(Registration::new(identity(&system, &database))));
+    }
     match sqlx::query(POSITION).fetch_one(&mut *session).await {
         Err(error) if names(&error, "wal_level") => {
             return Ok(Err(HookError::new(format!(
@@ -128,7 +132,6 @@ async fn ask(
             inner.name
         ))));
     }
-    let (system, database): (String, String) = (facts.try_get("system")?, facts.try_get("database")?);
     let settings = settings(session, &facts).await?;
     let is_lent = inner.settings().is_lent;
     let mut registration = Registration::new(identity(&system, &database)).with_marker(marker && !is_lent);
@@ -211,9 +214,10 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
     let room: i32 = facts.try_get("room")?;
     let role: String = facts.try_get("role")?;
     let is_throwaway = inner.throwaway.is_accepted();
+    let has_branches = !inner.settings().is_journal;
     let refusal = if facts.try_get("standby")? {
         Some(String::from("this server is a standby (pg_is_in_recovery): connect to the primary"))
-    } else if room == 0 {
+    } else if room == 0 && has_branches {
         Some(String::from(
             "max_prepared_transactions is 0: set it to at least max_connections in postgresql.conf, on the \
              standbys first, and restart each server",
@@ -228,7 +232,10 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
         ))
     } else if facts.try_get("read_only")? {
         Some(String::from("default_transaction_read_only is on: turn it off for this role or database"))
-    } else if facts.try_get::<bool, _>("marker")? && !facts.try_get::<bool, _>("marker_rights")? {
+    } else if has_branches
+        && facts.try_get::<bool, _>("marker")?
+        && !facts.try_get::<bool, _>("marker_rights")?
+    {
         Some(format!(
             "role {role} may not use the marker tables: GRANT USAGE ON SCHEMA pactum_participant TO \
              {role}; GRANT SELECT, INSERT, DELETE ON pactum_participant.marker TO {role}; GRANT SELECT, \
@@ -241,6 +248,9 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
         return Ok(Err(HookError::new(format!("resource {name}: {refusal}"))));
     }
 
+    if !has_branches {
+        return Ok(Ok(()));
+    }
     inner.declared.turns.set_room(room.unsigned_abs() as usize);
     let prepared: i64 = facts.try_get("prepared")?;
     let pool = inner.pool.status().max;

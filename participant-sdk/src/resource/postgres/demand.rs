@@ -5,7 +5,6 @@ use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begin::LocalTransaction;
-use super::driver::Session;
 use super::sql::abort_reason;
 use super::statement::Statement;
 use crate::resource::errors::BranchError;
@@ -14,30 +13,40 @@ use crate::resource::limits::limited;
 /// The reason of the no vote if the future is dropped.
 const DROPPED: &str = "the service stopped waiting for a lock";
 
-/// Runs a statement that must return one row.
-pub(super) fn demand(
-    local: &mut LocalTransaction,
+/// What has gone wrong if the statement of a lock fails.
+pub(super) const NOT_LOCKED: &str = "a lock was not taken";
+
+/// Runs a statement that must return one row. `failure` begins the reason of a no vote.
+pub(super) fn demand<'a>(
+    local: &'a mut LocalTransaction,
     statement: Statement,
-) -> BoxFuture<'_, Result<(), BranchError>> {
-    Box::pin(run(local, statement))
+    failure: &'static str,
+) -> BoxFuture<'a, Result<(), BranchError>> {
+    Box::pin(async move {
+        let unmet = statement.unmet.unwrap_or("a row is missing");
+        if ask(local, statement, failure).await? {
+            return Ok(());
+        }
+        Err(BranchError::Ended(local.unmet.insert(AbortReason::new(AbortKind::VotedNo, unmet)).clone()))
+    })
 }
 
-async fn run(local: &mut LocalTransaction, statement: Statement) -> Result<(), BranchError> {
-    if local.unmet.is_none() {
+/// Runs a statement, and tells whether it has returned a row.
+pub(super) fn ask<'a>(
+    local: &'a mut LocalTransaction,
+    statement: Statement,
+    failure: &'static str,
+) -> BoxFuture<'a, Result<bool, BranchError>> {
+    Box::pin(async move {
+        if let Some(reason) = &local.unmet {
+            return Err(BranchError::Ended(reason.clone()));
+        }
         local.unmet = Some(AbortReason::new(AbortKind::LocalFailure, DROPPED));
+        let values: Vec<_> = statement.parameters.iter().map(|value| value.text.as_deref()).collect();
         let time_max = local.statement_time_max();
-        local.unmet = match limited(time_max, returns_a_row(local.session(), &statement)).await {
-            Ok(true) => None,
-            Ok(false) => {
-                Some(AbortReason::new(AbortKind::VotedNo, statement.unmet.unwrap_or("a row is missing")))
-            }
-            Err(error) => Some(abort_reason("a lock was not taken", &error)),
-        };
-    }
-    local.unmet.clone().map_or(Ok(()), |reason| Err(BranchError::Ended(reason)))
-}
-
-async fn returns_a_row(session: &mut dyn Session, statement: &Statement) -> Result<bool, sqlx::Error> {
-    let values: Vec<_> = statement.parameters.iter().map(|value| value.text.as_deref()).collect();
-    Ok(!session.query(statement.sql.as_str(), &values).await?.is_empty())
+        let rows = async { Ok(local.session().query(statement.sql.as_str(), &values).await?) };
+        let rows = limited(time_max, rows).await.map_err(|error| abort_reason(failure, &error));
+        local.unmet = rows.as_ref().err().cloned();
+        rows.map(|rows| !rows.is_empty()).map_err(BranchError::Ended)
+    })
 }

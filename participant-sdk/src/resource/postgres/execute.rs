@@ -4,7 +4,7 @@
 //! fails, the server skips the rest.
 //!
 //! ```text
-//! BEGIN; EXECUTE …; EXECUTE pactum_promise; PREPARE TRANSACTION 'pactum:…'; EXECUTE pactum_position
+//! BEGIN; SET LOCAL …; EXECUTE …; EXECUTE pactum_promise; PREPARE TRANSACTION 'pactum:…'; EXECUTE pactum_position
 //! ```
 //!
 //! `EXECUTE` can run no COMMIT, and nothing else uses these sessions. So a PREPARE that is reached is that of the
@@ -268,6 +268,9 @@ async fn work(
         }
         let state = &mut session.control.working().1.statements;
         let message = state.message(branch).command(|sql| sql.text("BEGIN"));
+        // Any statement may publish a message, also by a trigger. The outbox keeps this name with it.
+        let message =
+            message.command(|sql| sql.text("SET LOCAL pactum.branch = '").splice(&branch.name).text("'"));
         let (sql, places) = state.plans.execute(message, statements).finish();
         let error = match session.send(inner, end(sql.text("EXECUTE pactum_promise; "))).await {
             Ok(answers) => {

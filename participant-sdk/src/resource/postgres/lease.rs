@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::branch::PostgresBranch;
-use super::demand::demand;
+use super::demand::{NOT_LOCKED, demand};
 use super::driver::Driver;
 use super::install;
 use super::lock::NAME_BYTES_MAX;
@@ -273,7 +273,7 @@ impl<D: Driver> PostgresBranch<D> {
     /// [`BranchError::Ended`] if the lease is lost, or could not be checked. The branch then votes no, and also if you drop
     /// the future.
     pub async fn check(&mut self, lease: &Lease) -> Result<(), BranchError> {
-        demand(self.local(), Statement::check(lease)).await
+        demand(self.local(), Statement::check(lease), NOT_LOCKED).await
     }
 }
 

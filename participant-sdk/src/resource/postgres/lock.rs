@@ -4,7 +4,7 @@
 //! TRANSACTION and survive this process and the server.
 
 use super::branch::PostgresBranch;
-use super::demand::demand;
+use super::demand::{NOT_LOCKED, demand};
 use super::driver::Driver;
 use super::statement::Statement;
 use crate::resource::errors::BranchError;
@@ -84,7 +84,7 @@ impl<D: Driver> PostgresBranch<D> {
     /// [`BranchError::Ended`] with the reason. [`Pactum::transaction`](crate::Pactum::transaction) runs again after a
     /// timeout or a deadlock.
     pub async fn lock(&mut self, name: &str) -> Result<(), BranchError> {
-        demand(self.local(), Statement::lock(name)).await
+        demand(self.local(), Statement::lock(name), NOT_LOCKED).await
     }
 
     /// Takes a named lock like [`lock`](Self::lock), but together with others that take it shared.
@@ -95,7 +95,7 @@ impl<D: Driver> PostgresBranch<D> {
     /// # Errors
     /// As [`lock`](Self::lock).
     pub async fn lock_shared(&mut self, name: &str) -> Result<(), BranchError> {
-        demand(self.local(), Statement::lock_shared(name)).await
+        demand(self.local(), Statement::lock_shared(name), NOT_LOCKED).await
     }
 }
 

@@ -74,6 +74,8 @@ pub(super) struct Settings {
     pub(super) guarded: bool,
     /// Its branches are prepared early, so none can commit in one phase.
     pub(super) is_lent: bool,
+    /// It only keeps a journal, and prepares nothing.
+    pub(super) is_journal: bool,
     pub(super) ending_connections_max: Option<u32>,
     pub(super) statement_connections_max: Option<u32>,
     pub(super) branch_owner: Option<Identifier>,

@@ -134,10 +134,7 @@ impl<F: Fixture> Case<'_, F> {
 
     pub(super) async fn overrule_other_execution(&self) -> Checked {
         let resource = self.fixture.restart().await;
-        let first = self.prepared(&resource).await?;
-        let outcome = resource.abort(&first.branch, Some(&first.evidence)).await;
-        expect(outcome, &BranchOutcome::Aborted)?;
-        let second = self.again(&resource, &first).await?;
+        let (first, second) = self.lost_and_prepared(&resource).await?;
         for commit in [true, false] {
             let overruled = resource.overrule(&first.branch, &first.evidence, commit).await;
             require(overruled != Ok(BranchPresence::Committed), || {

@@ -1,0 +1,37 @@
+//! Runs the programs of the pages about messages and payments.
+
+#![cfg(all(feature = "messages", feature = "payments"))]
+
+use std::process::Command;
+
+/// Returns what the program prints. Each piece of Rust on the page must be a part of its source.
+fn run(program: &str, source: &str, page: &str) -> String {
+    // Without layout, which differs.
+    let plain = |text: &str| text.split_whitespace().collect::<String>();
+    let pieces: Vec<_> =
+        page.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
+    assert!(!pieces.is_empty());
+    for piece in pieces {
+        assert!(plain(source).contains(&plain(piece)), "the page has another program:\n{piece}");
+    }
+    let output = Command::new(program).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn a_message_arrives_and_has_its_effect_once() {
+    let (source, page) = (include_str!("../src/messages/main.rs"), include_str!("../../docs/messages.md"));
+    let printed = run(env!("CARGO_BIN_EXE_messages"), source, page);
+    assert_eq!(printed, "message: orders.placed\ninvoices: 1\norders: 1\nlamps in stock: 9\n");
+}
+
+#[test]
+fn only_the_order_that_commits_is_paid_and_no_hold_is_left() {
+    let (source, page) = (include_str!("../src/payments/main.rs"), include_str!("../../docs/payments.md"));
+    assert_eq!(
+        run(env!("CARGO_BIN_EXE_payments"), source, page),
+        "1 for 4900 cents: ordered\n3 for 14700 cents: failed\n20 for 9800 cents: failed\n\
+         cents held: 0\ncents captured: 4900\norders: 1\nlamps in stock: 9\n"
+    );
+}

@@ -1,0 +1,223 @@
+//! What operators see of an outbox, and what they can do. None of it needs a relay or a coordinator.
+
+use std::time::Duration;
+
+use sqlx::postgres::PgRow;
+use sqlx::{PgPool, Row as _};
+use uuid::Uuid;
+
+use crate::queue::in_time;
+
+/// A relay's lease has this name, followed by its destination.
+pub(crate) const LEASE_PREFIX: &str = "pactum-relay:";
+
+/// Needs the rights of a relay, and changes nothing.
+const CHECK: &str = "UPDATE pactum_participant.outbox SET attempts = attempts WHERE false; \
+     DELETE FROM pactum_participant.outbox WHERE false; UPDATE pactum_participant.lease SET until = until WHERE false; \
+     INSERT INTO pactum_participant.lease SELECT * FROM pactum_participant.lease WHERE false";
+
+const BACKLOG: &str = "\
+SELECT destination, coalesce(waiting, 0), coalesce(rejected, 0), extract(epoch FROM now() - oldest)::float8,
+       coalesce(until > now(), false)
+  FROM (SELECT destination, count(*) AS waiting, count(*) FILTER (WHERE retry_at = 'infinity') AS rejected,
+               min(created_at) AS oldest FROM pactum_participant.outbox GROUP BY destination) messages
+  FULL JOIN (SELECT substr(name, length($1) + 1) AS destination, until
+               FROM pactum_participant.lease WHERE starts_with(name, $1)) relays USING (destination)
+ ORDER BY destination";
+
+macro_rules! waiting {
+    () => {
+        "id, destination, topic, key, octet_length(body), extract(epoch FROM now() - created_at)::float8, attempts, \
+         coalesce(retry_at = 'infinity', false), error"
+    };
+}
+
+const LIST: &str = concat!(
+    "SELECT ",
+    waiting!(),
+    " FROM pactum_participant.outbox WHERE destination = coalesce($1, destination) \
+     ORDER BY retry_at IS DISTINCT FROM 'infinity', retry_at IS NULL, position LIMIT $2"
+);
+
+const FIND: &str =
+    concat!("SELECT ", waiting!(), " FROM pactum_participant.outbox WHERE id = ANY ($1) ORDER BY position");
+
+const RETRY: &str = "UPDATE pactum_participant.outbox SET retry_at = NULL WHERE id = ANY ($1) RETURNING id";
+
+const RETRY_ALL: &str = "UPDATE pactum_participant.outbox SET retry_at = NULL \
+     WHERE retry_at IS NOT NULL AND destination = coalesce($1, destination)";
+
+const DROP: &str = "WITH gone AS (DELETE FROM pactum_participant.outbox WHERE id = ANY ($1) RETURNING *) \
+     INSERT INTO pactum_participant.outbox_dropped SELECT *, now(), $2 || ' as ' || session_user, $3 FROM gone RETURNING id";
+
+/// The outbox of one database.
+#[derive(Clone)]
+pub struct Outbox {
+    pool: PgPool,
+}
+
+/// What waits for one destination.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Backlog {
+    /// Its name.
+    pub destination: String,
+    /// Committed messages that were not delivered yet.
+    pub waiting: u64,
+    /// Those of them that wait for an operator.
+    pub rejected: u64,
+    /// How long ago the oldest was published.
+    pub oldest: Option<Duration>,
+    /// Whether a relay has the destination's lease.
+    pub has_relay: bool,
+}
+
+/// A message in the outbox.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Waiting {
+    /// Its id.
+    pub id: Uuid,
+    /// As it was published.
+    pub destination: String,
+    /// As it was published.
+    pub topic: String,
+    /// As it was published.
+    pub key: Option<String>,
+    /// The size of its body.
+    pub bytes: u32,
+    /// How long ago it was published.
+    pub age: Duration,
+    /// How often its delivery has failed.
+    pub attempts: u32,
+    /// Whether it waits for an operator.
+    pub is_rejected: bool,
+    /// Why it was last held back.
+    pub error: Option<String>,
+}
+
+impl Outbox {
+    /// That of the pool's database. This does not connect yet.
+    pub fn new(pool: PgPool) -> Self {
+        Self { pool }
+    }
+
+    pub(crate) async fn check(&self) -> Result<(), OutboxError> {
+        Ok(in_time(sqlx::raw_sql(CHECK).execute(&self.pool)).await.map(drop)?)
+    }
+
+    /// Each destination that has messages, or has had a relay. This counts all rows.
+    ///
+    /// # Errors
+    /// The outbox cannot be read.
+    pub async fn backlog(&self) -> Result<Vec<Backlog>, OutboxError> {
+        let read = |row: PgRow| {
+            Ok(Backlog {
+                destination: row.try_get(0)?,
+                waiting: row.try_get::<i64, _>(1)?.unsigned_abs(),
+                rejected: row.try_get::<i64, _>(2)?.unsigned_abs(),
+                oldest: row.try_get::<Option<f64>, _>(3)?.map(seconds),
+                has_relay: row.try_get(4)?,
+            })
+        };
+        Ok(in_time(sqlx::query(BACKLOG).bind(LEASE_PREFIX).try_map(read).fetch_all(&self.pool)).await?)
+    }
+
+    /// Up to `limit` messages: first the rejected ones, then others that were held back, then the oldest.
+    ///
+    /// # Errors
+    /// The outbox cannot be read.
+    pub async fn list(&self, destination: Option<&str>, limit: u32) -> Result<Vec<Waiting>, OutboxError> {
+        let query = sqlx::query(LIST).bind(destination).bind(i64::from(limit));
+        Ok(in_time(query.try_map(|row| waiting(&row)).fetch_all(&self.pool)).await?)
+    }
+
+    /// Those of these messages that are in the outbox.
+    ///
+    /// # Errors
+    /// The outbox cannot be read.
+    pub async fn find(&self, ids: &[Uuid]) -> Result<Vec<Waiting>, OutboxError> {
+        Ok(in_time(sqlx::query(FIND).bind(ids).try_map(|row| waiting(&row)).fetch_all(&self.pool)).await?)
+    }
+
+    /// Lets the relay send these messages again now. Returns those that are in the outbox.
+    ///
+    /// # Errors
+    /// It may or may not have been done. You can repeat it.
+    pub async fn retry(&self, ids: &[Uuid]) -> Result<Vec<Uuid>, OutboxError> {
+        Ok(in_time(sqlx::query_scalar(RETRY).bind(ids).fetch_all(&self.pool)).await?)
+    }
+
+    /// The same for all messages that were rejected or held back. Returns their number.
+    ///
+    /// # Errors
+    /// As [`retry`](Self::retry).
+    pub async fn retry_all(&self, destination: Option<&str>) -> Result<u64, OutboxError> {
+        Ok(in_time(sqlx::query(RETRY_ALL).bind(destination).execute(&self.pool)).await?.rows_affected())
+    }
+
+    /// Moves these messages to the table `pactum_participant.outbox_dropped`, with who did it and why, so that their keys
+    /// go on. Returns those that were in the outbox. One that was not rejected may have arrived, or may still arrive.
+    ///
+    /// # Errors
+    /// As [`retry`](Self::retry).
+    pub async fn drop_messages(
+        &self,
+        ids: &[Uuid],
+        by: &str,
+        reason: &str,
+    ) -> Result<Vec<Uuid>, OutboxError> {
+        Ok(in_time(sqlx::query_scalar(DROP).bind(ids).bind(by).bind(reason).fetch_all(&self.pool)).await?)
+    }
+}
+
+/// Does not print the pool: its options contain the database's password.
+impl std::fmt::Debug for Outbox {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Outbox").finish_non_exhaustive()
+    }
+}
+
+fn waiting(row: &PgRow) -> sqlx::Result<Waiting> {
+    Ok(Waiting {
+        id: row.try_get(0)?,
+        destination: row.try_get(1)?,
+        topic: row.try_get(2)?,
+        key: row.try_get(3)?,
+        bytes: row.try_get::<i32, _>(4)?.unsigned_abs(),
+        age: seconds(row.try_get(5)?),
+        attempts: row.try_get::<i32, _>(6)?.unsigned_abs(),
+        is_rejected: row.try_get(7)?,
+        error: row.try_get(8)?,
+    })
+}
+
+fn seconds(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds).unwrap_or_default()
+}
+
+/// An outbox cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OutboxError {
+    /// The name of a destination is invalid.
+    #[error("a destination must have 1 to 64 characters of a-z 0-9 - _ . and begin with a letter or digit")]
+    Destination,
+    /// Its tables are missing.
+    #[error("this database has no outbox: call pactum::outbox::install, or run `pactum outbox install`")]
+    NotInstalled,
+    /// The database has refused, or did not answer.
+    #[error("the outbox cannot be used")]
+    Database(#[source] sqlx::Error),
+}
+
+impl From<sqlx::Error> for OutboxError {
+    fn from(error: sqlx::Error) -> Self {
+        let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
+        if matches!(code.as_deref(), Some("42P01" | "3F000")) {
+            Self::NotInstalled
+        } else {
+            Self::Database(error)
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The rows of one destination, as its relay reads and changes them.
+
+use std::time::Duration;
+
+use sqlx::postgres::{PgConnectOptions, PgRow};
+use sqlx::{Connection as _, PgConnection, Row as _};
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use crate::sink::Outgoing;
+
+/// The most rows, and about the most bytes of bodies, that are read at once. They bound a relay's memory.
+const ROWS_MAX: u16 = 1000;
+const BYTES_MAX: u32 = 8 << 20;
+
+/// A longer silence means a dead connection.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The table is usually empty, so its statistics are wrong just when it is large. These settings leave the planner only the
+/// plans whose cost does not grow with the backlog. A lost delete causes no more than a repetition.
+const SET_UP: &str = "SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off; \
+     SET enable_hashjoin = off; SET enable_mergejoin = off; SET enable_material = off; SET jit = off; \
+     SET plan_cache_mode = force_generic_plan; SET max_parallel_workers_per_gather = 0; \
+     SET default_transaction_isolation = 'read committed'; SET statement_timeout = '25s'; SET synchronous_commit = off";
+
+const READ: &str = "\
+SELECT position, id, branch, topic, key, headers::text, body, attempts, created_at < now() - interval '1 s'
+  FROM (SELECT *, sum(octet_length(body)) OVER (ORDER BY position ROWS UNBOUNDED PRECEDING) AS bytes
+          FROM pactum_participant.outbox o
+         WHERE destination = $1 AND (retry_at IS NULL OR retry_at <= now())
+           AND NOT EXISTS (SELECT FROM pactum_participant.outbox earlier
+                            WHERE earlier.destination || ':' || earlier.key = o.destination || ':' || o.key
+                              AND earlier.retry_at > now() AND earlier.position + 0 < o.position)
+         ORDER BY position LIMIT $2) due
+ WHERE bytes - octet_length(body) < $3";
+
+/// `$2` is sorted, so `width_bucket` finds a row's place in the arrays. The id is compared since positions come again after
+/// a failover.
+macro_rules! these {
+    () => {
+        " WHERE destination = $1 AND position = ANY ($2) AND id = ($3::uuid[])[width_bucket(position, $2::bigint[])]"
+    };
+}
+
+const DELETE: &str = concat!("DELETE FROM pactum_participant.outbox", these!());
+
+const HOLD: &str = concat!(
+    "UPDATE pactum_participant.outbox SET error = left(($4::text[])[width_bucket(position, $2::bigint[])], 512), \
+     retry_at = coalesce(now() + interval '1 s' * ($5::float8[])[width_bucket(position, $2::bigint[])], 'infinity'), \
+     attempts = attempts + ($6::bool[])[width_bucket(position, $2::bigint[])]::int",
+    these!()
+);
+
+/// A message that may be sent now, unless its transaction is unfinished.
+pub(crate) struct Due {
+    pub(crate) row: RowId,
+    /// The name of the branch that published it.
+    pub(crate) branch: Option<String>,
+    pub(crate) attempts: u32,
+    /// It was published more than a second ago.
+    pub(crate) is_old: bool,
+    pub(crate) message: Outgoing,
+}
+
+/// A row's position and id.
+pub(crate) type RowId = (i64, Uuid);
+
+/// Why a message holds its key.
+pub(crate) struct Hold {
+    pub(crate) row: RowId,
+    pub(crate) why: String,
+    /// `None`: until an operator acts.
+    pub(crate) pause: Option<Duration>,
+    pub(crate) was_sent: bool,
+}
+
+pub(crate) struct Queue {
+    connection: PgConnection,
+    destination: String,
+}
+
+impl Queue {
+    pub(crate) async fn open(options: &PgConnectOptions, destination: &str) -> sqlx::Result<Self> {
+        let mut connection = in_time(PgConnection::connect_with(options)).await?;
+        in_time(sqlx::raw_sql(SET_UP).execute(&mut connection)).await?;
+        Ok(Self { connection, destination: destination.to_owned() })
+    }
+
+    /// The first messages whose key is not held, in order, and whether there may be more.
+    pub(crate) async fn read(&mut self) -> sqlx::Result<(Vec<Due>, bool)> {
+        let query =
+            sqlx::query(READ).bind(&self.destination).bind(i64::from(ROWS_MAX)).bind(i64::from(BYTES_MAX));
+        let rows = in_time(query.fetch_all(&mut self.connection)).await?;
+        let mut all = rows.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
+        all.sort_by_key(|due| due.row);
+        let bytes: usize = all.iter().map(|due| due.message.body.len()).sum();
+        let is_full = all.len() == usize::from(ROWS_MAX) || bytes >= BYTES_MAX as usize;
+        Ok((all, is_full))
+    }
+
+    pub(crate) async fn delete(&mut self, mut rows: Vec<RowId>) -> sqlx::Result<()> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        rows.sort_unstable();
+        let (positions, ids): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
+        let query = sqlx::query(DELETE).bind(&self.destination).bind(positions).bind(ids);
+        in_time(query.execute(&mut self.connection)).await.map(drop)
+    }
+
+    pub(crate) async fn hold(&mut self, mut holds: Vec<Hold>) -> sqlx::Result<()> {
+        if holds.is_empty() {
+            return Ok(());
+        }
+        holds.sort_unstable_by_key(|hold| hold.row);
+        let column = |hold: Hold| {
+            let (why, pause) = (hold.why.replace('\0', ""), hold.pause.map(|pause| pause.as_secs_f64()));
+            (hold.row.0, hold.row.1, why, pause, hold.was_sent)
+        };
+        let (positions, ids, whys, pauses, sent): (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
+            holds.into_iter().map(column).collect();
+        let query = sqlx::query(HOLD).bind(&self.destination).bind(positions).bind(ids);
+        in_time(query.bind(whys).bind(pauses).bind(sent).execute(&mut self.connection)).await.map(drop)
+    }
+}
+
+fn due(row: &PgRow) -> sqlx::Result<Due> {
+    let headers = row.try_get::<Option<&str>, _>(5)?.map(serde_json::from_str).transpose();
+    let message = Outgoing {
+        id: row.try_get(1)?,
+        topic: row.try_get(3)?,
+        key: row.try_get(4)?,
+        headers: headers.map_err(|error| sqlx::Error::Decode(error.into()))?.unwrap_or_default(),
+        body: row.try_get::<Vec<u8>, _>(6)?.into(),
+    };
+    Ok(Due {
+        row: (row.try_get(0)?, message.id),
+        branch: row.try_get(2)?,
+        attempts: row.try_get::<i32, _>(7)?.unsigned_abs(),
+        is_old: row.try_get(8)?,
+        message,
+    })
+}
+
+pub(crate) async fn in_time<T>(statement: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
+    let silence = || std::io::Error::new(std::io::ErrorKind::TimedOut, "the database did not answer in time");
+    timeout(ANSWER_TIME_MAX, statement).await.unwrap_or_else(|_| Err(silence().into()))
+}

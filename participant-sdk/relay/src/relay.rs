@@ -1,0 +1,175 @@
+//! The task of a relay: takes the destination's lease, and sends round after round.
+
+use std::time::Duration;
+
+use pactum::{BoxError, Lease, ResourceName};
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::outbox::{LEASE_PREFIX, Outbox, OutboxError};
+use crate::progress::Progress;
+use crate::queue::Queue;
+use crate::round::Round;
+use crate::sink::Sink;
+
+/// How long after a relay's death another one takes over.
+const LEASE_TIME: Duration = Duration::from_secs(5);
+
+/// The pause between two tries to get the lease or a connection.
+const TRY_AGAIN: Duration = Duration::from_secs(1);
+
+/// The pause between two reads. It grows to ten times as much while all deliveries fail. NOTIFY cannot wake the relay, since
+/// a transaction that uses it cannot be prepared.
+const POLL: Duration = Duration::from_millis(100);
+
+/// Reads become slow behind many held messages, and while a prepared transaction stops VACUUM. The pause is then this many
+/// times as long as the read, up to a limit.
+const POLL_FACTOR: u32 = 5;
+const POLL_MAX: Duration = Duration::from_secs(5);
+
+/// How long a stop waits for the batch that is being sent.
+const STOP_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A lasting problem is logged this often.
+const WARN_EVERY: Duration = Duration::from_secs(30);
+
+/// Sends the messages of one destination from one database. It outlasts failures of the database, the coordinators and the
+/// sink. Start one in each copy of a service: one sends, and another takes over within about 6 s of its death.
+#[derive(Debug)]
+#[must_use = "a relay ends when it is dropped"]
+pub struct Relay {
+    stop: CancellationToken,
+    task: AbortOnDropHandle<()>,
+}
+
+impl Relay {
+    /// Starts a relay that sends a message when all branches of its transaction have ended. So a consumer finds the
+    /// transaction's changes in every database. It asks the coordinators of your [`Pactum`](pactum::Pactum) about this, and
+    /// messages wait while none answers.
+    ///
+    /// The relay opens two connections of its own, with the current options of `pool`.
+    ///
+    /// # Errors
+    /// The destination's name is invalid, or the outbox cannot be used.
+    pub async fn start(
+        pactum: &(impl Progress + Clone),
+        pool: &PgPool,
+        destination: &str,
+        sink: impl Sink,
+    ) -> Result<Self, OutboxError> {
+        Self::spawn(Some(Box::new(pactum.clone())), pool, destination, sink).await
+    }
+
+    /// Starts a relay that needs no coordinator. It sends a message as soon as its own database has committed it, which may
+    /// be before the others have.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start).
+    pub async fn start_at_once(
+        pool: &PgPool,
+        destination: &str,
+        sink: impl Sink,
+    ) -> Result<Self, OutboxError> {
+        Self::spawn(None, pool, destination, sink).await
+    }
+
+    async fn spawn(
+        progress: Option<Box<dyn Progress>>,
+        pool: &PgPool,
+        destination: &str,
+        sink: impl Sink,
+    ) -> Result<Self, OutboxError> {
+        ResourceName::new(destination).ok().ok_or(OutboxError::Destination)?;
+        Outbox::new(pool.clone()).check().await?;
+        let stop = CancellationToken::new();
+        let (pool, destination) = (pool.clone(), destination.to_owned());
+        let task = Task { progress, pool, destination, sink, stop: stop.clone(), warned: None };
+        Ok(Self { stop, task: AbortOnDropHandle::new(tokio::spawn(task.run())) })
+    }
+
+    /// Finishes the batch that is being sent, for at most 10 s, and lets another relay take over at once. Other messages
+    /// stay in the outbox.
+    pub async fn stop(self) {
+        self.stop.cancel();
+        timeout(STOP_TIME_MAX, self.task).await.ok();
+    }
+}
+
+struct Task<S> {
+    progress: Option<Box<dyn Progress>>,
+    pool: PgPool,
+    destination: String,
+    sink: S,
+    stop: CancellationToken,
+    warned: Option<Instant>,
+}
+
+impl<S: Sink> Task<S> {
+    async fn run(mut self) {
+        while !self.stop.is_cancelled() {
+            if let Err(error) = self.take_turn().await {
+                self.warn(&error.to_string());
+            }
+            self.pause(TRY_AGAIN).await;
+        }
+    }
+
+    /// Waits for the lease, and sends while it has it.
+    async fn take_turn(&mut self) -> Result<(), BoxError> {
+        // Branches may occupy the whole pool of the service.
+        let options = (*self.pool.connect_options()).clone();
+        let own = PgPoolOptions::new()
+            .max_connections(1)
+            .acquire_timeout(LEASE_TIME)
+            .connect_lazy_with(options.clone());
+        let name = format!("{LEASE_PREFIX}{}", self.destination);
+        let lease = loop {
+            match self.stop.run_until_cancelled(Lease::acquire(&own, &name, LEASE_TIME)).await.transpose()? {
+                Some(Some(lease)) => break lease,
+                Some(None) => self.pause(TRY_AGAIN).await,
+                None => return Ok(()),
+            }
+        };
+        tracing::info!(destination = self.destination, "this relay sends now");
+        let sent =
+            lease.hold(async { self.send(Queue::open(&options, &self.destination).await?).await }).await?;
+        // It ends by itself otherwise.
+        timeout(TRY_AGAIN, lease.release()).await.ok();
+        Ok(sent?)
+    }
+
+    async fn send(&mut self, mut queue: Queue) -> sqlx::Result<()> {
+        let mut failed_rounds = 0;
+        while !self.stop.is_cancelled() {
+            let began = Instant::now();
+            let (due, is_full) = queue.read().await?;
+            let poll = (began.elapsed() * POLL_FACTOR).clamp(POLL, POLL_MAX);
+            let Round { delivered, holds, is_cut, .. } =
+                Round::run(due, &self.sink, self.progress.as_deref()).await;
+            let problem = holds.iter().find(|hold| hold.pause.is_some()).map(|hold| hold.why.clone());
+            let has_moved = !delivered.is_empty() || holds.iter().any(|hold| hold.pause.is_none());
+            queue.delete(delivered).await?;
+            queue.hold(holds).await?;
+            failed_rounds = if problem.is_some() && !has_moved { failed_rounds.min(9) + 1 } else { 0 };
+            problem.inspect(|problem| self.warn(problem));
+            if !(has_moved && (is_full || is_cut)) {
+                self.pause(poll.max(POLL * failed_rounds)).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn pause(&self, time: Duration) {
+        self.stop.run_until_cancelled(sleep(time)).await;
+    }
+
+    fn warn(&mut self, problem: &str) {
+        if self.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            self.warned = Some(Instant::now());
+            tracing::warn!(destination = self.destination, problem, "messages wait in the outbox");
+        }
+    }
+}

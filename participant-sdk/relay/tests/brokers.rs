@@ -1,0 +1,127 @@
+//! The sinks for NATS and Kafka, against real brokers. The same story runs on both.
+
+mod speed;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use pactum_postgres_server::Broker;
+use pactum_process::wait::eventually;
+use pactum_relay::async_nats::{self, jetstream};
+use pactum_relay::rdkafka::consumer::{Consumer as _, StreamConsumer};
+use pactum_relay::rdkafka::message::Headers as _;
+use pactum_relay::rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
+use pactum_relay::{Delivery, Kafka, Nats, Outgoing, Sink};
+
+use crate::stand::{Shop, message};
+
+/// Both brokers take no larger message in the story.
+const BYTES_MAX: i32 = 100_000;
+
+/// The body, and the headers with the key.
+type Stored = (String, BTreeMap<String, String>);
+
+async fn nats(bytes_max: i32) -> (Broker, async_nats::Client, jetstream::stream::Stream) {
+    let broker = Broker::nats().unwrap();
+    let client = async_nats::connect(broker.address()).await.unwrap();
+    let (name, subjects) = ("orders".into(), vec!["orders.>".into()]);
+    let config =
+        jetstream::stream::Config { name, subjects, max_message_size: bytes_max, ..Default::default() };
+    let stream = jetstream::new(client.clone()).create_stream(config).await.unwrap();
+    (broker, client, stream)
+}
+
+fn kafka() -> (Broker, ClientConfig) {
+    let jars = std::env::var_os("PACTUM_KAFKA_JARS").expect("tests/checks/brokers sets PACTUM_KAFKA_JARS");
+    let (broker, mut config) = (Broker::kafka(jars.as_ref()).unwrap(), ClientConfig::new());
+    config.set("bootstrap.servers", broker.address());
+    (broker, config)
+}
+
+/// Sends four messages of one key, through a death of the broker and behind one that is too large.
+async fn story(broker: &mut Broker, sink: impl Sink) {
+    let shop = Shop::open().await;
+    let _relay = shop.relay(sink).await;
+    shop.publish(&[message("a", "1").header("trace", "ü")]).await.unwrap();
+    shop.drained().await;
+    broker.kill().unwrap();
+    shop.publish(&[message("a", "2"), message("a", "3")]).await.unwrap();
+    assert!(!shop.held("").await.is_rejected);
+    tokio::task::block_in_place(|| broker.restart()).unwrap();
+    shop.drained().await;
+    shop.publish(&[message("a", &"x".repeat(2 * BYTES_MAX as usize)), message("a", "4")]).await.unwrap();
+    let large =
+        eventually("a rejection", async || Some(shop.held("").await).filter(|it| it.is_rejected)).await;
+    shop.outbox.drop_messages(&[large.id], "ada", "too large").await.unwrap();
+    shop.drained().await;
+}
+
+fn check(mut stored: Vec<Stored>) {
+    stored.dedup_by_key(|(_, headers)| headers[Outgoing::ID_HEADER].clone());
+    assert_eq!(stored.iter().map(|(body, _)| body).collect::<Vec<_>>(), ["1", "2", "3", "4"]);
+    assert_eq!([&stored[0].1["trace"], &stored[0].1[Outgoing::KEY_HEADER]], ["ü", "a"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nats_gets_all_in_order() {
+    let (mut broker, client, stream) = nats(BYTES_MAX).await;
+    story(&mut broker, Nats::new(client)).await;
+    let consumer = stream.create_consumer(jetstream::consumer::pull::Config::default()).await.unwrap();
+    let stored = consumer.fetch().messages().await.unwrap().map(|message| {
+        let message = message.unwrap();
+        let headers = message.headers.iter().flat_map(async_nats::HeaderMap::iter);
+        let headers = headers.map(|(name, values)| (name.to_string(), values[0].to_string())).collect();
+        (String::from_utf8_lossy(&message.payload).into_owned(), headers)
+    });
+    check(stored.collect().await);
+}
+
+#[tokio::test]
+async fn nats_drops_a_repetition_and_takes_no_message_as_a_command() {
+    let (_broker, client, mut stream) = nats(BYTES_MAX).await;
+    let (sink, plain) = (Nats::new(client), Outgoing::new("orders.placed", None, "1"));
+    let mut purging = plain.clone();
+    purging.headers.insert("Nats-Rollup".into(), "all".into());
+    let to = |topic| Outgoing::new(topic, None, "");
+    let batch =
+        [plain.clone(), plain, to("no.stream"), purging, to("$JS.API.STREAM.DELETE.orders"), to("orders.*")];
+    let kind = |delivery: &Delivery| format!("{delivery:?}").remove(0);
+    assert_eq!(sink.send(&batch).await.iter().map(kind).collect::<String>(), "DDARRR");
+    assert_eq!(stream.info().await.unwrap().state.messages, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "tests/full brokers"]
+async fn kafka_gets_all_in_order() {
+    use pactum_relay::rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+    let (mut broker, mut config) = kafka();
+    let (admin, limit): (AdminClient<_>, _) = (config.create().unwrap(), BYTES_MAX.to_string());
+    let topic =
+        NewTopic::new("orders.placed", 4, TopicReplication::Fixed(1)).set("max.message.bytes", &limit);
+    admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+    let sink = Kafka::new(config.clone()).unwrap();
+    story(&mut broker, sink.clone()).await;
+
+    let consumer: StreamConsumer = config.set("group.id", "test").create().unwrap();
+    let mut partition = TopicPartitionList::new();
+    // Java's producer chooses this one for the key: murmur2("a") is 0xa2d0b27c.
+    partition.add_partition_offset("orders.placed", 0, Offset::Beginning).unwrap();
+    consumer.assign(&partition).unwrap();
+    let mut stored = Vec::<Stored>::new();
+    while stored.last().is_none_or(|(body, _)| body != "4") {
+        let message = tokio::time::timeout(Duration::from_mins(1), consumer.recv()).await.unwrap().unwrap();
+        let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap()).into_owned();
+        let headers =
+            message.headers().unwrap().iter().map(|header| (header.key.to_owned(), text(header.value)));
+        stored.push((
+            text(message.payload()),
+            headers.chain([(Outgoing::KEY_HEADER.into(), text(message.key()))]).collect(),
+        ));
+    }
+    check(stored);
+
+    // Together they are too large for the topic, and each alone is not.
+    let batch: Vec<_> = (0..8).map(|_| Outgoing::new("orders.placed", None, vec![0; 60_000])).collect();
+    assert_eq!(sink.send(&batch).await, vec![Delivery::Delivered; 8]);
+}

@@ -1,0 +1,10 @@
+//! The tests of the outbox, the relay and the sinks, as one program.
+
+#![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
+
+mod bad_days;
+mod brokers;
+mod publishing;
+mod stand;
+mod waiting;
+mod webhook;

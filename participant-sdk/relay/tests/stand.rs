@@ -1,0 +1,112 @@
+//! A service with an outbox, and a sink that tests control.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+
+use pactum::outbox::{self, Message};
+use pactum::{Pactum, PostgresResource, TransactionError};
+use pactum_postgres_server::PostgresServer;
+use pactum_process::wait::eventually;
+use pactum_relay::{Delivery, Outbox, Outgoing, Relay, Sink, Waiting};
+use sqlx::{AssertSqlSafe, PgPool};
+
+static SERVER: LazyLock<PostgresServer> =
+    LazyLock::new(|| PostgresServer::start_with(&[("max_connections", "200")]).unwrap());
+
+pub(crate) fn database() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    SERVER.create_database(&format!("shop_{}", NEXT.fetch_add(1, Ordering::Relaxed))).unwrap()
+}
+
+pub(crate) fn message(key: &str, body: &str) -> Message {
+    Message::to("events", "orders.placed").key(key).body(body)
+}
+
+pub(crate) struct Shop {
+    pub(crate) log: String,
+    pub(crate) pactum: Pactum,
+    pub(crate) pool: PgPool,
+    pub(crate) orders: PostgresResource,
+    pub(crate) outbox: Outbox,
+}
+
+impl Shop {
+    pub(crate) async fn open() -> Self {
+        let (log, pool) = (database(), PgPool::connect(&database()).await.unwrap());
+        outbox::install(&pool).await.unwrap();
+        let pactum = Pactum::embedded(&log).await.unwrap();
+        let orders = pactum.postgres("orders", pool.clone()).await.unwrap();
+        Self { log, pactum, outbox: Outbox::new(pool.clone()), pool, orders }
+    }
+
+    pub(crate) async fn relay(&self, sink: impl Sink) -> Relay {
+        Relay::start(&self.pactum, &self.pool, "events", sink).await.unwrap()
+    }
+
+    /// In one transaction.
+    pub(crate) async fn publish(&self, messages: &[Message]) -> Result<(), TransactionError> {
+        let published = self.pactum.transaction(async |tx| {
+            let mut branch = self.orders.begin(&tx).await?;
+            for message in messages {
+                branch.publish(message.clone()).await?;
+            }
+            Ok(())
+        });
+        published.await
+    }
+
+    pub(crate) async fn sql(&self, sql: &str) -> sqlx::Result<()> {
+        sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&self.pool).await.map(drop)
+    }
+
+    pub(crate) async fn drained(&self) {
+        eventually("an empty outbox", async || {
+            self.outbox.list(None, 1).await.unwrap().is_empty().then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until a message is held back for a reason with these words.
+    pub(crate) async fn held(&self, words: &str) -> Waiting {
+        let is_held = |message: &Waiting| message.error.as_ref().is_some_and(|error| error.contains(words));
+        eventually(words, async || self.outbox.list(None, 100).await.unwrap().into_iter().find(is_held)).await
+    }
+}
+
+type Answer = dyn Fn(&Outgoing) -> Delivery + Send;
+
+/// Keeps what it delivers.
+#[derive(Clone, Default)]
+pub(crate) struct Memory {
+    pub(crate) arrived: Arc<Mutex<Vec<Outgoing>>>,
+    answer: Arc<Mutex<Option<Box<Answer>>>>,
+}
+
+impl Memory {
+    pub(crate) fn answer(&self, answer: impl Fn(&Outgoing) -> Delivery + Send + 'static) {
+        *self.answer.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(Box::new(answer));
+        self.answer.clear_poison();
+    }
+
+    pub(crate) fn bodies(&self) -> Vec<String> {
+        self.arrived.lock().unwrap().iter().map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect()
+    }
+
+    pub(crate) async fn gets(&self, expected: &[&str]) {
+        eventually(&format!("{expected:?}"), async || (self.bodies().len() >= expected.len()).then_some(()))
+            .await;
+        assert_eq!(self.bodies(), expected);
+    }
+}
+
+impl Sink for Memory {
+    async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
+        let answer = self.answer.lock().unwrap();
+        let deliveries: Vec<_> =
+            batch.iter().map(|it| answer.as_ref().map_or(Delivery::Delivered, |answer| answer(it))).collect();
+        // A sink may send in any order.
+        let delivered = batch.iter().zip(&deliveries).rev().filter(|(_, it)| **it == Delivery::Delivered);
+        self.arrived.lock().unwrap().extend(delivered.map(|(message, _)| message.clone()));
+        deliveries
+    }
+}

@@ -1,0 +1,351 @@
+//! The table of a journal, on the connections and with the checks of a PostgreSQL resource.
+//!
+//! Each fact is one durable statement. It has the result of [`rules::next`] for every entry, so the server applies the rule
+//! under the row's lock. It always writes the row, so that what it returns is known to be durable, whoever wrote it before.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pactum_core::id::{Cluster, PreparedName, ResourceName};
+use sqlx::postgres::PgRow;
+use sqlx::{PgPool, Row as _};
+use uuid::Uuid;
+
+use super::driver::{Row, ServicePool};
+use super::sql::{Literal, SYNCHRONOUS, Sql};
+use super::state::Inner;
+use super::warnings::unwarned;
+use super::{checks, install};
+use crate::resource::hooks::{HookError, Registration};
+use crate::resource::journal::rules::{self, Entry, Fact, State};
+use crate::resource::limits::{bounded, prompt};
+
+pub(in crate::resource) const INSTALL: &str = "\
+CREATE SCHEMA IF NOT EXISTS pactum_participant;
+
+DO $install$ BEGIN
+IF pg_catalog.to_regclass('pactum_participant.journal') IS NOT NULL THEN RETURN; END IF;
+CREATE TABLE pactum_participant.journal (
+    resource   text        NOT NULL,
+    -- The name of the branch.
+    name       text        NOT NULL,
+    -- What the remote system knows the reservation by. NULL if the branch was aborted before it began.
+    key        uuid,
+    state      text        NOT NULL,
+    -- No reserve can still arrive at the remote system.
+    quiet      boolean     NOT NULL,
+    -- JSON. Both are erased once it is confirmed or cancelled.
+    request    text,
+    receipt    text,
+    begun_at   timestamptz NOT NULL DEFAULT now(),
+    deadline   timestamptz NOT NULL,
+    attempts   integer     NOT NULL DEFAULT 0,
+    -- When confirm or cancel is called again.
+    retry_at   timestamptz,
+    ended_at   timestamptz,
+    error      text,
+    PRIMARY KEY (resource, name)
+);
+CREATE INDEX journal_ends ON pactum_participant.journal (resource, ended_at);
+END $install$;
+";
+
+/// One message is one transaction.
+const BEGIN: &str =
+    "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT set_config('lock_timeout', '5s', true), ";
+
+/// The pause before a call is repeated doubles from 2 s to about a minute.
+macro_rules! retry_at {
+    () => {
+        "now() + interval '1 s' * (2 << least(j.attempts, 5))"
+    };
+}
+
+const USABLE: &str = "SELECT quote_ident(current_user), (SELECT has_schema_privilege(n.oid, 'USAGE') \
+            AND bool_and(has_table_privilege(c.oid, needed)) \
+       FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace, \
+            unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) AS needed \
+      WHERE n.nspname = 'pactum_participant' AND c.relname = 'journal' GROUP BY n.oid)";
+
+macro_rules! listed {
+    () => {
+        "SELECT name, key, state, error, extract(epoch FROM now() - begun_at)::float8 AS age \
+         FROM pactum_participant.journal WHERE resource = $1 AND "
+    };
+}
+
+const UNDECIDED: &str =
+    concat!(listed!(), "ended_at IS NULL AND starts_with(name, $2) AND state = ANY ($3) ORDER BY begun_at");
+
+const NAMED: &str = concat!(listed!(), "name = ANY ($2)");
+
+const CLAIM: &str = concat!(
+    "UPDATE pactum_participant.journal j SET attempts = attempts + 1, retry_at = ",
+    retry_at!(),
+    " WHERE resource = $1 AND name IN (SELECT name FROM pactum_participant.journal \
+       WHERE resource = $1 AND ended_at IS NULL AND retry_at <= now() ORDER BY retry_at LIMIT $3 FOR UPDATE SKIP LOCKED) \
+     RETURNING name, extract(epoch FROM now() - deadline)::float8 > $2"
+);
+
+const NOTE: &str =
+    "UPDATE pactum_participant.journal SET error = left($3, 512) WHERE resource = $1 AND name = $2";
+
+const DELETE: &str = "DELETE FROM pactum_participant.journal WHERE resource = $1 AND name IN (\
+     SELECT name FROM pactum_participant.journal WHERE resource = $1 AND ended_at < now() - interval '1 s' * $2 \
+        AND deadline < now() AND state = ANY ($3) LIMIT $4 FOR UPDATE SKIP LOCKED)";
+
+/// The entries of one resource.
+pub(in crate::resource) struct Store(Arc<Inner>);
+
+/// A fact about one branch, and what is stored with it.
+#[derive(Clone, Copy)]
+pub(in crate::resource) struct Change<'a> {
+    pub(in crate::resource) name: &'a PreparedName,
+    pub(in crate::resource) fact: Fact,
+    /// If given, an entry with another key is left alone.
+    pub(in crate::resource) key: Option<Uuid>,
+    /// For a new entry: the request, and the time until the transaction's deadline.
+    pub(in crate::resource) request: Option<(&'a str, Duration)>,
+    pub(in crate::resource) receipt: Option<&'a str>,
+}
+
+/// An entry after a change.
+pub(in crate::resource) struct Stored {
+    pub(in crate::resource) entry: Entry,
+    pub(in crate::resource) key: Option<Uuid>,
+    pub(in crate::resource) request: Option<String>,
+    pub(in crate::resource) receipt: Option<String>,
+}
+
+/// An entry as recovery and operators see it.
+pub(in crate::resource) struct Listed {
+    pub(in crate::resource) name: PreparedName,
+    pub(in crate::resource) key: Option<Uuid>,
+    pub(in crate::resource) state: State,
+    pub(in crate::resource) error: Option<String>,
+    pub(in crate::resource) age: Duration,
+}
+
+impl<'a> Change<'a> {
+    pub(in crate::resource) fn new(name: &'a PreparedName, key: Option<Uuid>, fact: Fact) -> Self {
+        Self { name, fact, key, request: None, receipt: None }
+    }
+}
+
+impl Store {
+    pub(in crate::resource) async fn install(pool: &PgPool) -> Result<(), HookError> {
+        install::install(pool, INSTALL).await
+    }
+
+    /// It makes connections of its own, since branches may occupy all of the pool's.
+    pub(in crate::resource) fn new(name: ResourceName, pool: PgPool) -> Self {
+        let inner = Inner::new(name, ServicePool::new(pool.clone()), pool, true);
+        inner.settings().is_journal = true;
+        Self(Arc::new(inner))
+    }
+
+    pub(in crate::resource) fn name(&self) -> &ResourceName {
+        &self.0.name
+    }
+
+    pub(in crate::resource) async fn check(&self) -> Result<Registration, HookError> {
+        let (database, name) = (checks::check(&self.0).await?, self.name());
+        let mut control = self.0.control().await?;
+        let usable = prompt(sqlx::query_as(USABLE).fetch_one(control.session())).await;
+        match control.conclude::<(String, Option<bool>)>(usable, "looking for the journal")? {
+            (_, Some(true)) => Ok(Registration::new(format!("journal:{}", database.identity))),
+            (role, Some(false)) => Err(HookError::new(format!(
+                "resource {name}: role {role} may not use the journal: GRANT USAGE ON SCHEMA pactum_participant TO {role}; \
+                 GRANT SELECT, INSERT, UPDATE, DELETE ON pactum_participant.journal TO {role}"
+            ))),
+            (_, None) => Err(HookError::new(format!(
+                "resource {name}: the table of the journal is missing: call pactum::journal::install, or run the \
+                 statements of install_sql"
+            ))),
+        }
+    }
+
+    /// Applies a fact, durably. `None` if there is no entry with the change's key.
+    pub(in crate::resource) async fn apply(&self, change: Change<'_>) -> Result<Option<Stored>, HookError> {
+        let sql = Sql::default().text(BEGIN).text(SYNCHRONOUS).text("; ").append(&self.statement(change));
+        let mut control = self.0.control().await?;
+        let answer = Box::pin(bounded(unwarned(control.session(), sql))).await;
+        let stored = answer.and_then(|answer| answer.rows.get(1).map(stored).transpose());
+        Ok(control.conclude(stored, "writing the journal")?)
+    }
+
+    fn statement(&self, Change { name, fact, key, request, receipt }: Change<'_>) -> Sql {
+        let resource = Literal(self.name().as_str());
+        let key = key.map(|key| key.to_string());
+        let sql = match rules::next(None, fact) {
+            None => Sql::default().text("UPDATE pactum_participant.journal j"),
+            Some(new) => {
+                let millis = request.map_or(0, |(_, left)| u64::try_from(left.as_millis()).unwrap_or(0));
+                let sql = Sql::default().text(
+                    "INSERT INTO pactum_participant.journal AS j (resource, name, key, request, deadline, state, quiet, \
+                     ended_at) VALUES (",
+                );
+                let sql =
+                    optional(sql.splice(&resource).text(", '").splice(name).text("', "), key.as_deref());
+                let sql = optional(sql.text(", "), request.map(|(request, _)| request));
+                let sql = sql.text(", now() + interval '1 ms' * ").splice(&millis).text(", ");
+                let sql = entry(sql, new).text(if is_ended(new.state) { ", now()" } else { ", NULL" });
+                sql.text(") ON CONFLICT (resource, name) DO UPDATE")
+            }
+        };
+        let sql = sql.text(concat!(
+            " SET (state, quiet, ended_at, retry_at, request, receipt) = (SELECT state, quiet, \
+             CASE WHEN ended THEN coalesce(j.ended_at, now()) END, CASE WHEN owes THEN ",
+            retry_at!(),
+            " END, CASE WHEN kept THEN j.request END, CASE WHEN kept THEN coalesce(j.receipt, "
+        ));
+        let sql = transitions(optional(sql, receipt).text(") END FROM (VALUES "), fact)
+            .text(") AS rule (was, was_quiet, state, quiet, ended, owes, kept) WHERE (was, was_quiet) = (j.state, j.quiet))")
+            .text(" WHERE j.resource = ")
+            .splice(&resource)
+            .text(" AND j.name = '")
+            .splice(name)
+            .text("'");
+        let sql = key.iter().fold(sql, |sql, key| sql.text(" AND j.key = ").splice(&Literal(key)));
+        sql.text(" RETURNING j.state, j.quiet::text, j.key::text, j.request, j.receipt")
+    }
+
+    /// The cluster's entries that need a decision, oldest first.
+    pub(in crate::resource) async fn undecided(&self, cluster: &Cluster) -> Result<Vec<Listed>, HookError> {
+        let prefix = format!("{}{cluster}:", PreparedName::PREFIX);
+        let query =
+            sqlx::query(UNDECIDED).bind(self.name().as_str()).bind(prefix).bind(words(State::needs_decision));
+        let mut control = self.0.control().await?;
+        let rows = bounded(query.fetch_all(control.session())).await;
+        Ok(control
+            .conclude(rows.and_then(|rows| rows.iter().map(listed).collect()), "reading the journal")?)
+    }
+
+    /// For operators: the entries of these branches.
+    pub(in crate::resource) async fn named(&self, names: Vec<String>) -> Result<Vec<Listed>, HookError> {
+        let query = sqlx::query(NAMED).bind(self.name().as_str()).bind(names);
+        let mut control = self.0.looking().acquire().await?;
+        let rows = prompt(query.fetch_all(control.session())).await;
+        Ok(control
+            .conclude(rows.and_then(|rows| rows.iter().map(listed).collect()), "reading the journal")?)
+    }
+
+    /// Takes entries whose call is due, so that other instances leave them alone for a while. Tells for each whether more
+    /// than `late_for` has passed since its deadline.
+    pub(in crate::resource) async fn claim(
+        &self,
+        late_for: Duration,
+        limit: u32,
+    ) -> Result<Vec<(PreparedName, bool)>, HookError> {
+        let query =
+            sqlx::query(CLAIM).bind(self.name().as_str()).bind(late_for.as_secs_f64()).bind(i64::from(limit));
+        let mut control = self.0.control().await?;
+        let rows = bounded(query.fetch_all(control.session())).await;
+        let read = |row: &PgRow| Ok((parsed(row.try_get(0)?)?, row.try_get(1)?));
+        Ok(control.conclude(rows.and_then(|rows| rows.iter().map(read).collect()), "reading the journal")?)
+    }
+
+    /// Keeps the last error of a branch for operators.
+    pub(in crate::resource) async fn note(&self, name: &PreparedName, error: &str) -> Result<(), HookError> {
+        let query =
+            sqlx::query(NOTE).bind(self.name().as_str()).bind(name.to_string()).bind(error.replace('\0', ""));
+        let mut control = self.0.control().await?;
+        let noted = prompt(query.execute(control.session())).await;
+        Ok(control.conclude(noted.map(drop), "writing the journal")?)
+    }
+
+    /// Deletes up to `limit` entries that were confirmed or cancelled more than `age` ago, and returns how many.
+    pub(in crate::resource) async fn delete_older_than(
+        &self,
+        age: Duration,
+        limit: u32,
+    ) -> Result<u64, HookError> {
+        let query = sqlx::query(DELETE).bind(self.name().as_str()).bind(age.as_secs_f64());
+        let query = query.bind(words(|state| !is_kept(state))).bind(i64::from(limit));
+        let mut control = self.0.control().await?;
+        let deleted = bounded(query.execute(control.session())).await;
+        Ok(control.conclude(deleted, "deleting old entries of the journal")?.rows_affected())
+    }
+}
+
+/// The state as it is stored.
+pub(in crate::resource) fn word(state: State) -> &'static str {
+    match state {
+        State::Trying => "trying",
+        State::Reserved => "reserved",
+        State::Confirming => "confirming",
+        State::Confirmed => "confirmed",
+        State::Lost => "lost",
+        State::Cancelling => "cancelling",
+        State::Watching => "watching",
+        State::Cancelled => "cancelled",
+        State::Unclear => "unclear",
+    }
+}
+
+fn words(wanted: fn(State) -> bool) -> Vec<&'static str> {
+    State::ALL.into_iter().filter(|state| wanted(*state)).map(word).collect()
+}
+
+fn is_ended(state: State) -> bool {
+    !state.needs_decision() && state.owes().is_none()
+}
+
+/// Whether request and receipt are still needed, by a call or by an operator.
+fn is_kept(state: State) -> bool {
+    !matches!(state, State::Confirmed | State::Cancelled)
+}
+
+/// One row for each entry: what it is, and what it becomes.
+fn transitions(mut sql: Sql, fact: Fact) -> Sql {
+    let entries = State::ALL.into_iter().flat_map(|state| [false, true].map(|quiet| Entry { state, quiet }));
+    for (place, was) in entries.enumerate() {
+        let now = rules::next(Some(was), fact).unwrap_or(was);
+        sql = entry(entry(sql.text(if place == 0 { "(" } else { ", (" }), was).text(", "), now);
+        let flags = [is_ended(now.state), now.state.owes().is_some(), is_kept(now.state)];
+        sql = flags.into_iter().fold(sql, flag).text(")");
+    }
+    sql
+}
+
+fn entry(sql: Sql, entry: Entry) -> Sql {
+    flag(sql.text("'").text(word(entry.state)).text("'"), entry.quiet)
+}
+
+fn flag(sql: Sql, is_set: bool) -> Sql {
+    sql.text(if is_set { ", true" } else { ", false" })
+}
+
+fn optional(sql: Sql, value: Option<&str>) -> Sql {
+    match value {
+        Some(value) => sql.splice(&Literal(value)),
+        None => sql.text("NULL"),
+    }
+}
+
+fn stored(row: &Row) -> Result<Stored, sqlx::Error> {
+    let entry = Entry { state: state(&row.get::<String>(0)?)?, quiet: row.get(1)? };
+    Ok(Stored { entry, key: row.optional(2)?, request: row.optional(3)?, receipt: row.optional(4)? })
+}
+
+fn listed(row: &PgRow) -> Result<Listed, sqlx::Error> {
+    Ok(Listed {
+        name: parsed(row.try_get("name")?)?,
+        key: row.try_get("key")?,
+        state: state(row.try_get("state")?)?,
+        error: row.try_get("error")?,
+        age: Duration::try_from_secs_f64(row.try_get("age")?).unwrap_or_default(),
+    })
+}
+
+fn state(text: &str) -> Result<State, sqlx::Error> {
+    State::ALL.into_iter().find(|state| word(*state) == text).ok_or_else(|| unreadable("state", text))
+}
+
+fn parsed(name: &str) -> Result<PreparedName, sqlx::Error> {
+    name.parse().ok().ok_or_else(|| unreadable("name", name))
+}
+
+fn unreadable(column: &str, text: &str) -> sqlx::Error {
+    sqlx::Error::Decode(format!("an entry has the {column} {text:?}").into())
+}

@@ -1,0 +1,270 @@
+//! Hooks with a journal, on a real PostgreSQL and a remote system in memory.
+
+mod remote;
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use pactum::journal::{self, Journaled, Reservation, ReserveError};
+use pactum::resource::{
+    BranchContext, BranchOutcome, BranchPresence, BranchQuestion, Evidence, Operation, Prepared,
+};
+use pactum::testing::{self, Fixture, branch_context};
+use pactum::{Cluster, HeuristicOutcome, Pactum, Resource as _, TransactionError};
+use pactum_postgres_server::PostgresServer;
+use pactum_process::wait::eventually;
+use sqlx::PgPool;
+
+use self::remote::{Hold, REFUSED, Remote, Trouble};
+
+type Payments = Journaled<u64, String>;
+
+/// A journal needs no prepared transactions.
+static SERVER: LazyLock<PostgresServer> =
+    LazyLock::new(|| PostgresServer::start_with(&[("max_prepared_transactions", "0")]).unwrap());
+
+struct Shop {
+    pool: PgPool,
+    remote: Arc<Remote>,
+}
+
+impl Shop {
+    async fn open() -> Self {
+        let shop = Self::without_journal().await;
+        journal::install(&shop.pool).await.unwrap();
+        journal::install(&shop.pool).await.unwrap();
+        shop
+    }
+
+    async fn without_journal() -> Self {
+        let url = SERVER.create_database(&format!("shop_{}", rand::random::<u32>())).unwrap();
+        Self { pool: PgPool::connect(&url).await.unwrap(), remote: Arc::default() }
+    }
+
+    fn payments(&self) -> Payments {
+        self.remote.builder(&self.pool).late_for(Duration::ZERO).build().unwrap()
+    }
+
+    async fn start(&self) -> (Pactum, Payments) {
+        let ((pactum, _), payments) = (testing::start().await.unwrap(), self.payments());
+        pactum.attach(payments.clone()).await.unwrap();
+        (pactum, payments)
+    }
+
+    async fn prepared(&self, payments: &Payments) -> (BranchContext, Evidence) {
+        let branch = branch_context(&Cluster::new("shop").unwrap(), Duration::from_mins(1));
+        testing::reserve(payments, &branch, 7).await.unwrap();
+        let Ok(Prepared::Yes(evidence)) = payments.prepare(&branch, None).await else {
+            panic!("it votes no")
+        };
+        (branch, evidence)
+    }
+
+    async fn sql(&self, sql: &'static str) {
+        sqlx::raw_sql(sql).execute(&self.pool).await.unwrap();
+    }
+
+    /// Waits until the entries, oldest first, have these states. A `+` follows if the request is still stored.
+    async fn reaches(&self, expected: &[&str]) {
+        let query = "SELECT state || CASE WHEN request IS NULL THEN '' ELSE '+' END \
+                     FROM pactum_participant.journal ORDER BY begun_at";
+        let states = async || sqlx::query_scalar::<_, String>(query).fetch_all(&self.pool).await.unwrap();
+        eventually(&format!("the states {expected:?}"), async || (states().await == expected).then_some(()))
+            .await;
+    }
+}
+
+impl Fixture for Shop {
+    type Resource = Payments;
+
+    async fn restart(&self) -> Payments {
+        self.payments()
+    }
+
+    async fn work(&self, payments: &Payments, branch: &BranchContext, key: u64) -> Result<(), String> {
+        testing::reserve(payments, branch, key).await.map_err(|error| error.to_string())
+    }
+
+    async fn count(&self, key: u64) -> Result<u64, String> {
+        Ok(self.remote.holds().iter().filter(|hold| **hold == Hold::Confirmed(key)).count() as u64)
+    }
+
+    fn operation(&self, key: u64) -> Option<Operation> {
+        Some(Operation { name: "reserve".into(), payload: key.to_string().into_bytes().into() })
+    }
+
+    fn refused_operation(&self) -> Option<Operation> {
+        self.operation(REFUSED)
+    }
+
+    fn keeps_entries(&self) -> bool {
+        true
+    }
+}
+
+#[tokio::test]
+async fn the_contract_holds() {
+    let checked = testing::contract(&Shop::open().await).await.unwrap();
+    assert_eq!(checked.len(), 23, "{checked:?}");
+}
+
+#[tokio::test]
+async fn a_commit_confirms_and_an_abort_cancels_and_both_erase_the_request() {
+    let shop = Shop::open().await;
+    let (pactum, payments) = shop.start().await;
+    let receipt = pactum.transaction(async |tx| Ok(payments.reserve(&tx, 7).await?)).await.unwrap();
+    assert_eq!(receipt, "it's \\ 7; --");
+    let failed = pactum.transaction(async |tx| -> Result<(), _> {
+        payments.reserve(&tx, 8).await?;
+        Err("sold out".into())
+    });
+    failed.await.unwrap_err();
+    shop.reaches(&["confirmed", "cancelled"]).await;
+    assert_eq!(shop.remote.holds(), [Hold::Confirmed(7)]);
+}
+
+#[tokio::test]
+async fn a_transaction_cannot_commit_without_its_receipt() {
+    let shop = Shop::open().await;
+    let (pactum, payments) = shop.start().await;
+    for (trouble, request, words) in [
+        (None, REFUSED, "refused: declined"),
+        (Some(Trouble::AnswerLost), 7, "reserve: the answer was lost"),
+        (Some(Trouble::Panic), 7, "reserve: the closure panicked"),
+    ] {
+        shop.remote.set("reserve", trouble);
+        let ignoring = pactum.begin().timeout(Duration::from_secs(3)).run(async |tx| {
+            let error = payments.reserve(&tx, request).await.unwrap_err();
+            assert!(error.to_string().contains(words), "{error}");
+            Ok(())
+        });
+        assert_eq!(ignoring.await.unwrap_err().certainty(), pactum::Certainty::DidNotHappen);
+    }
+    shop.reaches(&["cancelled"; 3]).await;
+    assert_eq!(shop.remote.holds(), []);
+}
+
+#[tokio::test]
+async fn a_reserve_that_its_cancel_has_overtaken_is_cancelled_again() {
+    let shop = Shop::open().await;
+    let (pactum, payments) = shop.start().await;
+    shop.remote.set("reserve", Some(Trouble::Waits));
+    let impatient = pactum.transaction(async |tx| {
+        tokio::select! {
+            _ = payments.reserve(&tx, 7) => unreachable!("it waits"),
+            () = shop.reaches(&["trying+"]) => Ok(()),
+        }
+    });
+    impatient.await.unwrap_err();
+    shop.reaches(&["watching+"]).await;
+    shop.remote.set("reserve", None);
+    shop.reaches(&["cancelled"]).await;
+    assert_eq!((shop.remote.holds(), shop.remote.reserved()), (vec![], 1));
+}
+
+#[tokio::test]
+async fn an_expired_reservation_is_a_heuristic_outcome_and_is_kept() {
+    let shop = Shop::open().await;
+    let (pactum, payments) = shop.start().await;
+    let late = pactum.transaction(async |tx| {
+        payments.reserve(&tx, 7).await?;
+        shop.remote.expire();
+        Ok(())
+    });
+    let error = late.await.unwrap_err();
+    assert!(matches!(error, TransactionError::Heuristic { .. }), "{error:?}");
+    pactum.transaction(async |tx| Ok(payments.reserve(&tx, 8).await?)).await.unwrap();
+    shop.sql(
+        "UPDATE pactum_participant.journal SET ended_at = now() - interval '8 days', deadline = '2000-01-01'",
+    )
+    .await;
+    let _restarted = shop.start().await;
+    shop.reaches(&["lost+"]).await;
+}
+
+#[tokio::test]
+async fn operators_see_state_key_and_last_error_and_the_sweeper_repeats_the_call() {
+    let shop = Shop::open().await;
+    let payments = shop.payments();
+    let (branch, evidence) = shop.prepared(&payments).await;
+    shop.remote.set("confirm", Some(Trouble::AnswerLost));
+    payments.commit(&branch, &evidence, None).await.unwrap_err();
+    let shown = payments.examine(&[BranchQuestion::new(branch.name.clone(), None)]).await.unwrap();
+    let note = format!("confirming; key {}; last error: confirm: the answer was lost", evidence.execution);
+    assert_eq!((shown[0].presence, &shown[0].note), (BranchPresence::Prepared, &note));
+    // Neither an operator nor an abort can turn it round.
+    assert_eq!(payments.overrule(&branch, &evidence, false).await, Ok(BranchPresence::Unknown));
+    payments.abort(&branch, None).await.unwrap_err();
+    shop.remote.set("confirm", None);
+    let _restarted = shop.start().await;
+    shop.reaches(&["confirmed"]).await;
+    assert_eq!(shop.remote.holds(), [Hold::Confirmed(7)]);
+}
+
+#[tokio::test]
+async fn a_stored_request_that_cannot_be_read_is_an_error_and_is_not_skipped() {
+    let shop = Shop::open().await;
+    let payments = shop.payments();
+    let (branch, _) = shop.prepared(&payments).await;
+    shop.sql("UPDATE pactum_participant.journal SET request = '{}'").await;
+    let error = payments.abort(&branch, None).await.unwrap_err();
+    assert!(error.to_string().contains("the stored request cannot be read"), "{error}");
+    shop.reaches(&["cancelling+"]).await;
+}
+
+#[tokio::test]
+async fn a_commit_at_a_restored_journal_is_a_hazard() {
+    let shop = Shop::open().await;
+    let payments = shop.payments();
+    for restore in [
+        "DELETE FROM pactum_participant.journal",
+        "UPDATE pactum_participant.journal SET state = 'trying', quiet = false, receipt = NULL",
+    ] {
+        let (branch, evidence) = shop.prepared(&payments).await;
+        shop.sql(restore).await;
+        let outcome = payments.commit(&branch, &evidence, None).await;
+        assert_eq!(outcome, Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard)));
+        assert_eq!(payments.recover(&branch.name.cluster).await.unwrap(), []);
+    }
+}
+
+#[tokio::test]
+async fn a_second_execution_of_an_operation_leaves_the_first_alone() {
+    let shop = Shop::open().await;
+    let (first, second, operation) = (shop.payments(), shop.payments(), shop.operation(7));
+    let branch = branch_context(&Cluster::new("shop").unwrap(), Duration::from_mins(1));
+    let Ok(Prepared::Yes(evidence)) = first.prepare(&branch, operation.as_ref()).await else {
+        panic!("it votes no")
+    };
+    second.prepare(&branch, operation.as_ref()).await.unwrap_err();
+    assert_eq!(second.commit(&branch, &evidence, None).await, Ok(BranchOutcome::Committed));
+    assert_eq!((shop.remote.holds(), shop.remote.reserved()), (vec![Hold::Confirmed(7)], 1));
+}
+
+#[tokio::test]
+async fn mistakes_are_refused_with_their_cure() {
+    let shop = Shop::without_journal().await;
+    let (pactum, _) = testing::start().await.unwrap();
+    let error = pactum.attach(shop.payments()).await.unwrap_err();
+    assert!(error.to_string().contains("pactum::journal::install"), "{error}");
+    let reserve = |_, text: String| async { Ok(Reservation::Reserved(text)) };
+    let incomplete = || Journaled::builder("texts", shop.pool.clone()).reserve(reserve);
+    assert!(incomplete().build().unwrap_err().to_string().contains("all three closures"));
+
+    journal::install(&shop.pool).await.unwrap();
+    let texts =
+        incomplete().confirm(|_, _, _| async { unreachable!() }).cancel(|_, _, _| async { unreachable!() });
+    let (texts, tx) = (texts.build().unwrap(), pactum.begin().await.unwrap());
+    assert!(matches!(texts.reserve(tx.context(), String::new()).await, Err(ReserveError::Branch(_))));
+    pactum.attach(texts.clone()).await.unwrap();
+    let error = texts.reserve(tx.context(), "x".repeat(64 * 1024)).await.unwrap_err();
+    assert!(error.to_string().contains("the limit is 64 KiB"), "{error}");
+}
+
+#[tokio::test]
+async fn the_sweeper_ends_with_its_resource() {
+    let shop = Shop::open().await;
+    shop.start().await.0.shutdown().await;
+    eventually("the closures are dropped", async || (Arc::strong_count(&shop.remote) == 1).then_some(()))
+        .await;
+}

@@ -1,0 +1,204 @@
+//! The gauntlet for effects outside of databases: each order has a payment and a message, while everything is killed.
+//!
+//! ```text
+//!  two shops ── reserve, confirm, cancel ──▶ payment service, which refuses, loses answers and is late
+//!     │ two databases on two servers
+//!     ▼
+//!  outbox ──▶ relay ──▶ NATS JetStream
+//! ```
+//!
+//! Shops, relay, both database servers and the broker are killed in turn. Afterwards the orders are compared with the
+//! answers, the payments and the stream.
+
+mod checker;
+mod provider;
+pub mod roles;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+
+use anyhow::ensure;
+use futures::{StreamExt as _, TryStreamExt as _};
+use pactum_postgres_server::{Broker, PostgresServer};
+use pactum_process::Child;
+use pactum_relay::async_nats::{self, jetstream};
+use sqlx::PgPool;
+use tempfile::NamedTempFile;
+use tokio::process::Command;
+use tokio::task::block_in_place;
+use tokio::time::{sleep, timeout};
+
+use self::checker::{Facts, Order};
+use self::provider::Provider;
+use self::roles::{CUSTOMERS, Setup};
+use crate::dice::Dice;
+use crate::wait::{SOON, until_ok};
+use crate::{postgres, process};
+
+const ORDERS: &str = "CREATE TABLE customers (id int PRIMARY KEY, orders int NOT NULL DEFAULT 0); \
+     CREATE TABLE orders (id text PRIMARY KEY, customer int NOT NULL, number int NOT NULL)";
+
+const UNFINISHED: &str = "SELECT (SELECT count(*) FROM pg_prepared_xacts), (SELECT count(*) FROM pactum_participant.outbox), \
+     (SELECT count(*) FROM pactum_participant.journal WHERE ended_at IS NULL)";
+
+#[derive(Clone, Copy, Debug)]
+enum Victim {
+    Shop(usize),
+    Relay,
+    Database(usize),
+    Broker,
+}
+
+const VICTIMS: [Victim; 6] = [
+    Victim::Shop(0),
+    Victim::Relay,
+    Victim::Database(1),
+    Victim::Shop(1),
+    Victim::Broker,
+    Victim::Database(0),
+];
+
+struct Stage {
+    setup: Setup,
+    servers: [PostgresServer; 2],
+    broker: Broker,
+    /// Two shops and the relay.
+    children: Vec<Child>,
+    log: NamedTempFile,
+}
+
+/// Runs until so many transactions have got an answer, and all victims were killed. Returns counters.
+///
+/// # Errors
+/// A guarantee is broken, or a server does not start.
+pub async fn run(transactions: usize, seed: u64) -> anyhow::Result<BTreeMap<&'static str, usize>> {
+    let (provider, answers) = (Provider::start(seed).await?, NamedTempFile::new()?);
+    let mut stage = Stage::start(&provider, &answers).await?;
+    let (mut dice, mut counters) = (Dice::new(seed), BTreeMap::new());
+    let told = || std::fs::read_to_string(&answers);
+    for (turn, victim) in VICTIMS.into_iter().cycle().enumerate() {
+        // Each kill must hit work.
+        let before = told()?.matches("committed").count();
+        let goes_on = async || {
+            let commits = told().is_ok_and(|told| told.matches("committed").count() >= before + 20);
+            commits.then_some(()).ok_or_else(|| stage.tail())
+        };
+        until_ok("commits", goes_on).await;
+        if turn >= VICTIMS.len() && told()?.lines().count() >= transactions {
+            break;
+        }
+        sleep(dice.time(0..transactions as u64 / 5)).await;
+        *counters.entry(stage.kill(victim, &mut dice).await?).or_default() += 1;
+    }
+    let facts = stage.finish(&provider, told).await?;
+    counters.extend(facts.check()?);
+    Ok(counters)
+}
+
+impl Stage {
+    async fn start(provider: &Provider, answers: &NamedTempFile) -> anyhow::Result<Self> {
+        let (servers, broker) = ([(); 2].map(|()| postgres::own(&[])), Broker::nats()?);
+        let databases = [servers[0].create_database("orders")?, servers[1].create_database("stock")?];
+        servers[0].psql(
+            "orders",
+            &format!("{ORDERS}; INSERT INTO customers SELECT generate_series(0, {CUSTOMERS})"),
+        )?;
+        servers[1].psql("stock", "CREATE TABLE taken (id text PRIMARY KEY)")?;
+        // It must not hide the repetitions.
+        let duplicate_window = std::time::Duration::from_millis(100);
+        let stream =
+            jetstream::stream::Config { name: "orders".into(), duplicate_window, ..Default::default() };
+        jetstream::new(async_nats::connect(broker.address()).await?).create_stream(stream).await?;
+        let setup = Setup {
+            databases,
+            provider: provider.url.clone(),
+            broker: broker.address(),
+            answers: answers.path().into(),
+        };
+        let mut stage = Self { setup, servers, broker, children: Vec::new(), log: NamedTempFile::new()? };
+        for role in ["shop", "shop", "relay"] {
+            stage.children.push(stage.child(role).await?);
+        }
+        Ok(stage)
+    }
+
+    async fn child(&self, role: &str) -> anyhow::Result<Child> {
+        let mut command = Command::new(process::program());
+        command
+            .args([role, &serde_json::to_string(&self.setup)?])
+            .stderr(File::options().append(true).open(&self.log)?);
+        let mut child = Child::start(&mut command)?;
+        ensure!(timeout(SOON, child.hear()).await??.is_some(), "a {role} has not started:\n{}", self.tail());
+        Ok(child)
+    }
+
+    /// Kills a victim, and starts it again after a while. Returns the name of its counter.
+    async fn kill(&mut self, victim: Victim, dice: &mut Dice) -> anyhow::Result<&'static str> {
+        let away = dice.time(0..1000);
+        let (place, role, counter) = match victim {
+            Victim::Shop(place) => (place, "shop", "service_kills"),
+            Victim::Relay => (2, "relay", "relay_kills"),
+            Victim::Database(place) => {
+                block_in_place(|| self.servers[place].kill())?;
+                sleep(away).await;
+                block_in_place(|| self.servers[place].restart())?;
+                return Ok("database_kills");
+            }
+            Victim::Broker => {
+                self.broker.kill()?;
+                sleep(away).await;
+                block_in_place(|| self.broker.restart())?;
+                return Ok("broker_kills");
+            }
+        };
+        self.children[place].kill().await?;
+        sleep(away).await;
+        self.children[place] = self.child(role).await?;
+        Ok(counter)
+    }
+
+    /// Stops the orders, waits until all has ended, and reads what has happened.
+    async fn finish(
+        mut self,
+        provider: &Provider,
+        told: impl Fn() -> std::io::Result<String>,
+    ) -> anyhow::Result<Facts> {
+        for shop in &mut self.children[..2] {
+            shop.tell("null")?;
+            ensure!(timeout(SOON, shop.hear()).await??.is_some(), "a shop has ended");
+        }
+        let [orders, stock] = self.setup.databases.each_ref().map(|url| PgPool::connect_lazy(url));
+        let (orders, stock) = (orders?, stock?);
+        until_ok("the end of all branches, messages and reservations", async || {
+            let left = sqlx::query_as::<_, (i64, i64, i64)>(UNFINISHED).fetch_one(&orders).await.ok();
+            let prepared =
+                sqlx::query_scalar("SELECT count(*) FROM pg_prepared_xacts").fetch_one(&stock).await.ok();
+            let is_over = (left, prepared) == (Some((0, 0, 0)), Some(0_i64));
+            is_over
+                .then_some(())
+                .ok_or_else(|| format!("{left:?} and {prepared:?} are left:\n{}", self.tail()))
+        })
+        .await;
+        let mut stream =
+            jetstream::new(async_nats::connect(&self.setup.broker).await?).get_stream("orders").await?;
+        let count = usize::try_from(stream.info().await?.state.messages)?;
+        let consumer = stream.create_consumer(jetstream::consumer::pull::OrderedConfig::default()).await?;
+        let arrivals = consumer
+            .messages()
+            .await?
+            .take(count)
+            .map_ok(|it| String::from_utf8_lossy(&it.payload).into_owned());
+        let rows = sqlx::query_as("SELECT id, customer, number FROM orders").fetch_all(&orders).await?;
+        Ok(Facts {
+            orders: rows.into_iter().map(|(id, customer, number)| (id, Order { customer, number })).collect(),
+            taken: sqlx::query_scalar("SELECT id FROM taken").fetch_all(&stock).await?.into_iter().collect(),
+            arrivals: timeout(SOON, arrivals.try_collect()).await??,
+            payments: provider.payments(),
+            told: told()?,
+        })
+    }
+
+    fn tail(&self) -> String {
+        crate::ways::tail(&self.log)
+    }
+}

@@ -1,0 +1,192 @@
+//! The processes of that gauntlet: a shop with an embedded coordinator, and a relay.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use pactum::journal::{self, Call, Confirmation, Journaled, Reservation};
+use pactum::outbox::{self, Message};
+use pactum::{BoxError, Certainty, Context, Pactum, PostgresResource, Statement, TransactionError};
+use pactum_process::{Parent, report};
+use pactum_relay::{Delivery, Nats, Outgoing, Relay, Sink, async_nats};
+use reqwest::{Client, StatusCode};
+use serde::{Deserialize, Serialize};
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
+use uuid::Uuid;
+
+pub(super) const CUSTOMERS: u32 = 200;
+
+/// How many orders a shop has in flight.
+const CLERKS: usize = 8;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Setup {
+    /// Orders and stock. The first has the log, the outbox and the journal too.
+    pub(super) databases: [String; 2],
+    pub(super) provider: String,
+    pub(super) broker: String,
+    /// The file that gets a line for each answer, and for each message that is sent too early.
+    pub(super) answers: PathBuf,
+}
+
+/// Runs the role `shop` or `relay`.
+///
+/// # Errors
+/// The setup is invalid, or the role cannot start.
+pub fn run(role: &str, setup: &str) -> anyhow::Result<()> {
+    let filter = tracing_subscriber::EnvFilter::new("warn");
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
+    let setup: Setup = serde_json::from_str(setup)?;
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let (mut parent, answers) =
+            (Parent::listen(Duration::ZERO), File::options().append(true).open(&setup.answers)?);
+        let pool =
+            |url: &String| PgPoolOptions::new().acquire_timeout(Duration::from_secs(2)).connect_lazy(url);
+        let (orders, stock) = (pool(&setup.databases[0])?, pool(&setup.databases[1])?);
+        let pactum = Pactum::embedded(&setup.databases[0]).await?;
+        if role == "relay" {
+            let sink =
+                Checking { nats: Nats::new(async_nats::connect(&setup.broker).await?), stock, answers };
+            let _relay = Relay::start(&pactum, &orders, "events", sink).await?;
+            report(&"ready");
+            parent.gone().await;
+            return Ok(());
+        }
+        let (shop, is_open) =
+            (Shop::open(pactum, orders, stock, &setup.provider).await?, AtomicBool::new(true));
+        report(&"ready");
+        let clerk = async |_| {
+            while is_open.load(Ordering::Relaxed) {
+                (&answers).write_all(shop.order().await.as_bytes()).ok();
+            }
+        };
+        let closing = async {
+            parent.order::<()>().await.ok();
+            is_open.store(false, Ordering::Relaxed);
+        };
+        tokio::join!(futures::future::join_all((0..CLERKS).map(clerk)), closing);
+        report(&"closed");
+        parent.gone().await;
+        Ok(())
+    })
+}
+
+struct Shop {
+    pactum: Pactum,
+    orders: PostgresResource,
+    stock: PostgresResource,
+    payments: Journaled<String, ()>,
+}
+
+impl Shop {
+    async fn open(pactum: Pactum, orders: PgPool, stock: PgPool, provider: &str) -> anyhow::Result<Self> {
+        outbox::install(&orders).await?;
+        journal::install(&orders).await?;
+        let (http, provider) = (Client::builder().no_proxy().build()?, provider.to_owned());
+        // Tells whether the answer is yes.
+        let post = move |step: &'static str, call: Call, order: String| {
+            let answer = http.post(format!("{provider}/{step}/{}/{order}", call.key())).send();
+            async move {
+                match answer.await?.status() {
+                    StatusCode::OK => Ok(true),
+                    StatusCode::PAYMENT_REQUIRED | StatusCode::GONE => Ok(false),
+                    other => Err(BoxError::from(other.to_string())),
+                }
+            }
+        };
+        let [first, second, third] = [(); 3].map(|()| post.clone());
+        let payments = Journaled::builder("payments", orders.clone())
+            .reserve(move |call, order| {
+                let held = first("reserve", call, order);
+                async {
+                    Ok(if held.await? {
+                        Reservation::Reserved(())
+                    } else {
+                        Reservation::Refused("declined".into())
+                    })
+                }
+            })
+            .confirm(move |call, order, ()| {
+                let captured = second("confirm", call, order);
+                async { Ok(if captured.await? { Confirmation::Done } else { Confirmation::Gone }) }
+            })
+            .cancel(move |call, order, _| {
+                let released = third("cancel", call, order);
+                async { released.await.map(drop) }
+            })
+            .late_for(Duration::from_secs(2))
+            .build()?;
+        pactum.attach(payments.clone()).await?;
+        let (orders, stock) =
+            (pactum.postgres("orders", orders).await?, pactum.postgres("stock", stock).await?);
+        Ok(Self { pactum, orders, stock, payments })
+    }
+
+    /// Returns the line of its answer.
+    async fn order(&self) -> String {
+        let id = Uuid::new_v4();
+        let ordered = self
+            .pactum
+            .begin()
+            .timeout(Duration::from_secs(3))
+            .run(async |tx| self.work(&tx, id).await)
+            .await;
+        let answer = match &ordered {
+            Ok(()) => "committed",
+            Err(TransactionError::Heuristic { .. }) => "heuristic",
+            Err(error) if error.certainty() == Certainty::DidNotHappen => "failed",
+            Err(_) => "unknown",
+        };
+        if ordered.is_err() {
+            // An outage must not fill the count.
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        format!("{answer} {id}\n")
+    }
+
+    async fn work(&self, tx: &Context, id: Uuid) -> Result<(), BoxError> {
+        let (customer, fate, id) = (id.as_fields().0 % CUSTOMERS, id.as_fields().1 % 100, id.to_string());
+        self.payments.reserve(tx, id.clone()).await?;
+        let mut order = self.orders.begin(tx).await?;
+        // Before the customer's row is locked, so that only the key's lock puts the messages in order.
+        order.publish(Message::to("events", "orders").key(customer).body(id.clone())).await?;
+        let insert = "WITH counted AS (UPDATE customers SET orders = orders + 1 WHERE id = $2 RETURNING id, orders) \
+                      INSERT INTO orders SELECT $1, id, orders FROM counted";
+        sqlx::query(insert).bind(&id).bind(i64::from(customer)).execute(&mut *order).await?;
+        // Some vote no, and some fail before the commit.
+        self.stock
+            .at_commit(
+                tx,
+                Statement::new("INSERT INTO taken VALUES ($1)").bind(id).rows(u64::from(fate >= 4)),
+            )
+            .await?;
+        if fate >= 96 { Err("sold out".into()) } else { Ok(()) }
+    }
+}
+
+/// Looks into the other database before it sends, as a consumer would afterwards.
+struct Checking {
+    nats: Nats,
+    stock: PgPool,
+    answers: File,
+}
+
+impl Sink for Checking {
+    async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
+        let ids: Vec<_> =
+            batch.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect();
+        let missing = "SELECT id FROM unnest($1::text[]) wanted (id) WHERE NOT EXISTS (SELECT FROM taken WHERE id = wanted.id)";
+        match sqlx::query_scalar::<_, String>(missing).bind(ids).fetch_all(&self.stock).await {
+            Ok(missing) => {
+                for id in missing {
+                    (&self.answers).write_all(format!("early {id}\n").as_bytes()).ok();
+                }
+                self.nats.send(batch).await
+            }
+            Err(error) => vec![Delivery::Again(error.to_string()); batch.len()],
+        }
+    }
+}
