@@ -307,8 +307,12 @@ pub enum TransactionError {
     /// The commit failed or its outcome is unknown. See [`CommitError::certainty`].
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// An operator ended a branch against the decision. The databases now disagree.
-    #[error("an operator ended a branch of transaction {id} against the decision")]
+    /// A branch has ended against the decision: by an operator, or because its reservation had expired. The others follow
+    /// the decision, so do not simply repeat the transaction.
+    #[error(
+        "transaction {id} has {}, but a branch has not: it was ended by hand, or its reservation had expired",
+        if outcome.is_committed() { "committed" } else { "aborted" }
+    )]
     Heuristic {
         /// The transaction.
         id: TransactionId,

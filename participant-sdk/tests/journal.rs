@@ -193,7 +193,9 @@ async fn operators_see_state_key_and_last_error_and_the_sweeper_repeats_the_call
     let note = format!("confirming; key {}; last error: confirm: the answer was lost", evidence.execution);
     assert_eq!((shown[0].presence, &shown[0].note), (BranchPresence::Prepared, &note));
     // Neither an operator nor an abort can turn it round.
-    assert_eq!(payments.overrule(&branch, &evidence, false).await, Ok(BranchPresence::Unknown));
+    assert!(
+        payments.overrule(&branch, &evidence, false).await.unwrap_err().to_string().contains("has begun")
+    );
     payments.abort(&branch, None).await.unwrap_err();
     shop.remote.set("confirm", None);
     let _restarted = shop.start().await;
@@ -208,7 +210,7 @@ async fn a_stored_request_that_cannot_be_read_is_an_error_and_is_not_skipped() {
     let (branch, _) = shop.prepared(&payments).await;
     shop.sql("UPDATE pactum_participant.journal SET request = '{}'").await;
     let error = payments.abort(&branch, None).await.unwrap_err();
-    assert!(error.to_string().contains("the stored request cannot be read"), "{error}");
+    assert!(error.to_string().contains("the JSON of the request cannot be read"), "{error}");
     shop.reaches(&["cancelling+"]).await;
 }
 
@@ -226,6 +228,39 @@ async fn a_commit_at_a_restored_journal_is_a_hazard() {
         assert_eq!(outcome, Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard)));
         assert_eq!(payments.recover(&branch.name.cluster).await.unwrap(), []);
     }
+}
+
+#[tokio::test]
+async fn an_abort_of_a_reservation_that_the_journal_has_lost_is_a_hazard() {
+    let shop = Shop::open().await;
+    let payments = shop.payments();
+    let (branch, evidence) = shop.prepared(&payments).await;
+    shop.sql("DELETE FROM pactum_participant.journal").await;
+    assert_eq!(
+        payments.abort(&branch, Some(&evidence)).await,
+        Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard))
+    );
+}
+
+#[tokio::test]
+async fn another_running_instance_lists_a_reservation_only_after_its_deadline() {
+    let shop = Shop::open().await;
+    let (first, second) = (shop.payments(), shop.payments());
+    let (branch, _) = shop.prepared(&first).await;
+    shop.sql("UPDATE pactum_participant.journal SET begun_at = now() + interval '1 min'").await;
+    assert_eq!(second.recover(&branch.name.cluster).await.unwrap(), []);
+    shop.sql("UPDATE pactum_participant.journal SET deadline = now()").await;
+    assert_eq!(second.recover(&branch.name.cluster).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_malformed_operation_votes_no_without_a_call_and_is_not_quoted() {
+    let shop = Shop::open().await;
+    let branch = branch_context(&Cluster::new("shop").unwrap(), Duration::from_mins(1));
+    let operation = Operation { name: "reserve".into(), payload: b"\"4111\"".as_slice().into() };
+    let reason = shop.payments().prepare(&branch, Some(&operation)).await.unwrap_err().to_string();
+    assert!(reason.contains("cannot be read") && !reason.contains("4111"), "{reason}");
+    shop.reaches(&[]).await;
 }
 
 #[tokio::test]

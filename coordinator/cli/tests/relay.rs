@@ -74,7 +74,11 @@ fn a_client_of_the_gateway_publishes_and_an_operator_frees_its_key() {
     let list = || serde_json::from_str::<Value>(&stdout(&outbox(&url, &["list", "-o", "json"]))).unwrap();
     assert_eq!(list()["destinations"][0]["has_relay"], false);
 
-    let relay = ["relay", "--database", &url, "--destination", "events", "--to", &hook, "--log", &url];
+    let reader = "CREATE ROLE reader LOGIN PASSWORD 'secret'; GRANT USAGE ON SCHEMA pactum TO reader; \
+                  GRANT SELECT ON ALL TABLES IN SCHEMA pactum TO reader";
+    server.psql("orders", reader).unwrap();
+    let log = format!("postgres://reader:secret@127.0.0.1:{}/orders", server.port());
+    let relay = ["relay", "--database", &url, "--destination", "events", "--to", &hook, "--log", &log];
     let mut relay = Running::start(&[&relay[..], &["--monitor-listen", "127.0.0.1:0"]].concat());
     assert_eq!(bodies.recv_timeout(SOON).unwrap(), "one");
     let tried = |attempts: u32| {
@@ -103,15 +107,18 @@ fn a_client_of_the_gateway_publishes_and_an_operator_frees_its_key() {
     assert_exit(&outbox(&url, &["retry", &id]), 3);
     send(&relay.0, Signal::TERM);
     assert!(wait(&mut relay.0).success());
-    assert_eq!(list()["destinations"][0]["has_relay"], false);
+    assert_eq!(list()["destinations"], serde_json::json!([]));
 }
 
 #[test]
 fn mistakes_are_refused_at_the_start_and_show_no_secret() {
     let server = PostgresServer::start().unwrap();
     let url = server.create_database("orders").unwrap();
+    let nats = pactum_postgres_server::Broker::nats().unwrap();
+    let nats = format!("nats://me:hidden@{}", nats.address());
     for (more, exit, words) in [
-        (&["--to", "http://127.0.0.1:1/"][..], 2, "--at-once"),
+        (&["--to", &nats, "--at-once", "-vvv"][..], 1, "pactum outbox install"),
+        (&["--to", "http://127.0.0.1:1/"], 2, "--at-once"),
         (&["--to", "amqp://me:hidden@127.0.0.1:1", "--at-once"], 2, "nats://"),
         (&["--to", "http://me:hidden@127.0.0.1:1/", "--at-once"], 2, "no login"),
         (&["--to", "http://127.0.0.1:1/", "--at-once"], 1, "pactum outbox install"),

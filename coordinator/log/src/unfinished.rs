@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use pactum_core::id::{Gid, Incarnation, TransactionId};
+use pactum_core::outcome::LookUpResult;
 use uuid::Uuid;
 
 use crate::{DecisionLog, DecisionLogError, ListPage};
@@ -37,9 +38,12 @@ pub async fn unfinished_of(
     }
     let owners: BTreeSet<Incarnation> = ids.iter().map(|id| id.incarnation).collect();
     let doubted = log.doubted_of(&Vec::from_iter(owners)).await?;
-    Ok(ids
-        .iter()
-        .filter(|id| listed.contains(&id.gid) || doubted.contains(&id.incarnation))
-        .copied()
-        .collect())
+    let doubted: Vec<_> = ids.iter().copied().filter(|id| doubted.contains(&id.incarnation)).collect();
+    if !doubted.is_empty() {
+        let records = doubted.iter().zip(log.look_up_owned(&doubted).await?);
+        listed.extend(
+            records.filter(|(_, found)| !matches!(found, LookUpResult::Stands(_))).map(|(id, _)| id.gid),
+        );
+    }
+    Ok(ids.iter().filter(|id| listed.contains(&id.gid)).copied().collect())
 }

@@ -9,8 +9,8 @@ mod provider;
 
 use std::error::Error;
 
-use pactum::Pactum;
 use pactum::journal::{self, Confirmation, Journaled, Reservation};
+use pactum::{Certainty, Pactum};
 use pactum_process::Child;
 use reqwest::{Client, StatusCode};
 use sqlx::PgPool;
@@ -67,7 +67,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
             take.execute(&mut *stock.begin(&tx).await?).await?;
             Ok(())
         });
-        println!("{pieces} for {cents} cents: {}", if ordered.await.is_ok() { "ordered" } else { "failed" });
+        match ordered.await {
+            Ok(()) => println!("{cents} cents: ordered"),
+            Err(error) if error.certainty() == Certainty::DidNotHappen => println!("{cents} cents: failed"),
+            // The outcome is unknown, or the order stands and its hold had expired.
+            Err(error) => println!("{cents} cents: do not order again: {error}"),
+        }
     }
 
     pactum.shutdown().await;

@@ -26,6 +26,7 @@
 //! * A row is deleted only after the sink has acknowledged it, and a failure never discards one.
 //! * The relay keeps no cursor. A transaction may commit long after one with a later position.
 //! * `publish` locks the key before it draws the position. So a reader sees a key's messages without gaps.
+//! * A message that is held back is the first of its key, and hides the later ones.
 //! * A message is given to the sink only after the one before it in its key was acknowledged.
 //!
 //! None of this needs the lease that relays take. It only keeps two of them from sending everything twice.

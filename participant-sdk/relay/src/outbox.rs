@@ -18,11 +18,11 @@ const CHECK: &str = "UPDATE pactum_participant.outbox SET attempts = attempts WH
 
 const BACKLOG: &str = "\
 SELECT destination, coalesce(waiting, 0), coalesce(rejected, 0), extract(epoch FROM now() - oldest)::float8,
-       coalesce(until > now(), false)
+       until IS NOT NULL
   FROM (SELECT destination, count(*) AS waiting, count(*) FILTER (WHERE retry_at = 'infinity') AS rejected,
                min(created_at) AS oldest FROM pactum_participant.outbox GROUP BY destination) messages
   FULL JOIN (SELECT substr(name, length($1) + 1) AS destination, until
-               FROM pactum_participant.lease WHERE starts_with(name, $1)) relays USING (destination)
+               FROM pactum_participant.lease WHERE starts_with(name, $1) AND until > now()) relays USING (destination)
  ORDER BY destination";
 
 macro_rules! waiting {
@@ -47,8 +47,9 @@ const RETRY: &str = "UPDATE pactum_participant.outbox SET retry_at = NULL WHERE 
 const RETRY_ALL: &str = "UPDATE pactum_participant.outbox SET retry_at = NULL \
      WHERE retry_at IS NOT NULL AND destination = coalesce($1, destination)";
 
-const DROP: &str = "WITH gone AS (DELETE FROM pactum_participant.outbox WHERE id = ANY ($1) RETURNING *) \
-     INSERT INTO pactum_participant.outbox_dropped SELECT *, now(), $2 || ' as ' || session_user, $3 FROM gone RETURNING id";
+const DROP: &str = "WITH gone AS (DELETE FROM pactum_participant.outbox WHERE id = ANY ($1) RETURNING *), \
+     kept AS (INSERT INTO pactum_participant.outbox_dropped SELECT *, now(), $2 || ' as ' || session_user, $3 FROM gone) \
+     SELECT id FROM gone";
 
 /// The outbox of one database.
 #[derive(Clone)]
@@ -106,7 +107,7 @@ impl Outbox {
         Ok(in_time(sqlx::raw_sql(CHECK).execute(&self.pool)).await.map(drop)?)
     }
 
-    /// Each destination that has messages, or has had a relay. This counts all rows.
+    /// Each destination that has messages or a relay. This counts all rows.
     ///
     /// # Errors
     /// The outbox cannot be read.

@@ -23,16 +23,33 @@ const SET_UP: &str = "SET enable_seqscan = off; SET enable_bitmapscan = off; SET
      SET plan_cache_mode = force_generic_plan; SET max_parallel_workers_per_gather = 0; \
      SET default_transaction_isolation = 'read committed'; SET statement_timeout = '25s'; SET synchronous_commit = off";
 
-const READ: &str = "\
-SELECT position, id, branch, topic, key, headers::text, body, attempts, created_at < now() - interval '1 s'
-  FROM (SELECT *, sum(octet_length(body)) OVER (ORDER BY position ROWS UNBOUNDED PRECEDING) AS bytes
-          FROM pactum_participant.outbox o
-         WHERE destination = $1 AND (retry_at IS NULL OR retry_at <= now())
-           AND NOT EXISTS (SELECT FROM pactum_participant.outbox earlier
-                            WHERE earlier.destination || ':' || earlier.key = o.destination || ':' || o.key
-                              AND earlier.retry_at > now() AND earlier.position + 0 < o.position)
-         ORDER BY position LIMIT $2) due
- WHERE bytes - octet_length(body) < $3";
+/// `$1` destination, `$2` rows, `$3` bytes, `$4` keys to leave out.
+macro_rules! read {
+    ($order:literal, $condition:literal) => {
+        concat!(
+            "SELECT position, id, branch, topic, key, headers::text, body, attempts, \
+                    date_part('epoch', now() - created_at) \
+               FROM (SELECT *, sum(octet_length(body)) OVER (ORDER BY ",
+            $order,
+            " ROWS UNBOUNDED PRECEDING) AS bytes FROM pactum_participant.outbox o \
+              WHERE destination = $1 AND (key = ANY ($4)) IS NOT TRUE AND ",
+            $condition,
+            " ORDER BY ",
+            $order,
+            " LIMIT $2) due WHERE bytes - octet_length(body) < $3"
+        )
+    };
+}
+
+const READ_NEW: &str = read!(
+    "position",
+    "retry_at IS NULL AND NOT EXISTS (SELECT FROM pactum_participant.outbox held \
+      WHERE held.destination || ':' || held.key = o.destination || ':' || o.key AND held.retry_at IS NOT NULL \
+        AND held.position + 0 < o.position)"
+);
+
+/// A message is held only while it is the first of its key, so these need no order among each other.
+const READ_HELD: &str = read!("retry_at", "retry_at <= now()");
 
 /// `$2` is sorted, so `width_bucket` finds a row's place in the arrays. The id is compared since positions come again after
 /// a failover.
@@ -57,9 +74,17 @@ pub(crate) struct Due {
     /// The name of the branch that published it.
     pub(crate) branch: Option<String>,
     pub(crate) attempts: u32,
-    /// It was published more than a second ago.
-    pub(crate) is_old: bool,
+    pub(crate) age: Duration,
     pub(crate) message: Outgoing,
+}
+
+/// The messages are sent in two lanes, so that those which fail again and again take no time from the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Those that were never held back, and whose key is not held.
+    New,
+    /// Those that were held back and are due, longest due first.
+    Held,
 }
 
 /// A row's position and id.
@@ -86,13 +111,15 @@ impl Queue {
         Ok(Self { connection, destination: destination.to_owned() })
     }
 
-    /// The first messages whose key is not held, in order, and whether there may be more.
-    pub(crate) async fn read(&mut self) -> sqlx::Result<(Vec<Due>, bool)> {
-        let query =
-            sqlx::query(READ).bind(&self.destination).bind(i64::from(ROWS_MAX)).bind(i64::from(BYTES_MAX));
+    /// The first messages of a lane, without those of the keys `except`, and whether there may be more.
+    pub(crate) async fn read(&mut self, lane: Lane, except: &[String]) -> sqlx::Result<(Vec<Due>, bool)> {
+        let query = sqlx::query(if lane == Lane::New { READ_NEW } else { READ_HELD }).bind(&self.destination);
+        let query = query.bind(i64::from(ROWS_MAX)).bind(i64::from(BYTES_MAX)).bind(except);
         let rows = in_time(query.fetch_all(&mut self.connection)).await?;
         let mut all = rows.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
-        all.sort_by_key(|due| due.row);
+        if lane == Lane::New {
+            all.sort_by_key(|due| due.row);
+        }
         let bytes: usize = all.iter().map(|due| due.message.body.len()).sum();
         let is_full = all.len() == usize::from(ROWS_MAX) || bytes >= BYTES_MAX as usize;
         Ok((all, is_full))
@@ -137,7 +164,7 @@ fn due(row: &PgRow) -> sqlx::Result<Due> {
         row: (row.try_get(0)?, message.id),
         branch: row.try_get(2)?,
         attempts: row.try_get::<i32, _>(7)?.unsigned_abs(),
-        is_old: row.try_get(8)?,
+        age: Duration::try_from_secs_f64(row.try_get(8)?).unwrap_or_default(),
         message,
     })
 }

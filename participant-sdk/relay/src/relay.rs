@@ -5,13 +5,14 @@ use std::time::Duration;
 use pactum::{BoxError, Lease, ResourceName};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::outbox::{LEASE_PREFIX, Outbox, OutboxError};
 use crate::progress::Progress;
-use crate::queue::Queue;
+use crate::queue::{Lane, Queue};
 use crate::round::Round;
 use crate::sink::Sink;
 
@@ -86,15 +87,23 @@ impl Relay {
         Outbox::new(pool.clone()).check().await?;
         let stop = CancellationToken::new();
         let (pool, destination) = (pool.clone(), destination.to_owned());
-        let task = Task { progress, pool, destination, sink, stop: stop.clone(), warned: None };
+        let task = Task { progress, pool, destination, sink, stop: stop.clone(), warned: Mutex::default() };
         Ok(Self { stop, task: AbortOnDropHandle::new(tokio::spawn(task.run())) })
     }
 
     /// Finishes the batch that is being sent, for at most 10 s, and lets another relay take over at once. Other messages
     /// stay in the outbox.
-    pub async fn stop(self) {
+    pub async fn stop(mut self) {
         self.stop.cancel();
-        timeout(STOP_TIME_MAX, self.task).await.ok();
+        timeout(STOP_TIME_MAX, &mut self.task).await.ok();
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        if !self.stop.is_cancelled() {
+            tracing::warn!("a relay was dropped without a stop, and sends no more messages");
+        }
     }
 }
 
@@ -104,11 +113,11 @@ struct Task<S> {
     destination: String,
     sink: S,
     stop: CancellationToken,
-    warned: Option<Instant>,
+    warned: Mutex<Option<Instant>>,
 }
 
 impl<S: Sink> Task<S> {
-    async fn run(mut self) {
+    async fn run(self) {
         while !self.stop.is_cancelled() {
             if let Err(error) = self.take_turn().await {
                 self.warn(&error.to_string());
@@ -118,7 +127,7 @@ impl<S: Sink> Task<S> {
     }
 
     /// Waits for the lease, and sends while it has it.
-    async fn take_turn(&mut self) -> Result<(), BoxError> {
+    async fn take_turn(&self) -> Result<(), BoxError> {
         // Branches may occupy the whole pool of the service.
         let options = (*self.pool.connect_options()).clone();
         let own = PgPoolOptions::new()
@@ -141,21 +150,37 @@ impl<S: Sink> Task<S> {
         Ok(sent?)
     }
 
-    async fn send(&mut self, mut queue: Queue) -> sqlx::Result<()> {
-        let mut failed_rounds = 0;
+    /// Both lanes share the connection.
+    async fn send(&self, queue: Queue) -> sqlx::Result<()> {
+        let queue = Mutex::new(queue);
+        tokio::try_join!(self.lane(Lane::New, &queue), self.lane(Lane::Held, &queue)).map(drop)
+    }
+
+    async fn lane(&self, lane: Lane, queue: &Mutex<Queue>) -> sqlx::Result<()> {
+        let (mut failed_rounds, mut except, mut look_behind_at) = (0, Vec::new(), Instant::now());
         while !self.stop.is_cancelled() {
+            let mut reading = queue.lock().await;
             let began = Instant::now();
-            let (due, is_full) = queue.read().await?;
+            let (due, is_full) = reading.read(lane, &except).await?;
+            drop(reading);
             let poll = (began.elapsed() * POLL_FACTOR).clamp(POLL, POLL_MAX);
-            let Round { delivered, holds, is_cut, .. } =
+            let Round { delivered, holds, is_cut, busy_keys, .. } =
                 Round::run(due, &self.sink, self.progress.as_deref()).await;
-            let problem = holds.iter().find(|hold| hold.pause.is_some()).map(|hold| hold.why.clone());
-            let has_moved = !delivered.is_empty() || holds.iter().any(|hold| hold.pause.is_none());
-            queue.delete(delivered).await?;
-            queue.hold(holds).await?;
-            failed_rounds = if problem.is_some() && !has_moved { failed_rounds.min(9) + 1 } else { 0 };
-            problem.inspect(|problem| self.warn(problem));
-            if !(has_moved && (is_full || is_cut)) {
+            let has_failed =
+                delivered.is_empty() && holds.iter().any(|hold| hold.was_sent && hold.pause.is_some());
+            let has_moved = !delivered.is_empty() || !holds.is_empty();
+            holds.iter().find(|hold| hold.pause.is_some()).inspect(|hold| self.warn(&hold.why));
+            let mut writing = queue.lock().await;
+            writing.delete(delivered).await?;
+            writing.hold(holds).await?;
+            drop(writing);
+            failed_rounds = if has_failed { failed_rounds.min(9) + 1 } else { 0 };
+            // A few keys with long backlogs fill every read. Now and then, one read looks behind them.
+            if !std::mem::take(&mut except).is_empty() {
+                look_behind_at = began + poll;
+            } else if is_full && is_cut && !has_failed && began >= look_behind_at {
+                except = busy_keys;
+            } else if has_failed || !(has_moved && (is_full || is_cut)) {
                 self.pause(poll.max(POLL * failed_rounds)).await;
             }
         }
@@ -166,9 +191,11 @@ impl<S: Sink> Task<S> {
         self.stop.run_until_cancelled(sleep(time)).await;
     }
 
-    fn warn(&mut self, problem: &str) {
-        if self.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
-            self.warned = Some(Instant::now());
+    fn warn(&self, problem: &str) {
+        if let Ok(mut warned) = self.warned.try_lock()
+            && warned.is_none_or(|at| at.elapsed() >= WARN_EVERY)
+        {
+            *warned = Some(Instant::now());
             tracing::warn!(destination = self.destination, problem, "messages wait in the outbox");
         }
     }

@@ -18,15 +18,15 @@ use crate::sink::{Delivery, Outgoing, Sink};
 
 const SEND_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// After this time no further wave begins. So a busy key delays the others no longer, and a crash repeats no more.
+/// After this time no further wave begins. So other keys get their turn, and a crash repeats little.
 const ROUND_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// The pause after a failed delivery doubles between these.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// How long an old message of an unfinished transaction is left out of the reads.
-const WAIT_AGAIN: Duration = Duration::from_secs(1);
+/// A message of an unfinished transaction is held once it has this age. Most transactions end sooner, and cost no write.
+const HOLD_AFTER: Duration = Duration::from_secs(1);
 
 /// What must be written to the outbox.
 #[derive(Default)]
@@ -35,6 +35,8 @@ pub(crate) struct Round {
     pub(crate) holds: Vec<Hold>,
     /// Messages are left that could be sent now.
     pub(crate) is_cut: bool,
+    /// The keys that each had more than a tenth of the messages.
+    pub(crate) busy_keys: Vec<String>,
     held_keys: HashSet<String>,
 }
 
@@ -47,7 +49,12 @@ impl Round {
             None => due,
         };
         let until = Instant::now() + ROUND_TIME_MAX;
-        for wave in waves(due) {
+        let share = due.len() / 10;
+        let waves = waves(due);
+        round
+            .busy_keys
+            .extend(waves.get(share.max(1)).into_iter().flatten().filter_map(|due| due.message.key.clone()));
+        for wave in waves {
             let mut wave = wave.into_iter().filter(|due| !round.is_held(due)).collect::<Vec<_>>().into_iter();
             while wave.len() > 0 {
                 if round.is_cut {
@@ -85,22 +92,28 @@ impl Round {
             (Ok(Some(_)), Err(error)) => {
                 Some(format!("it is not known whether its transaction has finished: {error}"))
             }
-            (Ok(Some(id)), Ok(unfinished)) => unfinished
-                .contains(&id)
-                .then(|| format!("transaction {} has a branch that has not ended", id.gid)),
+            (Ok(Some(id)), Ok(unfinished)) => unfinished.contains(&id).then(|| {
+                format!("transaction {} has a branch that has not ended, or is in quarantine", id.gid)
+            }),
         };
-        let mut finished = Vec::with_capacity(due.len());
+        let (mut finished, mut seen) = (Vec::with_capacity(due.len()), HashSet::with_capacity(due.len()));
         for (due, transaction) in due.into_iter().zip(transactions) {
             if self.is_held(&due) {
                 continue;
             }
             let Some(why) = why_not(transaction) else {
+                seen.extend(due.message.key.clone());
                 finished.push(due);
                 continue;
             };
-            // Most transactions end before the next read, and cost no write.
-            if due.is_old {
-                self.holds.push(Hold { row: due.row, why, pause: Some(WAIT_AGAIN), was_sent: false });
+            // Only the first message of a key may be held.
+            if due.age >= HOLD_AFTER && due.message.key.as_ref().is_none_or(|key| !seen.contains(key)) {
+                self.holds.push(Hold {
+                    row: due.row,
+                    why,
+                    pause: Some(RETRY_MAX.min(due.age / 4)),
+                    was_sent: false,
+                });
             }
             self.held_keys.extend(due.message.key);
         }

@@ -9,7 +9,8 @@ use uuid::Uuid;
 /// A broker, or any other receiver of messages.
 pub trait Sink: Send + Sync + 'static {
     /// Sends the messages in any order, or all at once, and returns one result for each, in the batch's order. No two
-    /// have the same key. After 30 s, or a panic, all count as [`Delivery::Again`].
+    /// have the same key. After 30 s, or a panic, all count as [`Delivery::Again`]. Two calls can run at once: one with new
+    /// messages, and one with those that are sent again.
     fn send(&self, batch: &[Outgoing]) -> impl Future<Output = Vec<Delivery>> + Send;
 
     /// The most messages in one batch.

@@ -1,12 +1,15 @@
 //! Sinks that fail, relays that end, and what operators see and do then.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use pactum_process::wait::eventually;
-use pactum_relay::{Delivery, OutboxError, Relay};
+use pactum_relay::{Delivery, Outbox, OutboxError, Outgoing, Relay, Sink};
 use sqlx::PgPool;
 
 use crate::stand::{Memory, Shop, database, message};
 
-fn rejecting(body: &'static str) -> impl Fn(&pactum_relay::Outgoing) -> Delivery {
+fn rejecting(body: &'static str) -> impl Fn(&Outgoing) -> Delivery {
     move |message| {
         if message.body == body { Delivery::Rejected("too odd\0".into()) } else { Delivery::Delivered }
     }
@@ -53,6 +56,74 @@ async fn more_messages_behind_a_rejected_one_than_a_read_has_do_not_stop_other_k
     assert_eq!(shop.outbox.retry_all(None).await.unwrap(), 1);
     shop.drained().await;
     assert_eq!(sink.bodies().len(), 2501);
+}
+
+#[tokio::test]
+async fn thousands_of_messages_that_wait_or_fail_do_not_stop_a_later_one() {
+    let (shop, sink) = (Shop::open().await, Memory::default());
+    sink.answer(
+        |message| if message.body == "fails" { Delivery::Again("down".into()) } else { Delivery::Delivered },
+    );
+    let publish = |body| {
+        format!("SELECT pactum_participant.publish('events', 't', '{body}') FROM generate_series(1, 5000)")
+    };
+    shop.sql(&format!("SET LOCAL pactum.branch = 'of another cluster'; {}", publish("waits"))).await.unwrap();
+    shop.sql(&publish("fails")).await.unwrap();
+    shop.publish(&[message("b", "other")]).await.unwrap();
+    let _relay = shop.relay(sink.clone()).await;
+    sink.gets(&["other"]).await;
+}
+
+/// Takes 10 ms for a batch, and never answers when it gets the body `hangs` again.
+struct Slow(Memory, AtomicBool);
+
+impl Sink for Slow {
+    async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
+        if batch[0].body != "hangs" {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            return self.0.send(batch).await;
+        }
+        if self.1.swap(true, Ordering::Relaxed) {
+            self.0.send(batch).await;
+            std::future::pending::<()>().await;
+        }
+        vec![Delivery::Again("once".into())]
+    }
+}
+
+#[tokio::test]
+async fn neither_a_repetition_that_hangs_nor_a_long_backlog_of_one_key_stops_the_others() {
+    let (shop, sink) = (Shop::open().await, Memory::default());
+    let _relay = shop.relay(Slow(sink.clone(), AtomicBool::new(false))).await;
+    shop.publish(&[message("c", "hangs")]).await.unwrap();
+    sink.gets(&["hangs"]).await;
+    // They take five minutes.
+    shop.sql("SELECT pactum_participant.publish('events', 't', 'busy', 'a') FROM generate_series(1, 30000)")
+        .await
+        .unwrap();
+    shop.publish(&[message("b", "other")]).await.unwrap();
+    eventually("the other key", async || sink.bodies().iter().any(|body| body == "other").then_some(()))
+        .await;
+    assert_eq!(shop.held("once").await.attempts, 1);
+}
+
+#[tokio::test]
+async fn the_rights_on_the_page_are_enough() {
+    let (shop, sink) = (Shop::open().await, Memory::default());
+    let rights = "CREATE ROLE worker LOGIN PASSWORD 'secret'; GRANT USAGE ON SCHEMA pactum_participant TO worker; \
+        SET LOCAL search_path = pactum_participant; GRANT INSERT ON outbox, inbox, outbox_dropped TO worker; \
+        GRANT SELECT, UPDATE, DELETE ON outbox TO worker; GRANT SELECT, INSERT, UPDATE ON lease TO worker";
+    shop.sql(rights).await.unwrap();
+    let pool = PgPool::connect_lazy_with(
+        (*shop.pool.connect_options()).clone().username("worker").password("secret"),
+    );
+    let work = "SELECT pactum_participant.first_time('a', 'b'), pactum_participant.publish('events', 't', body, 'a') \
+                FROM unnest('{odd, behind}'::bytea[]) body";
+    sqlx::query(work).execute(&pool).await.unwrap();
+    sink.answer(rejecting("odd"));
+    let _relay = Relay::start_at_once(&pool, "events", sink.clone()).await.unwrap();
+    Outbox::new(pool).drop_messages(&[shop.held("too odd").await.id], "ada", "odd").await.unwrap();
+    sink.gets(&["behind"]).await;
 }
 
 #[tokio::test]
@@ -104,7 +175,7 @@ async fn one_relay_sends_and_another_takes_over_and_outlasts_its_connections() {
     shop.sql(end).await.unwrap();
     second.gets(&["3", "4"]).await;
     waiting.stop().await;
-    assert!(!shop.outbox.backlog().await.unwrap()[0].has_relay);
+    assert_eq!(shop.outbox.backlog().await.unwrap(), []);
 }
 
 #[tokio::test]

@@ -33,6 +33,18 @@ async fn a_message_arrives_as_it_was_published_and_only_if_it_commits() {
 }
 
 #[tokio::test]
+async fn a_string_stays_as_it_is_and_a_missing_outbox_names_its_cure() {
+    let (shop, sink) = (Shop::open().await, Memory::default());
+    let relay = shop.relay(sink.clone()).await;
+    shop.sql(r"SELECT pactum_participant.publish('events', 't', '\x41 \\ é')").await.unwrap();
+    sink.gets(&[r"\x41 \\ é"]).await;
+    relay.stop().await;
+    shop.sql("DROP SCHEMA pactum_participant CASCADE").await.unwrap();
+    let error = shop.publish(&[message("a", "")]).await.unwrap_err();
+    assert!(format!("{error:?}").contains("pactum outbox install"), "{error:?}");
+}
+
+#[tokio::test]
 async fn a_message_over_a_limit_is_refused_at_publish_and_its_transaction_aborts() {
     let (shop, plain) = (Shop::open().await, || message("a", ""));
     for (refused, words) in [

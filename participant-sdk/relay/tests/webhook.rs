@@ -16,7 +16,11 @@ async fn receiver() -> (String, mpsc::UnboundedReceiver<HeaderMap>) {
     let url = format!("http://{}/hook", listener.local_addr().unwrap());
     let routes = Router::new().fallback(async move |headers: HeaderMap, body: Bytes| {
         heard.send(headers).unwrap();
-        (StatusCode::from_bytes(&body).unwrap_or(StatusCode::OK), [("location", "/elsewhere")])
+        (
+            StatusCode::from_bytes(&body).unwrap_or(StatusCode::OK),
+            [("location", "/elsewhere")],
+            "a field is missing",
+        )
     });
     tokio::spawn(axum::serve(listener, routes).into_future());
     (url, requests)
@@ -30,6 +34,9 @@ async fn only_2xx_delivers_and_only_a_fault_of_the_message_rejects() {
     let kind = |delivery: &Delivery| format!("{delivery:?}").remove(0);
     let kinds: String = Webhook::new(&url).unwrap().send(&batch).await.iter().map(kind).collect();
     assert_eq!((&*kinds, requests.len()), ("DDAAAAARR", 9));
+
+    let said = Delivery::Rejected("status 400 Bad Request: a field is missing".into());
+    assert_eq!(Webhook::new(&url).unwrap().send(&batch[7..8]).await, [said]);
 
     let mut redirected = Outgoing::new("t", None, "200");
     redirected.headers.insert("Host".into(), "elsewhere".into());

@@ -16,7 +16,7 @@ pub enum Outcome {
         /// Branches that had not committed yet when the answer was given. They will, but until then reads of
         /// their databases may not see the transaction's writes.
         unfinished: Vec<Branch>,
-        /// Set if an operator ended branches against the decision. The databases then disagree.
+        /// Set if branches ended against the decision, as by an operator. The databases then disagree.
         heuristic: Option<HeuristicOutcome>,
     },
     /// The transaction aborted and has no effect.
@@ -25,7 +25,7 @@ pub enum Outcome {
         reason: AbortReason,
         /// Branches that had not ended when the answer was given. They may still hold locks.
         unfinished: Vec<Branch>,
-        /// Set if an operator ended branches against the decision. The databases then disagree.
+        /// Set if branches ended against the decision, as by an operator. The databases then disagree.
         heuristic: Option<HeuristicOutcome>,
     },
 }

@@ -46,7 +46,9 @@ impl BranchError {
 impl fmt::Display for BranchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotStarted => f.write_str("the resource does not belong to a started participant"),
+            Self::NotStarted => {
+                f.write_str("the resource does not belong to a started participant: attach it first")
+            }
             Self::DeadlinePassed => f.write_str("the transaction's deadline has passed"),
             Self::NoConnection { message } => write!(f, "no connection to the database: {message}"),
             Self::NotBegun { message } => {

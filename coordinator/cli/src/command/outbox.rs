@@ -168,7 +168,7 @@ async fn list(outbox: &Outbox, only: Option<&str>, limit: u32, output: &Output) 
             output.document(&json!({ "destinations": destinations, "messages": messages }))?;
         }
         Format::Jsonl => waiting.iter().try_for_each(|message| output.line(&message_json(message)))?,
-        Format::Table if backlog.is_empty() => output.hint("no message waits, and no relay has run"),
+        Format::Table if backlog.is_empty() => output.hint("no message waits, and no relay runs"),
         Format::Table => {
             output.text(destinations(&backlog))?;
             if !waiting.is_empty() {

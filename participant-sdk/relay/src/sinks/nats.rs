@@ -52,7 +52,10 @@ impl Sink for Nats {
     async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
         // The client would keep them, and send each try of an outage when it is over.
         if self.0.client().connection_state() != State::Connected {
-            return vec![Delivery::Again("not connected to NATS".into()); batch.len()];
+            return vec![
+                Delivery::Again("not connected to NATS: the log of the relay says why".into());
+                batch.len()
+            ];
         }
         let mut sent = Vec::with_capacity(batch.len());
         for message in batch {

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Uri};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -22,6 +22,10 @@ use tokio::time::timeout;
 use crate::sink::{Delivery, Outgoing, Sink};
 
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The body of an answer tells operators why a message has failed, unless it is longer or slower than this.
+const ANSWER_BYTES_MAX: usize = 4096;
+const BODY_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// How many requests are sent at once.
 const REQUESTS_MAX: usize = 32;
@@ -136,12 +140,26 @@ impl Webhook {
         let Ok(answer) = timeout(ANSWER_TIME_MAX, self.client.request(request)).await else {
             return Delivery::Again("no answer in time".into());
         };
-        match answer.map(|response| response.status()) {
-            Ok(status) if status.is_success() => Delivery::Delivered,
-            Ok(status) if REJECTIONS.contains(&status.as_u16()) => {
-                Delivery::Rejected(format!("status {status}"))
+        match answer {
+            Ok(response) => {
+                let (status, body) =
+                    (response.status(), Limited::new(response.into_body(), ANSWER_BYTES_MAX));
+                // Also after a success, so that the connection can be used again.
+                let body = timeout(BODY_TIME_MAX, body.collect())
+                    .await
+                    .ok()
+                    .and_then(Result::ok)
+                    .unwrap_or_default();
+                let why = format!("status {status}: {}", String::from_utf8_lossy(&body.to_bytes()));
+                let why = why.trim_end().trim_end_matches(':').to_owned();
+                if status.is_success() {
+                    Delivery::Delivered
+                } else if REJECTIONS.contains(&status.as_u16()) {
+                    Delivery::Rejected(why)
+                } else {
+                    Delivery::Again(why)
+                }
             }
-            Ok(status) => Delivery::Again(format!("status {status}")),
             Err(error) => {
                 let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
                 Delivery::Again(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))

@@ -74,9 +74,9 @@ async fn compare(name: &str, sink: impl Sink + Clone, send: impl AsyncFn(String,
     let shop = Shop::open().await;
     let bare = async || {
         let began = Instant::now();
-        let sent = futures::stream::iter(0..BACKLOG)
+        let all = futures::stream::iter(0..BACKLOG)
             .map(|it| send((it % KEYS).to_string(), Uuid::new_v4().to_string()));
-        sent.buffer_unordered(KEYS as usize).count().await;
+        all.buffer_unordered(KEYS as usize).count().await;
         f64::from(BACKLOG) / began.elapsed().as_secs_f64()
     };
     let mut rounds = Vec::new();

@@ -139,8 +139,12 @@ where
         if self.times.timeout.is_zero() {
             return Err(refused("its timeout is zero"));
         }
-        let journal =
-            Journal::new(Store::new(resource, self.pool), Closures { reserve, confirm, cancel }, self.times);
+        let check = |request: &str| decode::<Request>("request", request).map(drop);
+        let journal = Journal::new(
+            Store::new(resource, self.pool),
+            Closures { check, reserve, confirm, cancel },
+            self.times,
+        );
         Ok(Journaled { journal: Arc::new(journal), types: PhantomData })
     }
 }

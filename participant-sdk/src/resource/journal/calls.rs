@@ -68,6 +68,8 @@ pub(super) type Answer<T> = BoxFuture<'static, Result<T, BoxError>>;
 pub(super) type Closure<T> = Box<dyn Fn(Call, &str, Option<&str>) -> Result<Answer<T>, String> + Send + Sync>;
 
 pub(super) struct Closures {
+    /// Whether the others can read a request.
+    pub(super) check: fn(&str) -> Result<(), String>,
     pub(super) reserve: Closure<Reservation<String>>,
     pub(super) confirm: Closure<Confirmation>,
     pub(super) cancel: Closure<()>,
@@ -99,6 +101,12 @@ pub(super) fn encode(what: &str, value: &impl Serialize) -> Result<String, Strin
     Ok(text)
 }
 
+/// The error quotes no value, since it is logged and kept.
 pub(super) fn decode<T: DeserializeOwned>(what: &str, text: &str) -> Result<T, String> {
-    serde_json::from_str(text).map_err(|error| format!("the stored {what} cannot be read: {error}"))
+    serde_json::from_str(text).map_err(|error| {
+        let missing = Some(error.to_string()).filter(|words| words.starts_with("missing field"));
+        let problem =
+            missing.unwrap_or_else(|| format!("it does not fit its type, at column {}", error.column()));
+        format!("the JSON of the {what} cannot be read: {problem}")
+    })
 }

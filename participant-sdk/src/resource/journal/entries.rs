@@ -102,6 +102,8 @@ impl Journal {
         request: Result<String, String>,
     ) -> Result<String, ReserveError> {
         let (journal, name, key) = (Arc::clone(self), branch.name.clone(), Uuid::new_v4());
+        // Cancel could never be called otherwise.
+        let request = request.and_then(|request| (self.closures.check)(&request).map(|()| request));
         // In a task, so that no receipt is lost if the caller goes away.
         let reserving = async move {
             let reserved = journal.try_once(&branch, key, &request.map_err(ReserveError::Failed)?).await;
@@ -169,17 +171,17 @@ impl Journal {
         });
     }
 
-    /// Applies a fact, makes the call that is then owed, and returns the state after it. `None` if there is no entry with
-    /// that key.
+    /// Applies a fact, and makes the call that is then owed. Returns the entry's key, and its state after that. `None` if
+    /// there is no entry with the given key.
     pub(super) async fn advance(
         &self,
         name: &PreparedName,
         key: Option<Uuid>,
         fact: Fact,
-    ) -> Result<Option<State>, HookError> {
+    ) -> Result<Option<(Option<Uuid>, State)>, HookError> {
         let _calling = Calling::new(self, name);
         match self.store.apply(Change::new(name, key, fact)).await? {
-            Some(stored) => self.call_owed(name, stored).await.map(Some),
+            Some(stored) => Ok(Some((stored.key, self.call_owed(name, stored).await?))),
             None => Ok(None),
         }
     }

@@ -72,13 +72,19 @@ impl<Request: 'static, Receipt: 'static> Resource for Journaled<Request, Receipt
         Box::pin(self.journal.end(branch, Some(key(decided)), true)).await
     }
 
-    async fn abort(&self, branch: &BranchContext, _: Option<&Evidence>) -> Result<BranchOutcome, HookError> {
+    async fn abort(
+        &self,
+        branch: &BranchContext,
+        prepared: Option<&Evidence>,
+    ) -> Result<BranchOutcome, HookError> {
         self.journal.memory().votes.remove(&branch.name);
-        Box::pin(self.journal.end(branch, None, false)).await
+        Box::pin(self.journal.end(branch, prepared.map(key), false)).await
     }
 
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        let listed = self.journal.store.undecided(cluster).await?.into_iter();
+        // Another instance is probably still working on the rest. An embedded coordinator would never learn of their aborts,
+        // and this process would go on asking. If that instance has died, its holds last until their deadlines.
+        let listed = self.journal.store.undecided(cluster).await?.into_iter().filter(|it| !it.is_elsewhere);
         Ok(listed
             .map(|it| PreparedBranch { name: it.name, evidence: evidence(it.key.unwrap_or_default()) })
             .collect())
@@ -108,9 +114,14 @@ impl<Request: 'static, Receipt: 'static> Resource for Journaled<Request, Receipt
         commit: bool,
     ) -> Result<BranchPresence, HookError> {
         let (journal, name) = (&self.journal, &branch.name);
-        // An error would say that nothing was done. The sweeper repeats a call that has failed.
+        // An error says that nothing was done. The sweeper repeats a call that has failed.
         let change = Change::new(name, Some(key(prepared)), Fact::Overruled { commit });
         let Ok(Some(stored)) = journal.store.apply(change).await else { return Ok(BranchPresence::Unknown) };
+        if stored.entry.state == State::Confirming && !commit {
+            return Err(HookError::new(
+                "its confirm has begun, and may have taken effect: it cannot be cancelled any more",
+            ));
+        }
         let state = Box::pin(journal.call_owed(name, stored)).await;
         Ok(state.map_or(BranchPresence::Unknown, |state| ended(state).unwrap_or(BranchPresence::Unknown)))
     }
@@ -123,9 +134,14 @@ impl Journal {
         key: Option<Uuid>,
         commit: bool,
     ) -> Result<BranchOutcome, HookError> {
-        let state = self.advance(&branch.name, key, Fact::Decided { commit }).await?;
-        // No entry is no success (law 8).
-        let effect = state.map_or(Some(Effect::NotKnown), State::effect);
+        // An abort ends any execution.
+        let found = self.advance(&branch.name, key.filter(|_| commit), Fact::Decided { commit }).await?;
+        // An execution that the journal has lost may still be held (law 8).
+        let found = found.filter(|(found, _)| key.is_none() || *found == key);
+        let effect = found.map_or(Some(Effect::NotKnown), |(_, state)| state.effect());
+        if let (Some(key), None) = (key, found) {
+            tracing::error!(resource = %self.store.name(), branch = %branch.name, %key, "the journal has lost a reservation");
+        }
         Ok(match (effect.ok_or_else(|| HookError::new("the reservation has not ended yet"))?, commit) {
             (Effect::Made, true) => BranchOutcome::Committed,
             (Effect::NotMade, false) => BranchOutcome::Aborted,
@@ -135,7 +151,7 @@ impl Journal {
         })
     }
 
-    fn finding(&self, Listed { name, key, state, error, age }: &Listed) -> BranchFinding {
+    fn finding(&self, Listed { name, key, state, error, age, .. }: &Listed) -> BranchFinding {
         let mut finding = match (ended(*state), key) {
             (Some(presence), _) => BranchFinding::new(name.clone(), presence),
             (None, Some(key)) if *state != State::Trying && !self.memory().votes.contains_key(name) => {

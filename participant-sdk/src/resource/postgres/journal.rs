@@ -4,7 +4,7 @@
 //! under the row's lock. It always writes the row, so that what it returns is known to be durable, whoever wrote it before.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use sqlx::postgres::PgRow;
@@ -16,6 +16,7 @@ use super::sql::{Literal, SYNCHRONOUS, Sql};
 use super::state::Inner;
 use super::warnings::unwarned;
 use super::{checks, install};
+use crate::resource::ending::Failed;
 use crate::resource::hooks::{HookError, Registration};
 use crate::resource::journal::rules::{self, Entry, Fact, State};
 use crate::resource::limits::{bounded, prompt};
@@ -31,6 +32,8 @@ CREATE TABLE pactum_participant.journal (
     name       text        NOT NULL,
     -- What the remote system knows the reservation by. NULL if the branch was aborted before it began.
     key        uuid,
+    -- The instance of the resource that has made the entry.
+    instance   uuid        NOT NULL,
     state      text        NOT NULL,
     -- No reserve can still arrive at the remote system.
     quiet      boolean     NOT NULL,
@@ -69,7 +72,8 @@ const USABLE: &str = "SELECT quote_ident(current_user), (SELECT has_schema_privi
 
 macro_rules! listed {
     () => {
-        "SELECT name, key, state, error, extract(epoch FROM now() - begun_at)::float8 AS age \
+        "SELECT name, key, state, error, extract(epoch FROM now() - begun_at)::float8 AS age, \
+                CASE WHEN deadline > now() THEN instance END AS working \
          FROM pactum_participant.journal WHERE resource = $1 AND "
     };
 }
@@ -95,7 +99,11 @@ const DELETE: &str = "DELETE FROM pactum_participant.journal WHERE resource = $1
         AND deadline < now() AND state = ANY ($3) LIMIT $4 FOR UPDATE SKIP LOCKED)";
 
 /// The entries of one resource.
-pub(in crate::resource) struct Store(Arc<Inner>);
+pub(in crate::resource) struct Store {
+    inner: Arc<Inner>,
+    instance: Uuid,
+    started: Instant,
+}
 
 /// A fact about one branch, and what is stored with it.
 #[derive(Clone, Copy)]
@@ -124,6 +132,8 @@ pub(in crate::resource) struct Listed {
     pub(in crate::resource) state: State,
     pub(in crate::resource) error: Option<String>,
     pub(in crate::resource) age: Duration,
+    /// Another instance has begun it since this one started, and its deadline has not passed.
+    pub(in crate::resource) is_elsewhere: bool,
 }
 
 impl<'a> Change<'a> {
@@ -141,16 +151,16 @@ impl Store {
     pub(in crate::resource) fn new(name: ResourceName, pool: PgPool) -> Self {
         let inner = Inner::new(name, ServicePool::new(pool.clone()), pool, true);
         inner.settings().is_journal = true;
-        Self(Arc::new(inner))
+        Self { inner: Arc::new(inner), instance: Uuid::new_v4(), started: Instant::now() }
     }
 
     pub(in crate::resource) fn name(&self) -> &ResourceName {
-        &self.0.name
+        &self.inner.name
     }
 
     pub(in crate::resource) async fn check(&self) -> Result<Registration, HookError> {
-        let (database, name) = (checks::check(&self.0).await?, self.name());
-        let mut control = self.0.control().await?;
+        let (database, name) = (checks::check(&self.inner).await?, self.name());
+        let mut control = self.inner.control().await?;
         let usable = prompt(sqlx::query_as(USABLE).fetch_one(control.session())).await;
         match control.conclude::<(String, Option<bool>)>(usable, "looking for the journal")? {
             (_, Some(true)) => Ok(Registration::new(format!("journal:{}", database.identity))),
@@ -167,11 +177,22 @@ impl Store {
 
     /// Applies a fact, durably. `None` if there is no entry with the change's key.
     pub(in crate::resource) async fn apply(&self, change: Change<'_>) -> Result<Option<Stored>, HookError> {
+        match self.write(change).await {
+            // The connection may have been dead. A fact that is applied twice changes nothing more.
+            Err(Failed::Lost(_)) => Ok(self.write(change).await?),
+            written => Ok(written?),
+        }
+    }
+
+    async fn write(&self, change: Change<'_>) -> Result<Option<Stored>, Failed> {
         let sql = Sql::default().text(BEGIN).text(SYNCHRONOUS).text("; ").append(&self.statement(change));
-        let mut control = self.0.control().await?;
-        let answer = Box::pin(bounded(unwarned(control.session(), sql))).await;
+        let mut control = self.inner.control().await.map_err(Failed::Refused)?;
+        let pid = control.known().pid().unwrap_or_default();
+        let answer =
+            Box::pin(bounded(self.inner.ending().hear_out(pid, unwarned(control.session(), sql)))).await;
+        // The first row is that of the settings.
         let stored = answer.and_then(|answer| answer.rows.get(1).map(stored).transpose());
-        Ok(control.conclude(stored, "writing the journal")?)
+        control.conclude(stored, "writing the journal")
     }
 
     fn statement(&self, Change { name, fact, key, request, receipt }: Change<'_>) -> Sql {
@@ -182,22 +203,28 @@ impl Store {
             Some(new) => {
                 let millis = request.map_or(0, |(_, left)| u64::try_from(left.as_millis()).unwrap_or(0));
                 let sql = Sql::default().text(
-                    "INSERT INTO pactum_participant.journal AS j (resource, name, key, request, deadline, state, quiet, \
-                     ended_at) VALUES (",
+                    "INSERT INTO pactum_participant.journal AS j (resource, name, key, request, deadline, instance, \
+                     state, quiet, ended_at) VALUES (",
                 );
                 let sql =
                     optional(sql.splice(&resource).text(", '").splice(name).text("', "), key.as_deref());
                 let sql = optional(sql.text(", "), request.map(|(request, _)| request));
-                let sql = sql.text(", now() + interval '1 ms' * ").splice(&millis).text(", ");
+                let sql = sql
+                    .text(", now() + interval '1 ms' * ")
+                    .splice(&millis)
+                    .text(", '")
+                    .splice(&self.instance)
+                    .text("', ");
                 let sql = entry(sql, new).text(if is_ended(new.state) { ", now()" } else { ", NULL" });
                 sql.text(") ON CONFLICT (resource, name) DO UPDATE")
             }
         };
         let sql = sql.text(concat!(
-            " SET (state, quiet, ended_at, retry_at, request, receipt) = (SELECT state, quiet, \
+            " SET (state, quiet, ended_at, retry_at, error, request, receipt) = (SELECT state, quiet, \
              CASE WHEN ended THEN coalesce(j.ended_at, now()) END, CASE WHEN owes THEN ",
             retry_at!(),
-            " END, CASE WHEN kept THEN j.request END, CASE WHEN kept THEN coalesce(j.receipt, "
+            " END, CASE WHEN kept THEN j.error END, CASE WHEN kept THEN j.request END, \
+             CASE WHEN kept THEN coalesce(j.receipt, "
         ));
         let sql = transitions(optional(sql, receipt).text(") END FROM (VALUES "), fact)
             .text(") AS rule (was, was_quiet, state, quiet, ended, owes, kept) WHERE (was, was_quiet) = (j.state, j.quiet))")
@@ -212,22 +239,42 @@ impl Store {
 
     /// The cluster's entries that need a decision, oldest first.
     pub(in crate::resource) async fn undecided(&self, cluster: &Cluster) -> Result<Vec<Listed>, HookError> {
+        let uptime = self.started.elapsed();
         let prefix = format!("{}{cluster}:", PreparedName::PREFIX);
         let query =
             sqlx::query(UNDECIDED).bind(self.name().as_str()).bind(prefix).bind(words(State::needs_decision));
-        let mut control = self.0.control().await?;
+        let mut control = self.inner.control().await?;
         let rows = bounded(query.fetch_all(control.session())).await;
-        Ok(control
-            .conclude(rows.and_then(|rows| rows.iter().map(listed).collect()), "reading the journal")?)
+        Ok(control.conclude(
+            rows.and_then(|rows| rows.iter().map(|row| self.listed(row, uptime)).collect()),
+            "reading the journal",
+        )?)
     }
 
     /// For operators: the entries of these branches.
     pub(in crate::resource) async fn named(&self, names: Vec<String>) -> Result<Vec<Listed>, HookError> {
+        let uptime = self.started.elapsed();
         let query = sqlx::query(NAMED).bind(self.name().as_str()).bind(names);
-        let mut control = self.0.looking().acquire().await?;
+        let mut control = self.inner.looking().acquire().await?;
         let rows = prompt(query.fetch_all(control.session())).await;
-        Ok(control
-            .conclude(rows.and_then(|rows| rows.iter().map(listed).collect()), "reading the journal")?)
+        Ok(control.conclude(
+            rows.and_then(|rows| rows.iter().map(|row| self.listed(row, uptime)).collect()),
+            "reading the journal",
+        )?)
+    }
+
+    fn listed(&self, row: &PgRow, uptime: Duration) -> Result<Listed, sqlx::Error> {
+        let age = Duration::try_from_secs_f64(row.try_get("age")?).unwrap_or_default();
+        let is_foreign =
+            row.try_get::<Option<Uuid>, _>("working")?.is_some_and(|instance| instance != self.instance);
+        Ok(Listed {
+            name: parsed(row.try_get("name")?)?,
+            key: row.try_get("key")?,
+            state: state(row.try_get("state")?)?,
+            error: row.try_get("error")?,
+            age,
+            is_elsewhere: is_foreign && age < uptime,
+        })
     }
 
     /// Takes entries whose call is due, so that other instances leave them alone for a while. Tells for each whether more
@@ -239,7 +286,7 @@ impl Store {
     ) -> Result<Vec<(PreparedName, bool)>, HookError> {
         let query =
             sqlx::query(CLAIM).bind(self.name().as_str()).bind(late_for.as_secs_f64()).bind(i64::from(limit));
-        let mut control = self.0.control().await?;
+        let mut control = self.inner.control().await?;
         let rows = bounded(query.fetch_all(control.session())).await;
         let read = |row: &PgRow| Ok((parsed(row.try_get(0)?)?, row.try_get(1)?));
         Ok(control.conclude(rows.and_then(|rows| rows.iter().map(read).collect()), "reading the journal")?)
@@ -249,7 +296,7 @@ impl Store {
     pub(in crate::resource) async fn note(&self, name: &PreparedName, error: &str) -> Result<(), HookError> {
         let query =
             sqlx::query(NOTE).bind(self.name().as_str()).bind(name.to_string()).bind(error.replace('\0', ""));
-        let mut control = self.0.control().await?;
+        let mut control = self.inner.control().await?;
         let noted = prompt(query.execute(control.session())).await;
         Ok(control.conclude(noted.map(drop), "writing the journal")?)
     }
@@ -262,7 +309,7 @@ impl Store {
     ) -> Result<u64, HookError> {
         let query = sqlx::query(DELETE).bind(self.name().as_str()).bind(age.as_secs_f64());
         let query = query.bind(words(|state| !is_kept(state))).bind(i64::from(limit));
-        let mut control = self.0.control().await?;
+        let mut control = self.inner.control().await?;
         let deleted = bounded(query.execute(control.session())).await;
         Ok(control.conclude(deleted, "deleting old entries of the journal")?.rows_affected())
     }
@@ -326,16 +373,6 @@ fn optional(sql: Sql, value: Option<&str>) -> Sql {
 fn stored(row: &Row) -> Result<Stored, sqlx::Error> {
     let entry = Entry { state: state(&row.get::<String>(0)?)?, quiet: row.get(1)? };
     Ok(Stored { entry, key: row.optional(2)?, request: row.optional(3)?, receipt: row.optional(4)? })
-}
-
-fn listed(row: &PgRow) -> Result<Listed, sqlx::Error> {
-    Ok(Listed {
-        name: parsed(row.try_get("name")?)?,
-        key: row.try_get("key")?,
-        state: state(row.try_get("state")?)?,
-        error: row.try_get("error")?,
-        age: Duration::try_from_secs_f64(row.try_get("age")?).unwrap_or_default(),
-    })
 }
 
 fn state(text: &str) -> Result<State, sqlx::Error> {

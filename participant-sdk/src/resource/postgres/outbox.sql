@@ -19,13 +19,14 @@ CREATE TABLE pactum_participant.outbox (
     body        bytea       NOT NULL,
     created_at  timestamptz NOT NULL DEFAULT clock_timestamp(),
     attempts    integer     NOT NULL DEFAULT 0,
-    -- Until then it holds its key. 'infinity': it was rejected, and waits for an operator.
+    -- Set once it was held back: it then holds its key. 'infinity': it was rejected, and waits for an operator.
     retry_at    timestamptz,
     error       text,
     PRIMARY KEY (destination, position)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
 -- On an expression, so that the planner cannot prefer the primary key, whatever its statistics say.
 CREATE INDEX outbox_held ON pactum_participant.outbox ((destination || ':' || key)) WHERE retry_at IS NOT NULL;
+CREATE INDEX outbox_retries ON pactum_participant.outbox (destination, retry_at) WHERE retry_at IS NOT NULL;
 
 -- Messages that an operator has dropped. Pactum never deletes them.
 CREATE TABLE pactum_participant.outbox_dropped (
@@ -83,6 +84,12 @@ BEGIN
     VALUES (destination, id, nullif(current_setting('pactum.branch', true), ''), topic, key, headers, body);
     RETURN id;
 END $publish$;
+
+-- Without this one, a client's string would be read as bytea, where a backslash has a meaning.
+CREATE FUNCTION pactum_participant.publish(
+    destination text, topic text, body text, key text DEFAULT NULL, headers jsonb DEFAULT NULL
+) RETURNS uuid LANGUAGE sql
+RETURN pactum_participant.publish(destination, topic, pg_catalog.convert_to(body, 'UTF8'), key, headers);
 
 -- Waits if another transaction is handling the same message.
 CREATE FUNCTION pactum_participant.first_time(consumer text, id text) RETURNS boolean LANGUAGE plpgsql AS $first$

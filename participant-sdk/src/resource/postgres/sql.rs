@@ -194,6 +194,9 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
             AbortKind::LocalFailure,
             "; this server takes no writes (it is a standby, or read-only), or the branch was rolled back by hand",
         ),
+        "3F000" | "42883" if names(error, "pactum_participant") => {
+            (AbortKind::VotedNo, "; call pactum::outbox::install, or run `pactum outbox install`")
+        }
         _ if names(error, "max_prepared_transactions") => (AbortKind::VotedNo, NO_ROOM),
         _ if names(error, "wal_level") => (AbortKind::VotedNo, WAL_LEVEL),
         "0A000" => (

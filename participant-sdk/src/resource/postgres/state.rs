@@ -68,6 +68,7 @@ pub(super) struct Inner {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub(super) struct Settings {
     pub(super) operations: BTreeMap<String, Handler>,
     pub(super) witness: bool,

@@ -47,7 +47,7 @@ impl Target {
                 let sign = |webhook: Webhook| {
                     credentials.iter().try_fold(webhook, |it, secret| it.signed(unquoted(secret)))
                 };
-                let webhook = Webhook::new(url).and_then(sign).map_err(|error| unusable().because(&error))?;
+                let webhook = Webhook::new(url).and_then(sign).map_err(|error| refused(&error))?;
                 Ok(AnySink::Webhook(Box::new(webhook)))
             }
             _ => Err(unusable().next("begin its URL with nats://, tls://, kafka://, http:// or https://")),
@@ -57,6 +57,10 @@ impl Target {
 
 fn unusable() -> Failure {
     Failure::usage("the sink cannot be used")
+}
+
+fn refused(error: &(dyn std::error::Error + 'static)) -> Failure {
+    unusable().because(error).next("check --to and --credentials; a file must have nothing but its value")
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
@@ -77,9 +81,17 @@ async fn nats(urls: &str, credentials: Option<&str>) -> Result<AnySink, Failure>
         (None, _) => options,
     };
     if let Some(credentials) = credentials {
-        options = options.credentials(credentials).map_err(|error| unusable().because(&error))?;
+        options = options.credentials(credentials).map_err(|error| refused(&error))?;
     }
-    let client = options.connect(servers).await.map_err(|error| unusable().because(&error))?;
+    // The client logs its addresses.
+    let without_login = |server: ServerAddr| {
+        let mut url = server.into_inner();
+        url.set_username("").and(url.set_password(None)).ok();
+        ServerAddr::from_url(url)
+    };
+    let servers = servers.into_iter().map(without_login).collect::<Result<Vec<_>, _>>();
+    let servers = servers.map_err(|error| refused(&error))?;
+    let client = options.connect(servers).await.map_err(|error| refused(&error))?;
     Ok(AnySink::Nats(Nats::new(client)))
 }
 
@@ -104,7 +116,7 @@ fn kafka(brokers: &str, settings: Option<&str>) -> Result<AnySink, Failure> {
         if let KafkaError::ClientConfig(_, problem, ..) = error {
             unusable().cause(problem)
         } else {
-            unusable().because(&error)
+            refused(&error)
         }
     })
 }

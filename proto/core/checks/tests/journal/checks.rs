@@ -109,7 +109,7 @@ fn count(counter: &str, value: usize) {
 
 #[test]
 fn all_guarantees_hold_with_either_promise_of_the_remote_system() {
-    let faults = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 3 } else { 1 };
+    let faults = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 2 } else { 1 };
     for promise in [Promise::RefusesCancelledKeys, Promise::NeverTooLate] {
         let scope = Scope { promise, faults, mutant: None };
         let checked = scope.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();

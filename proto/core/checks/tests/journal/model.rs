@@ -122,7 +122,7 @@ impl World {
                 moves.extend(orders.map(|(fact, is_fair)| {
                     let overrules = matches!(fact, Fact::Overruled { .. });
                     let start = |it: &mut Self| {
-                        (it.tasks[task], it.overruled) = (Some(Step::Write(fact)), it.overruled | overrules)
+                        (it.tasks[task], it.overruled) = (Some(Step::Write(fact)), it.overruled | overrules);
                     };
                     (self.with(start), is_fair)
                 }));
