@@ -49,7 +49,7 @@ pub use heuristics::{
 pub use listing::{
     a_list_is_paged_and_filtered, a_whole_gid_is_looked_up_exactly,
     heuristic_outcomes_are_listed_with_their_decision, prepare_records_are_listed_until_decided_or_forgotten,
-    two_branches_of_one_resource_stand_side_by_side,
+    relays_are_told_exactly_what_may_be_unfinished, two_branches_of_one_resource_stand_side_by_side,
     unfinished_ones_are_listed_in_pages_wherever_they_are_kept,
 };
 
@@ -97,6 +97,7 @@ macro_rules! decision_log_contract {
             a_doubted_owner_is_closed_by_nobody_until_it_is_released
             a_record_that_stands_is_obeyed_whoever_is_in_doubt
             unfinished_ones_are_listed_in_pages_wherever_they_are_kept
+            relays_are_told_exactly_what_may_be_unfinished
             heuristics_are_listed_in_pages_that_part_no_transaction
             a_forgotten_heuristic_outcome_holds_its_decision_no_longer
             heuristic_outcomes_that_agree_with_the_decision_clear_themselves

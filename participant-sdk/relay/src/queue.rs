@@ -1,6 +1,6 @@
 //! The rows of one destination, as its relay reads and changes them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{Connection as _, PgConnection, Row as _};
@@ -23,7 +23,7 @@ const SET_UP: &str = "SET enable_seqscan = off; SET enable_bitmapscan = off; SET
      SET plan_cache_mode = force_generic_plan; SET max_parallel_workers_per_gather = 0; \
      SET default_transaction_isolation = 'read committed'; SET statement_timeout = '25s'; SET synchronous_commit = off";
 
-/// `$1` destination, `$2` rows, `$3` bytes, `$4` keys to leave out.
+/// `$1` destination, `$2` rows, `$3` bytes, `$4` keys to leave out, `$5` sorted positions to leave out.
 macro_rules! read {
     ($order:literal, $condition:literal) => {
         concat!(
@@ -32,7 +32,8 @@ macro_rules! read {
                FROM (SELECT *, sum(octet_length(body)) OVER (ORDER BY ",
             $order,
             " ROWS UNBOUNDED PRECEDING) AS bytes FROM pactum_participant.outbox o \
-              WHERE destination = $1 AND (key = ANY ($4)) IS NOT TRUE AND ",
+              WHERE destination = $1 AND (key = ANY ($4)) IS NOT TRUE \
+                AND ($5::bigint[])[width_bucket(position, $5::bigint[])] IS DISTINCT FROM position AND ",
             $condition,
             " ORDER BY ",
             $order,
@@ -67,6 +68,14 @@ const HOLD: &str = concat!(
      attempts = attempts + ($6::bool[])[width_bucket(position, $2::bigint[])]::int",
     these!()
 );
+
+/// The result of one read.
+pub(crate) struct Read {
+    pub(crate) due: Vec<Due>,
+    /// There may be more.
+    pub(crate) is_full: bool,
+    pub(crate) took: Duration,
+}
 
 /// A message that may be sent now, unless its transaction is unfinished.
 pub(crate) struct Due {
@@ -111,10 +120,17 @@ impl Queue {
         Ok(Self { connection, destination: destination.to_owned() })
     }
 
-    /// The first messages of a lane, without those of the keys `except`, and whether there may be more.
-    pub(crate) async fn read(&mut self, lane: Lane, except: &[String]) -> sqlx::Result<(Vec<Due>, bool)> {
-        let query = sqlx::query(if lane == Lane::New { READ_NEW } else { READ_HELD }).bind(&self.destination);
-        let query = query.bind(i64::from(ROWS_MAX)).bind(i64::from(BYTES_MAX)).bind(except);
+    /// The first messages of a lane, without those of these keys and at these sorted positions.
+    pub(crate) async fn read(
+        &mut self,
+        lane: Lane,
+        keys: &[String],
+        positions: &[i64],
+    ) -> sqlx::Result<Read> {
+        let (began, sql) = (Instant::now(), if lane == Lane::New { READ_NEW } else { READ_HELD });
+        let query =
+            sqlx::query(sql).bind(&self.destination).bind(i64::from(ROWS_MAX)).bind(i64::from(BYTES_MAX));
+        let query = query.bind(keys).bind(positions);
         let rows = in_time(query.fetch_all(&mut self.connection)).await?;
         let mut all = rows.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
         if lane == Lane::New {
@@ -122,7 +138,7 @@ impl Queue {
         }
         let bytes: usize = all.iter().map(|due| due.message.body.len()).sum();
         let is_full = all.len() == usize::from(ROWS_MAX) || bytes >= BYTES_MAX as usize;
-        Ok((all, is_full))
+        Ok(Read { due: all, is_full, took: began.elapsed() })
     }
 
     pub(crate) async fn delete(&mut self, mut rows: Vec<RowId>) -> sqlx::Result<()> {

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::outbox::{LEASE_PREFIX, Outbox, OutboxError};
 use crate::progress::Progress;
-use crate::queue::{Lane, Queue};
+use crate::queue::{Lane, Queue, Read};
 use crate::round::Round;
 use crate::sink::Sink;
 
@@ -159,13 +159,11 @@ impl<S: Sink> Task<S> {
     async fn lane(&self, lane: Lane, queue: &Mutex<Queue>) -> sqlx::Result<()> {
         let (mut failed_rounds, mut except, mut look_behind_at) = (0, Vec::new(), Instant::now());
         while !self.stop.is_cancelled() {
-            let mut reading = queue.lock().await;
             let began = Instant::now();
-            let (due, is_full) = reading.read(lane, &except).await?;
-            drop(reading);
-            let poll = (began.elapsed() * POLL_FACTOR).clamp(POLL, POLL_MAX);
-            let Round { delivered, holds, is_cut, busy_keys, .. } =
-                Round::run(due, &self.sink, self.progress.as_deref()).await;
+            let read = queue.lock().await.read(lane, &except, &[]).await?;
+            let poll = (read.took * POLL_FACTOR).clamp(POLL, POLL_MAX);
+            let (Round { delivered, holds, is_cut, busy_keys, .. }, is_full) =
+                self.rounds(read, lane == Lane::New && except.is_empty(), queue).await?;
             let has_failed =
                 delivered.is_empty() && holds.iter().any(|hold| hold.was_sent && hold.pause.is_some());
             let has_moved = !delivered.is_empty() || !holds.is_empty();
@@ -185,6 +183,40 @@ impl<S: Sink> Task<S> {
             }
         }
         Ok(())
+    }
+
+    /// Sends a read. With `reads_ahead`, it goes on while full reads are delivered whole, and the database deletes the last
+    /// one and reads the next meanwhile. Returns the round that is not written yet, and whether its read was full.
+    async fn rounds(
+        &self,
+        mut read: Read,
+        reads_ahead: bool,
+        queue: &Mutex<Queue>,
+    ) -> sqlx::Result<(Round, bool)> {
+        let mut delivered = Vec::new();
+        loop {
+            let Read { due, is_full, .. } = read;
+            let positions: Vec<i64> = due.iter().map(|due| due.row.0).collect();
+            // The first round shows whether it is worth it.
+            let is_streaming = !delivered.is_empty() && is_full;
+            let meanwhile = async {
+                let mut queue = queue.lock().await;
+                queue.delete(delivered).await?;
+                if is_streaming { queue.read(Lane::New, &[], &positions).await.map(Some) } else { Ok(None) }
+            };
+            let (next, round) =
+                tokio::join!(meanwhile, Round::run(due, &self.sink, self.progress.as_deref()));
+            // Otherwise the next read may have messages that must wait behind one of this round.
+            let is_whole = round.delivered.len() == positions.len();
+            if !(reads_ahead && is_full && is_whole) || self.stop.is_cancelled() {
+                return next.map(|_| (round, is_full));
+            }
+            read = match next? {
+                Some(next) => next,
+                None => queue.lock().await.read(Lane::New, &[], &positions).await?,
+            };
+            delivered = round.delivered;
+        }
     }
 
     async fn pause(&self, time: Duration) {

@@ -59,6 +59,22 @@ async fn more_messages_behind_a_rejected_one_than_a_read_has_do_not_stop_other_k
 }
 
 #[tokio::test]
+async fn a_failure_in_a_long_backlog_lets_no_message_that_was_read_ahead_overtake() {
+    let (shop, sink, has_failed) = (Shop::open().await, Memory::default(), AtomicBool::new(false));
+    sink.answer(move |message| {
+        let fails = message.body == "2500" && !has_failed.swap(true, Ordering::Relaxed);
+        if fails { Delivery::Again("once".into()) } else { Delivery::Delivered }
+    });
+    let publish = "SELECT pactum_participant.publish('events', 't', n::text, (n % 50)::text) FROM generate_series(0, 4999) n";
+    shop.sql(publish).await.unwrap();
+    let _relay = shop.relay(sink.clone()).await;
+    shop.drained().await;
+    let mut arrived: Vec<u32> = sink.bodies().iter().map(|body| body.parse().unwrap()).collect();
+    arrived.sort_by_key(|number| number % 50);
+    assert!(arrived.into_iter().eq((0..50).flat_map(|key| (key..5000).step_by(50))));
+}
+
+#[tokio::test]
 async fn thousands_of_messages_that_wait_or_fail_do_not_stop_a_later_one() {
     let (shop, sink) = (Shop::open().await, Memory::default());
     sink.answer(

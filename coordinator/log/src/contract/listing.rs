@@ -203,3 +203,24 @@ pub async fn unfinished_ones_are_listed_in_pages_wherever_they_are_kept(log: Log
     let found = log.list(&page).await.expect("the log is listed");
     assert_eq!(found.iter().map(|stored| stored.id.gid).collect::<Vec<_>>(), [gid(9)]);
 }
+
+/// Also across several pages, and after the log went back in time.
+///
+/// # Panics
+/// If the claim does not hold.
+pub async fn relays_are_told_exactly_what_may_be_unfinished(log: Log) {
+    let (own, mut writer) = started(&log).await;
+    let commits: Vec<_> = (1..=1200).map(|number| commit(own, gid(number), number)).collect();
+    writer.write(own, &commits).await;
+    let id = |number: u64| TransactionId { incarnation: own, gid: gid(number) };
+    let update =
+        FinishUpdate { mark: Some((own, 10)), add_stragglers: vec![id(3)], ..FinishUpdate::default() };
+    log.record_finished(&update).await.expect("end records are taken in");
+    // The last has no record.
+    let asked = [2, 3, 10, 11, 200, 201, 1200, 5000].map(id).into();
+    let told = crate::unfinished_of(&*log, &asked).await.expect("the log is read");
+    assert_eq!(told, [3, 11, 200, 201, 1200].map(id).into());
+    log.doubt_all("it was restored").await.expect("it is taken in");
+    let told = crate::unfinished_of(&*log, &asked).await.expect("the log is read");
+    assert_eq!(told, [3, 11, 200, 201, 1200, 5000].map(id).into());
+}
