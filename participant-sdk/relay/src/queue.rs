@@ -42,11 +42,14 @@ macro_rules! read {
     };
 }
 
+/// Usually no message is held. The first sub-select runs once, and then saves a look-up for each row.
 const READ_NEW: &str = read!(
     "position",
-    "retry_at IS NULL AND NOT EXISTS (SELECT FROM pactum_participant.outbox held \
-      WHERE held.destination || ':' || held.key = o.destination || ':' || o.key AND held.retry_at IS NOT NULL \
-        AND held.position + 0 < o.position)"
+    "retry_at IS NULL AND ((SELECT retry_at FROM pactum_participant.outbox \
+                             WHERE destination = $1 AND retry_at IS NOT NULL ORDER BY retry_at LIMIT 1) IS NULL \
+         OR NOT EXISTS (SELECT FROM pactum_participant.outbox held \
+                         WHERE held.destination || ':' || held.key = o.destination || ':' || o.key \
+                           AND held.retry_at IS NOT NULL AND held.position + 0 < o.position))"
 );
 
 /// A message is held only while it is the first of its key, so these need no order among each other.
