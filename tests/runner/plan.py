@@ -38,7 +38,7 @@ GROUPS = {
 
 #: The tests of two lanes. All others wait.
 COMPUTES = ["checks/*", "simulation/full_stack"]
-LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover"]
+LOADS = [*GROUPS["gauntlet"], *GROUPS["ways"], "cli/bench_*", "coordinator/overload", "coordinator/takeover"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = ["system/ways", "system/conformance", "*/decision_log_majority", "system/python_sdk", "sdk/*_resource"]
@@ -89,6 +89,7 @@ def tests(program: Program) -> Iterator[Job]:
         parts[f"{program.name}/{test.split('::')[0]}" if "/" not in program.name else program.name].append(test)
     for name, names in parts.items():
         lane = Lane.COMPUTES if matches(name, COMPUTES) else Lane.LOADS if matches(name, LOADS) else Lane.WAITS
-        threads = 3 if lane is Lane.WAITS else 1
+        # The ways open dozens of connections at once, which take too long beside a gauntlet. Otherwise they wait.
+        threads = 3 if lane is Lane.WAITS or name in GROUPS["ways"] else 1
         command = [program.path, f"--test-threads={threads}", "--exact", *names]
         yield Job(name, command, lane, program.directory, len(names))

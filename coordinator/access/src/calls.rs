@@ -51,7 +51,7 @@ const CALLS: [(&str, &str, Needed); 34] = {
         (HTTP, "abort", Application),
         (HTTP, "ask", Application),
         ("pactum.v1.ParticipantsService", "Attach", Participant),
-        ("pactum.v1.RelaysService", "GetUnfinished", Identity),
+        ("pactum.v1.RelaysService", "GetUnfinished", Application),
         (ADMIN, "GetServerInfo", Of(Role::Viewer)),
         (ADMIN, "GetConfig", Of(Role::Viewer)),
         (ADMIN, "GetWaiting", Of(Role::Viewer)),
