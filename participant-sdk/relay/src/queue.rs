@@ -49,7 +49,7 @@ const READ_NEW: &str = read!(
                              WHERE destination = $1 AND retry_at IS NOT NULL ORDER BY retry_at LIMIT 1) IS NULL \
          OR NOT EXISTS (SELECT FROM pactum_participant.outbox held \
                          WHERE held.destination || ':' || held.key = o.destination || ':' || o.key \
-                           AND held.retry_at IS NOT NULL AND held.position + 0 < o.position))"
+                           AND num_nulls(held.retry_at) = 0 AND held.position + 0 < o.position))"
 );
 
 /// A message is held only while it is the first of its key, so these need no order among each other.

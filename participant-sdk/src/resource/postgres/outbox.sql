@@ -24,8 +24,8 @@ CREATE TABLE pactum_participant.outbox (
     error       text,
     PRIMARY KEY (destination, position)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
--- On an expression, so that the planner cannot prefer the primary key, whatever its statistics say.
-CREATE INDEX outbox_held ON pactum_participant.outbox ((destination || ':' || key)) WHERE retry_at IS NOT NULL;
+-- With expressions of its own, so that the planner cannot prefer another index, whatever its statistics say.
+CREATE INDEX outbox_held ON pactum_participant.outbox ((destination || ':' || key)) WHERE num_nulls(retry_at) = 0;
 CREATE INDEX outbox_retries ON pactum_participant.outbox (destination, retry_at) WHERE retry_at IS NOT NULL;
 
 -- Messages that an operator has dropped. Pactum never deletes them.
