@@ -68,6 +68,9 @@ LAYERS = {
     "package": Layer("the published crates and the Debian package", "tests/checks/package"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
+    "rustdoc": Layer(
+        "the crates' documentation", f"RUSTDOCFLAGS='-D warnings' cargo doc {' '.join(workspace.EVERYTHING)} --no-deps"
+    ),
     "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
     "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),

@@ -18,18 +18,24 @@ HANGS_AFTER = 900
 
 
 class Lane(enum.Enum):
-    """What a job asks of the machine. Each lane runs its jobs in order, beside the other lanes."""
+    """What a job asks of the machine."""
 
     #: Mostly waits for servers and timers.
     WAITS = enum.auto()
-    #: Puts real processes under load. Two of them would starve each other's leases and deadlines.
+    #: Puts real processes under load. It would starve the leases and deadlines of others, and they its own.
     LOADS = enum.auto()
     #: Needs no real time, and so gets the processor time that the others leave.
     COMPUTES = enum.auto()
 
 
-#: How many jobs of each lane run at once.
-WIDTH = {Lane.WAITS: min(max(CORES, 2), 8), Lane.LOADS: 1, Lane.COMPUTES: 2}
+#: The room for jobs that need real time. One that waits takes one place, and one that loads takes two.
+PLACES = min(max(CORES, 2), 8)
+
+
+def fit(lanes: Sequence[Lane]) -> bool:
+    """Whether jobs of these lanes may run at once. On two cores, only jobs that compute run beside one that loads."""
+    waits, loads = lanes.count(Lane.WAITS), lanes.count(Lane.LOADS)
+    return waits + 2 * loads <= PLACES and loads <= 1 and lanes.count(Lane.COMPUTES) <= 2
 
 
 @dataclass(frozen=True)
@@ -112,7 +118,7 @@ def run(jobs: Sequence[Job], logs: Path, environment: Mapping[str, str]) -> Iter
     try:
         while waiting or running:
             for job in list(waiting):
-                if sum(other.job.lane is job.lane for other in running) < WIDTH[job.lane]:
+                if fit([job.lane, *(other.job.lane for other in running)]):
                     waiting.remove(job)
                     running.append(_Running(job, logs, environment))
             time.sleep(0.1)

@@ -38,7 +38,7 @@ def find_jobs(words: Sequence[str]) -> list[jobs.Job]:
         if not any(plan.is_selected(job.name, word) for job in found):
             raise SystemExit(f"There is no group or job {word}. `tests/run --list` shows all.")
     selected = [job for job in found if any(plan.is_selected(job.name, word) for word in words)]
-    return sorted(selected, key=lambda job: not plan.matches(job.name, plan.FIRST))
+    return sorted(selected, key=lambda job: (job.lane is not jobs.Lane.LOADS, not plan.matches(job.name, plan.FIRST)))
 
 
 def run(selected: Sequence[jobs.Job], logs: Path, *, is_whole: bool) -> tuple[list[jobs.Result], list[str]]:

@@ -36,12 +36,15 @@ GROUPS = {
     "tools": ["*"],
 }
 
+#: Jobs that load the machine only together, and how many of their tests run at once.
+THREADS = {"system/ways": 3, "system/console": 2, "system/conformance": 3, "coordinator/decision_log_majority": 3}
+
 #: The tests of two lanes. All others wait.
 COMPUTES = ["checks/*", "simulation/full_stack"]
-LOADS = [*GROUPS["gauntlet"], *GROUPS["ways"], "cli/bench_*", "coordinator/overload", "coordinator/takeover"]
+LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover", *THREADS]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
-FIRST = ["system/ways", "system/conformance", "*/decision_log_majority", "system/python_sdk", "sdk/*_resource"]
+FIRST = ["system/python_sdk", "sdk/*_resource"]
 
 
 def matches(name: str, patterns: Iterable[str]) -> bool:
@@ -76,7 +79,6 @@ def checks(python: Path) -> list[Job]:
         Job("lints/circles", [*interpreter, "tests/runner/circles.py"]),
         Job("lints/shipped", [*interpreter, "tests/runner/shipped.py"]),
         Job("lints/clippy", ["cargo", "clippy", *EVERYTHING, "--all-targets", "--", "-D", "warnings"]),
-        Job("lints/rustdoc", ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", *EVERYTHING, "--no-deps"]),
         Job("docs/examples", ["cargo", "test", *EVERYTHING, "--doc", "--no-fail-fast"], tests=1),
         Job("runner/unit", [*interpreter, "-m", "unittest", "--buffer"], directory=Path("tests/runner")),
     ]
@@ -89,7 +91,6 @@ def tests(program: Program) -> Iterator[Job]:
         parts[f"{program.name}/{test.split('::')[0]}" if "/" not in program.name else program.name].append(test)
     for name, names in parts.items():
         lane = Lane.COMPUTES if matches(name, COMPUTES) else Lane.LOADS if matches(name, LOADS) else Lane.WAITS
-        # The ways open dozens of connections at once, which take too long beside a gauntlet. Otherwise they wait.
-        threads = 3 if lane is Lane.WAITS or name in GROUPS["ways"] else 1
+        threads = THREADS.get(name, 3 if lane is Lane.WAITS else 1)
         command = [program.path, f"--test-threads={threads}", "--exact", *names]
         yield Job(name, command, lane, program.directory, len(names))

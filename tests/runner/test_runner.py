@@ -48,6 +48,15 @@ class Runner(unittest.TestCase):
         with mock.patch("jobs.HANGS_AFTER", 0.1):
             self.assertEqual([bool(result.problem) for result in jobs.run(bad, Path(), os.environ)], [True, True])
 
+    def test_on_two_cores_a_load_runs_only_beside_jobs_that_compute(self):
+        waits, loads, computes = jobs.Lane
+        with mock.patch("jobs.PLACES", 2):
+            self.assertTrue(jobs.fit([loads, computes, computes]) and jobs.fit([waits, waits, computes]))
+            self.assertFalse(jobs.fit([loads, waits]))
+        with mock.patch("jobs.PLACES", 8):
+            self.assertTrue(jobs.fit([loads, waits]))
+            self.assertFalse(jobs.fit([loads, loads]))
+
     def test_a_layer_that_counted_nothing_fails_whatever_is_on_record(self):
         record.write("layer", "", passed=True, seconds=1, counters={"kills": 9})
         _, problems = ordinary.run([], Path(), is_whole=True)
