@@ -1,6 +1,7 @@
 //! What the console shows: a coordinator with two banks, and transactions that wait.
 
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use futures::join;
 use pactum::Transaction;
@@ -10,9 +11,12 @@ use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use pactum_tests::bank::{ACCOUNTS, Bank, Entry, Teller as _};
 use pactum_tests::cluster::{self, Cluster};
 use pactum_tests::faults::{Cut, Proxy};
-use pactum_tests::history::{TIMEOUT, fresh_key};
+use pactum_tests::history::fresh_key;
 use pactum_tests::postgres;
 use pactum_tests::wait::eventually;
+
+/// An undecided transaction must outlast a browser on a slow machine.
+const TIMEOUT: Duration = Duration::from_mins(10);
 
 /// A coordinator and two banks. The second bank can lose its database.
 #[derive(Debug)]
