@@ -180,6 +180,22 @@ async fn finish_through(log: &Log, incarnation: Incarnation, number: u64) {
     log.record_finished(&update).await.expect("end records are taken in");
 }
 
+/// Asks until the answer is the expected one. The floor of a log on several servers waits for the slowest of them, which
+/// may still be writing what a majority has acknowledged.
+async fn comes_to<T, A>(expected: T, ask: impl Fn() -> A)
+where
+    T: PartialEq + std::fmt::Debug,
+    A: Future<Output = Result<T, crate::DecisionLogError>>,
+{
+    for _ in 0..200 {
+        if ask().await.expect("the log answers") == expected {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    assert_eq!(ask().await.expect("the log answers"), expected);
+}
+
 async fn unfinished(log: &Log, incarnation: Incarnation) -> Vec<u64> {
     let commits = log.unfinished_commits(incarnation, None, 1000).await.expect("commits are read");
     commits.iter().map(|commit| commit.number).collect()

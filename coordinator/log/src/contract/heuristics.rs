@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use pactum_core::id::{Branch, BranchId, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, HeuristicOutcome, LookUpResult, ProposalResult};
 
-use super::{Log, abort, branch, commit, finish_through, gid, started};
+use super::{Log, abort, branch, comes_to, commit, finish_through, gid, started};
 use crate::{HeuristicRecord, ListPage};
 
 fn heuristic(incarnation: Incarnation, n: u64, at: u64, outcome: HeuristicOutcome) -> HeuristicRecord {
@@ -87,7 +87,7 @@ pub async fn a_forgotten_heuristic_outcome_holds_its_decision_no_longer(log: Log
     ];
     log.record_heuristics(&both).await.expect("they are kept");
     finish_through(&log, own, 2).await;
-    assert_eq!(log.raise_floor(gid(2)).await.expect("it is raised"), gid(2));
+    comes_to(gid(2), || log.raise_floor(gid(2))).await;
     assert_eq!(log.delete_below_floor(10).await.expect("rows are deleted"), 0, "nobody has seen them");
     assert_eq!(log.forget_heuristics(gid(1)).await.expect("they are forgotten"), 2);
     assert_eq!(log.forget_heuristics(gid(1)).await.expect("it is repeatable"), 0);
