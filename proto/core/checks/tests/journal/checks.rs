@@ -144,6 +144,7 @@ fn each_faulty_variant_is_caught() {
         (Mutant::QuietReadAfterCancel, NO_LEAK),
         (Mutant::ScanSkipsTrying, ENDS),
         (Mutant::LoserAbortsWinner, NO_FALSE_ALARM),
+        (Mutant::ReserveSentAgain, ONCE),
     ] {
         let scope = Scope { promise: Promise::NeverTooLate, faults: 1, mutant: Some(mutant) };
         assert!(scope.breaks(guarantee), "{mutant:?} should break: {guarantee}");

@@ -2,8 +2,8 @@
 //! change of the entry. Faulty variants prove that the checker can fail.
 //!
 //! Each instance may try to reserve once, as with a one-shot operation that is sent again, and may end the branch any
-//! number of times. After a crash or a timeout, the statement or request that was under way lands later or never. The
-//! reservation may expire, and an operator may overrule it once.
+//! number of times. After a crash or a timeout, the statement or request that was under way lands later or never. A
+//! statement may also be sent again. The reservation may expire, and an operator may overrule it once.
 
 #![allow(
     clippy::print_stdout,

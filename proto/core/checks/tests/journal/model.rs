@@ -24,6 +24,7 @@ pub(super) enum Mutant {
     QuietReadAfterCancel,
     ScanSkipsTrying,
     LoserAbortsWinner,
+    ReserveSentAgain,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -132,8 +133,9 @@ impl World {
                 moves.push((world.with(|it| it.tasks[task] = then), true));
             }
             if self.faults > 0 {
-                // After a timeout the task gives up, and after a crash nothing follows.
-                for then in [None, step.instance().map(Step::GiveUp)] {
+                // After a timeout the task gives up or sends its statement again. After a crash nothing follows.
+                let is_repeated = step.is_statement() || scope.mutant == Some(Mutant::ReserveSentAgain);
+                for then in [None, step.instance().map(Step::GiveUp), is_repeated.then_some(step)] {
                     let fail = |it: &mut Self| {
                         it.loose.push(step);
                         it.loose.sort();
@@ -165,7 +167,8 @@ impl World {
     fn orders(&self, scope: Scope) -> impl Iterator<Item = (Fact, bool)> {
         let state = self.state();
         let is_skipped = scope.mutant == Some(Mutant::ScanSkipsTrying) && state == Some(State::Trying);
-        // A coordinator may be gone, so only a scan is sure to bring the decision.
+        // A coordinator may be gone, so only a scan is sure to bring the decision. Scans skip the entry of another
+        // instance until its deadline; here that is a scan that comes late.
         let is_listed = state.is_some_and(State::needs_decision) && !is_skipped;
         let may_reserve =
             self.tasks.iter().flatten().chain(&self.loose).any(|step| matches!(step, Step::Reserve(_)));
@@ -231,12 +234,19 @@ impl Step {
         }
     }
 
+    fn is_statement(self) -> bool {
+        !matches!(self, Self::Reserve(_) | Self::Vote | Self::Confirm | Self::Cancel { .. })
+    }
+
     /// The possible results, each with the caller's next step.
     fn run(self, world: &World, scope: Scope) -> Vec<(World, Option<Self>)> {
         let plays = |mutant| scope.mutant == Some(mutant);
         let is_foreign = |at| world.entry.is_some() && world.owner != Some(at);
         let result = match self {
-            Self::Begin(at) if world.entry.is_some() => (world.clone(), Some(Self::GiveUp(at))),
+            Self::Begin(at) if world.entry.is_some() => {
+                let may_reserve = !is_foreign(at) && world.state() == Some(State::Trying);
+                (world.clone(), Some(if may_reserve { Self::Reserve(at) } else { Self::GiveUp(at) }))
+            }
             Self::Begin(at) => {
                 (world.write(Fact::Begun, scope).0.with(|it| it.owner = Some(at)), Some(Self::Reserve(at)))
             }
