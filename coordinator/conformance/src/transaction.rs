@@ -90,7 +90,7 @@ impl<'a> Transaction<'a> {
     /// The same for a rule about the open local transaction. A gateway has prepared it at its client's COMMIT.
     pub(crate) async fn open_work(&self) -> Checked<v1::Branch> {
         let branch = self.work().await?;
-        if self.is_prepared(&branch).await? {
+        if self.is_prepared(&self.name(&branch)?).await? {
             return Err(Problem::NotChecked(
                 "the branch is prepared when its work has ended, and has no session".into(),
             ));
@@ -99,8 +99,8 @@ impl<'a> Transaction<'a> {
     }
 
     /// Whether the database lists the branch as prepared.
-    pub(crate) async fn is_prepared(&self, branch: &v1::Branch) -> Checked<bool> {
-        let name = self.name(branch)?.to_string();
+    pub(crate) async fn is_prepared(&self, name: &PreparedName) -> Checked<bool> {
+        let name = name.to_string();
         Ok(self.stage.database()?.prepared().await?.iter().any(|prepared| prepared.name == name))
     }
 

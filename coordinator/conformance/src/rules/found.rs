@@ -48,11 +48,6 @@ fn inquiry(message: &Message) -> Option<()> {
     matches!(message, Message::Inquiry(_)).then_some(())
 }
 
-async fn is_prepared(stage: &Stage, name: &PreparedName) -> Checked<bool> {
-    let name = name.to_string();
-    Ok(stage.database()?.prepared().await?.iter().any(|prepared| prepared.name == name))
-}
-
 /// Prepares a transaction under this name, and waits until the participant asks about it or has ended it.
 async fn let_find(transaction: &Transaction<'_>, name: &PreparedName) -> Checked {
     let stage = transaction.stage;
@@ -62,7 +57,7 @@ async fn let_find(transaction: &Transaction<'_>, name: &PreparedName) -> Checked
     // Participants list the prepared branches soon after each attach.
     stage.lose(&[Site::Second], POLL).await;
     let until = Instant::now() + stage.patience;
-    while transaction.hear(start, POLL * 5, inquiry).await.is_none() && is_prepared(stage, name).await? {
+    while transaction.hear(start, POLL * 5, inquiry).await.is_none() && transaction.is_prepared(name).await? {
         if Instant::now() > until {
             let within = pactum_terminal::table::age(stage.patience);
             return broken("an Inquiry about the prepared branch", format!("there was none within {within}"));
@@ -106,5 +101,5 @@ async fn other_cluster(stage: &Stage) -> Checked {
     let_find(&own, &own.name(&own.foreign_branch().await?)?).await?;
     let is_asked = other.hear(start, Duration::from_millis(300), inquiry).await.is_some();
     expect(!is_asked, "no Inquiry about it: this cluster would answer abort", "there was one")?;
-    expect(is_prepared(stage, &name).await?, "it stays prepared", "it has ended")
+    expect(other.is_prepared(&name).await?, "it stays prepared", "it has ended")
 }

@@ -153,7 +153,7 @@ async fn anchor(stage: &Stage) -> Checked {
     let before_work = database.anchor().await?;
     let branch = transaction.work().await?;
     // A gateway has prepared by now, and the server may have written more since.
-    let before = if transaction.is_prepared(&branch).await? {
+    let before = if transaction.is_prepared(&transaction.name(&branch)?).await? {
         Anchor { position: before_work.position + 1, ..before_work }
     } else {
         database.anchor().await?
