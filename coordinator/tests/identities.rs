@@ -9,9 +9,11 @@ use pactum_console::calls::needed;
 use pactum_console::identities::Identities;
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
+use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
+use pactum_proto::v1::relays_service_client::RelaysServiceClient;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tonic::{Code, Request, Status};
@@ -250,6 +252,26 @@ async fn an_application_uses_only_its_own_transactions() {
     let outcome = guarded.speak_as("shop").outcome(&id, &[]).await;
     assert_eq!(outcome, v1::OutcomeState::Pending, "nothing was changed");
     shop.abort(v1::AbortRequest { id: of(), ..Default::default() }).await.unwrap();
+    guarded.node.coordinator.kill();
+}
+
+/// One outbox has the messages of all applications that call its service.
+#[tokio::test]
+async fn a_relay_learns_whether_any_applications_transaction_has_finished() {
+    let guarded = Guarded::start(|_| {}).await;
+    let (open, ended) = (guarded.begun().await, guarded.begun().await);
+    let abort = v1::AbortRequest { id: Some(ended.clone()), ..Default::default() };
+    guarded.speak_as("shop").application().abort(abort).await.unwrap();
+    let ask = async |who, ids| {
+        let mut relay = RelaysServiceClient::new(guarded.speak_as(who).channel.clone());
+        relay.get_unfinished(v1::GetUnfinishedRequest { ids }).await.map(|answer| answer.into_inner().ids)
+    };
+    assert!(is_denied(&ask("bank-a", vec![open.clone()]).await));
+    let mut ids = vec![ended; BATCH_MESSAGES_MAX - 1];
+    ids.push(open.clone());
+    assert_eq!(ask("orders", ids.clone()).await.unwrap(), std::slice::from_ref(&open));
+    ids.push(open);
+    assert_eq!(ask("orders", ids).await.unwrap_err().code(), Code::InvalidArgument);
     guarded.node.coordinator.kill();
 }
 
