@@ -9,6 +9,14 @@ use sqlx_core::migrate::{AppliedMigration, MigrateError, Migration, MigrationTyp
 use super::access::READABLE_FROM;
 use super::{Access, DecisionLogError};
 
+/// The text of a file among the migrations. `build.rs` finds them.
+macro_rules! migration {
+    ($file:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("MIGRATIONS"), "/", $file))
+    };
+}
+pub(crate) use migration;
+
 /// The table in which PostgreSQL keeps the applied migrations.
 pub(super) const POSTGRES_TABLE: &str = "pactum.migrations";
 /// The same for SQLite.
@@ -35,13 +43,13 @@ const MIGRATE_ALL: &str = "run `pactum log migrate` with all addresses as its ow
 
 /// The migrations of the PostgreSQL log. `is_member` for one of several servers.
 pub(super) fn postgres(is_member: bool) -> Migrator {
-    let log = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0001_log.sql"));
-    let doubt = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0002_doubt.sql"));
-    let audit = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0003_audit.sql"));
-    let objects = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0004_objects.sql"));
-    let votes = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0005_votes.sql"));
-    let bound = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0006_voters.sql"));
-    let copies = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/0007_copies.sql"));
+    let log = migration!("postgres/0001_log.sql");
+    let doubt = migration!("postgres/0002_doubt.sql");
+    let audit = migration!("postgres/0003_audit.sql");
+    let objects = migration!("postgres/0004_objects.sql");
+    let votes = migration!("postgres/0005_votes.sql");
+    let bound = migration!("postgres/0006_voters.sql");
+    let copies = migration!("postgres/0007_copies.sql");
     let mut steps = vec![
         step(1, "log", log),
         step(2, "doubt", doubt),
@@ -59,9 +67,9 @@ pub(super) fn postgres(is_member: bool) -> Migrator {
 /// The migrations of the SQLite log.
 #[cfg(feature = "sqlite")]
 pub(super) fn sqlite() -> Migrator {
-    let log = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/sqlite/0001_log.sql"));
-    let doubt = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/sqlite/0002_doubt.sql"));
-    let audit = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/sqlite/0003_audit.sql"));
+    let log = migration!("sqlite/0001_log.sql");
+    let doubt = migration!("sqlite/0002_doubt.sql");
+    let audit = migration!("sqlite/0003_audit.sql");
     let steps = vec![step(1, "log", log), step(2, "doubt", doubt), step(3, "audit", audit)];
     let mut migrator = Migrator::with_migrations(steps);
     migrator.dangerous_set_table_name(SQLITE_TABLE);

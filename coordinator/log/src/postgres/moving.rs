@@ -12,7 +12,7 @@ use super::session::Session;
 use super::sql;
 use crate::{DecisionLogError, LogEventKind, copy};
 
-const TABLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres/addresses.sql"));
+const TABLE: &str = crate::schema::migration!("postgres/addresses.sql");
 
 /// `$1` address.
 const COMPARE: &str = "\

@@ -102,6 +102,10 @@ async fn write(file: &Path, text: String) -> Result<(), DecisionLogError> {
         content.write_all(text.as_bytes())?;
         content.sync_all()?;
         std::fs::rename(&new, &file)?;
+        if cfg!(windows) {
+            // A directory cannot be opened like a file there. If a crash undoes the rename, the log is doubted.
+            return File::options().write(true).open(&file)?.sync_all();
+        }
         let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
     })

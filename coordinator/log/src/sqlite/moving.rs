@@ -10,7 +10,7 @@ use super::doubt;
 use super::values::{database, now};
 use crate::{DecisionLogError, LogEventKind, copy};
 
-const TABLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/sqlite/addresses.sql"));
+const TABLE: &str = crate::schema::migration!("sqlite/addresses.sql");
 
 const HAS_TABLE: &str = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'addresses')";
 
