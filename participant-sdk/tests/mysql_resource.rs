@@ -9,5 +9,6 @@ mod examine;
 mod finish;
 mod marker;
 mod pooler;
+mod server;
 mod waits;
 mod work;
