@@ -65,6 +65,8 @@ LAYERS = {
     "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
+    "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
+    "checkout": Layer("a clone with the line ends and links of Windows", "tests/checks/checkout"),
     "package": Layer("the published crates and the Debian package", "tests/checks/package"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),

@@ -152,7 +152,18 @@ impl Fixture {
 
 async fn syncs(url: &str) -> i64 {
     let mut connection = PgConnection::connect(url).await.unwrap();
-    sqlx::query_scalar("SELECT wal_sync FROM pg_stat_wal").fetch_one(&mut connection).await.unwrap()
+    let version = "SELECT current_setting('server_version_num')::int";
+    let version: i32 = sqlx::query_scalar(version).fetch_one(&mut connection).await.unwrap();
+    if version < 150_000 {
+        // It may answer with statistics that are half a second old.
+        tokio::time::sleep(Duration::from_millis(600)).await;
+    }
+    let count = if version < 180_000 {
+        "SELECT wal_sync FROM pg_stat_wal"
+    } else {
+        "SELECT sum(fsyncs)::bigint FROM pg_stat_io WHERE object = 'wal'"
+    };
+    sqlx::query_scalar(count).fetch_one(&mut connection).await.unwrap()
 }
 
 /// A migration waits for sessions that read the tables, and all later sessions would wait behind it.

@@ -72,7 +72,8 @@ async fn a_proxy_that_shares_sessions_is_refused_at_the_start() {
     let (bank, port) = (Bank::open(MARIADB).await, server(MARIADB).port());
     let check = async |shares| {
         let url = bank.url.replace(&format!(":{port}/"), &format!(":{}/", proxy(port, shares).await));
-        resource(&url).check().await
+        // The proxy reads the packets, and newer servers offer TLS by default.
+        resource(&format!("{url}?ssl-mode=DISABLED")).check().await
     };
     check(false).await.unwrap();
     let refused = check(true).await.unwrap_err().to_string();
