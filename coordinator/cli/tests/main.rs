@@ -20,6 +20,7 @@ mod gateway;
 mod identities;
 mod log;
 mod log_servers;
+mod managed;
 mod operations;
 #[cfg(feature = "otlp-test")]
 mod otlp;

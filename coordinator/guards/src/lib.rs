@@ -1,11 +1,15 @@
 //! What the decision log and the SDK share.
 //!
+//! * [`durability`] says which settings of a server its storage may replace.
 //! * [`last_branch`] is where a branch in the log's database waits for its commit record.
 //! * [`notices`] reads the WARNINGs of a PostgreSQL server, which turn a success into an unknown result.
 //! * [`pooler`] detects a connection pooler behind which session settings do not hold.
+//! * [`rights`] finds the functions of a server that a role may not use.
 //!
 //! This crate is a part of Pactum, and has no stable interface of its own.
 
+pub mod durability;
 pub mod last_branch;
 pub mod notices;
 pub mod pooler;
+pub mod rights;

@@ -49,6 +49,11 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// `postgres`, `sqlite` or `memory`.
     fn kind(&self) -> &'static str;
 
+    /// Whether the log is on one server, whose storage was declared durable (`pactum.durable_storage`). For operators.
+    fn is_declared_durable(&self) -> bool {
+        false
+    }
+
     /// The name of the cluster: all coordinators on this log. Generated when the log was created.
     fn cluster(&self) -> &Cluster;
 

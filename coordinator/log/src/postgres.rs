@@ -81,6 +81,7 @@ use super::{
 pub struct PostgresLog {
     server: Arc<Server>,
     cluster: Cluster,
+    is_declared_durable: bool,
     forced: Arc<Control>,
     lazy: Arc<Control>,
     /// For listings, which may take seconds and must not delay heartbeats.
@@ -159,6 +160,7 @@ impl PostgresLog {
             lazy: Control::new(&server, lazy),
             listings: Control::new(&server, lazy),
             last_branches: OnceLock::new(),
+            is_declared_durable: session.is_declared_durable,
             server,
             cluster,
         })
@@ -174,6 +176,10 @@ fn uuids<'a>(gids: impl IntoIterator<Item = &'a Gid>) -> Vec<Uuid> {
 impl DecisionLog for PostgresLog {
     fn kind(&self) -> &'static str {
         "postgres"
+    }
+
+    fn is_declared_durable(&self) -> bool {
+        self.is_declared_durable
     }
 
     fn cluster(&self) -> &Cluster {

@@ -209,7 +209,7 @@ class Database:
 
 
 @contextlib.contextmanager
-def copy_of_the_server(database: Database) -> Iterator[int]:
+def copy_of_the_server(database: Database, *options: str) -> Iterator[int]:
     """Starts a server on a backup, and yields its port."""
     ((programs,),) = database.run("select setting from pg_config where name = 'BINDIR'")
     ((original,),) = database.run("show data_directory")
@@ -227,7 +227,8 @@ def copy_of_the_server(database: Database) -> Iterator[int]:
                 return connection.execute("select pg_is_in_recovery()").fetchone() == (False,)
             return False
 
-        with subprocess.Popen([f"{programs}/postgres", "-D", folder, "-p", str(port)], user=user, cwd="/") as server:
+        command = [f"{programs}/postgres", "-D", folder, "-p", str(port), *options]
+        with subprocess.Popen(command, user=user, cwd="/") as server:
             try:
                 eventually(answers)
                 yield port

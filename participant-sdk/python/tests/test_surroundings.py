@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -83,6 +84,27 @@ def test_a_pooler_must_run_in_session_mode(coordinator: Coordinator, orders: Dat
     with pooled(coordinator, orders.at(SESSION_POOLER), orders.at(SESSION_POOLER)) as database:
         commit(database, "b")
     assert orders.keys() == ["b"]
+
+
+def test_a_providers_role_is_told_what_it_lacks_and_works_with_only_that(coordinator: Coordinator) -> None:
+    def refusal(url: str) -> str:
+        with pytest.raises(pactum.Refused) as refused:
+            pactum.connect(coordinator.url, databases=[pactum.Postgres("managed", url)])
+        return str(refused.value)
+
+    original = Database("managed")
+    with copy_of_the_server(original, "--fsync=off") as port:
+        url = f"postgresql://customer:secret@127.0.0.1:{port}/{original.url.rsplit('/', 1)[1]}"
+        with psycopg.connect(original.at(port), autocommit=True) as provider:
+            provider.execute((Path(__file__).parents[3] / "tests/provider.sql").read_bytes())
+            provider.execute("grant all on accounts, ledger to customer")
+            url += "?" + next(word for word in refusal(url).split() if word.startswith("options="))
+            provider.execute(refusal(url).split("in that database: ")[1].encode())
+            database = pactum.Postgres("managed", url)
+            with pactum.connect(coordinator.url, databases=[database]):
+                assert database.check()[1]["pactum.durable_storage"] == "on"
+                commit(database, "a")
+                eventually(lambda: provider.execute("select key from ledger").fetchall() == [("a",)])
 
 
 def test_a_pool_of_another_database_is_refused(coordinator: Coordinator, orders: Database, stock: Database) -> None:

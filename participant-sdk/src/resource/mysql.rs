@@ -110,6 +110,17 @@ impl MysqlResource {
         })
     }
 
+    /// Says that the server's storage is durable, and never leaves a page half written. The resource then accepts a server
+    /// without `innodb_doublewrite`, such as Amazon RDS with Optimized Writes. `innodb_flush_log_at_trx_commit` and
+    /// `sync_binlog` must still be 1.
+    ///
+    /// Pactum cannot check this. If it is not true, a power loss can destroy a branch whose transaction commits elsewhere.
+    #[must_use]
+    pub fn durable_storage(self) -> Self {
+        self.inner.settings().is_declared_durable = true;
+        self
+    }
+
     /// Says that this database has permanently replaced another one. Branches that were prepared there and did not
     /// acknowledge their end are then taken as rolled back. Without this setting they are never acknowledged, since they
     /// may still be prepared there.

@@ -1,9 +1,9 @@
 //! The contract tests on both kinds of servers.
 
-use pactum::resource::{BeginOptions, BranchContext, MysqlResource, NoVote};
+use pactum::resource::{BeginOptions, BranchContext, MysqlResource, NoVote, Resource as _};
 use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
-use pactum_postgres_server::MysqlKind;
+use pactum_postgres_server::{MysqlKind, MysqlServer};
 
 use crate::mysql_resource::bank::{Bank, resource, write};
 
@@ -14,6 +14,7 @@ impl Fixture for Ledger {
 
     async fn restart(&self) -> MysqlResource {
         resource(&self.0.url)
+            .durable_storage()
             .operation("credit", |bank, payload| {
                 Box::pin(async move {
                     let entry = (*payload)
@@ -54,5 +55,28 @@ async fn the_contract_holds() {
         let checked = testing::contract(&Ledger(Bank::open(kind).await)).await;
         let checked = checked.unwrap_or_else(|broken| panic!("{kind}: {broken}"));
         assert_eq!(checked.len(), 26, "{kind}: {checked:?}");
+    }
+}
+
+/// `docs/managed.md`
+#[tokio::test]
+async fn the_contract_holds_for_a_providers_user_on_storage_that_replaces_the_double_write() {
+    for kind in MysqlKind::under_test() {
+        let server = MysqlServer::start_with(kind, &[("innodb_doublewrite", "OFF")]).unwrap();
+        let mut bank = Bank::open_on(&server).await;
+        let database = bank.url.rsplit('/').next().unwrap();
+        bank.run("CREATE USER customer IDENTIFIED BY 'secret'").await;
+        bank.run(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {database}.* TO customer")).await;
+        bank.url = format!("mysql://customer:secret@{}", bank.url.split_once('@').unwrap().1);
+
+        let refused = bank.restarted().check().await.unwrap_err().to_string();
+        assert!(refused.contains("MysqlResource::durable_storage"), "{kind}: {refused}");
+        let refused = bank.restarted().durable_storage().check().await.unwrap_err().to_string();
+        bank.run(refused.split_once("run ").expect(&refused).1).await;
+        let settings = bank.restarted().durable_storage().check().await.unwrap().settings;
+        assert_eq!(settings["pactum.durable_storage"], "on");
+
+        let checked = testing::contract(&Ledger(bank)).await;
+        assert_eq!(checked.unwrap_or_else(|broken| panic!("{kind}: {broken}")).len(), 26);
     }
 }

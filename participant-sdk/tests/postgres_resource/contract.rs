@@ -1,10 +1,11 @@
 //! The contract tests with several configurations of the resource.
 
-use pactum::resource::{BeginOptions, BranchContext, NoVote, PostgresResource, Statement};
+use pactum::resource::{BeginOptions, BranchContext, NoVote, PostgresResource, Resource as _, Statement};
 use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
+use pactum_postgres_server::PostgresServer;
 
-use crate::postgres_resource::bank::{Bank, resource};
+use crate::postgres_resource::bank::{Bank, pool, resource};
 
 #[derive(Default)]
 struct Options {
@@ -95,5 +96,28 @@ async fn the_contract_holds_with_operations_of_statements() {
     assert_eq!(checked.len(), 23, "{checked:?}");
     let options = Options { statements: true, witnessed: false };
     let checked = testing::contract(&Ledger { bank: Bank::open_with_marker().await, options }).await.unwrap();
+    assert_eq!(checked.len(), 26, "{checked:?}");
+}
+
+/// `docs/managed.md`
+#[tokio::test]
+async fn the_contract_holds_for_a_providers_role_with_only_what_the_refusals_ask_for() {
+    let server = PostgresServer::start_with(&[("fsync", "off"), ("full_page_writes", "off")]).unwrap();
+    let mut bank = Bank::open_on(&server).await;
+    bank.run(include_str!("../../../tests/provider.sql")).await;
+    bank.run("ALTER TABLE ledger OWNER TO customer").await;
+    bank.url = format!("postgres://customer:secret@{}", bank.url.split_once('@').unwrap().1);
+
+    let refused = bank.restarted().check().await.unwrap_err().to_string();
+    bank.run(refused.split_once("in that database: ").expect(&refused).1).await;
+    let refused = bank.restarted().check().await.unwrap_err().to_string();
+    let parameter = refused.split(' ').find(|word| word.starts_with("options=")).expect(&refused);
+    bank.url = format!("{}?{parameter}", bank.url);
+
+    // The role can do without those that only end waits.
+    let withheld = bank.restarted().check().await.unwrap().settings["withheld"].clone();
+    assert_eq!(withheld, "pg_blocking_pids, pg_cancel_backend, pg_terminate_backend");
+    PostgresResource::install(&pool(&bank.url, 1)).await.unwrap();
+    let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
     assert_eq!(checked.len(), 26, "{checked:?}");
 }

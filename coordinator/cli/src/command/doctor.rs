@@ -9,6 +9,7 @@ mod coordinator;
 mod finding;
 mod log;
 mod participants;
+mod storage;
 mod waiting;
 
 use std::path::PathBuf;

@@ -1,6 +1,7 @@
 //! Settings from options, files and variables.
 
 use super::{Gateway, Shop, gateway};
+use crate::managed::DURABLE;
 use crate::support::{assert_exit, pactum, stderr, stdout, until};
 
 #[test]
@@ -64,5 +65,27 @@ fn files_and_variables_give_a_socket_and_databases_whose_password_may_change() {
     assert_exit(&shop.psql(&through, &order), 0);
     until("the order", || {
         (stdout(&shop.psql(&through, &["SELECT count(*) FROM orders"])) == "1\n").then_some(())
+    });
+}
+
+#[test]
+fn a_server_without_fsync_is_used_only_if_its_storage_is_declared_durable() {
+    let shop = Shop::with(&[("fsync", "off")]);
+    let command = |of_log: &str, of_database: &str| {
+        let log = format!("--log={}{of_log}", shop.url("stock"));
+        let database = format!("--database=orders={}{of_database}", shop.url("orders"));
+        gateway(&[&log, &database, "--admin-listen=127.0.0.1:0"])
+    };
+    let durable = format!("?{DURABLE}");
+    for mut one_is_missing in [command("", &durable), command(&durable, "")] {
+        let refused = stderr(&one_is_missing.output().unwrap());
+        assert!(refused.contains(DURABLE), "{refused}");
+    }
+    let gateway = Gateway::start(&mut command(&durable, &durable));
+    let through = super::url(gateway.port(), "orders");
+    let order = ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+    assert_exit(&shop.psql(&through, &order), 0);
+    until("the order", || {
+        (shop.0.psql("orders", "SELECT count(*) FROM orders").unwrap() == "1").then_some(())
     });
 }

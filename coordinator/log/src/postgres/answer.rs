@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use pactum_guards::notices::with_warning;
+use pactum_guards::rights::WAL_LEVEL_CURE;
 
 use crate::DecisionLogError;
 
@@ -82,6 +83,11 @@ impl From<SessionError> for DecisionLogError {
                 setting: "the role's access to the log",
                 found: format!("insufficient ({found})"),
                 remedy: "as the owner of the log, grant this role what migrations/README.md lists",
+            },
+            Some((_, found)) if found.contains("wal_level") => Self::Refused {
+                setting: "wal_level",
+                found: format!("too low to read the position in the write-ahead log ({found})"),
+                remedy: WAL_LEVEL_CURE,
             },
             Some(_) | None => Self::Database(Box::new(error)),
         }

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use pactum_guards::notices;
+use pactum_guards::durability::{POSTGRES_CURE, Protection};
+use pactum_guards::{is_declared_durable, notices, rights};
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Row as _};
 
@@ -56,6 +57,8 @@ pub(super) struct Session {
     pub(super) required: u32,
     /// The value of `synchronous_commit` with which a commit is durable.
     pub(super) forced: &'static str,
+    /// Whether the server's storage is declared durable.
+    pub(super) is_declared_durable: bool,
     /// A random value, set as `pactum.session` on the server process of this session.
     pub(super) mark: String,
     /// The host and port, or the socket, by which it was reached.
@@ -153,6 +156,7 @@ impl Session {
             limit,
             required: 0,
             forced: "on",
+            is_declared_durable: false,
             mark,
             address: format!("{host}:{}", options.get_port()),
             reads_only: commits == Commits::Never,
@@ -161,6 +165,9 @@ impl Session {
         };
         session.check_server().await?;
         session.set_up(commits).await?;
+        if !session.reads_only {
+            session.check_rights().await?;
+        }
         session.prove_that_warnings_arrive().await?;
         Ok(session)
     }
@@ -216,12 +223,16 @@ impl Session {
 
     /// Refuses a server that could lose acknowledged commits.
     async fn check_server(&mut self) -> Result<(), DecisionLogError> {
-        let sql = "SELECT current_setting('server_version_num')::int AS version, \
+        let sql = concat!(
+            "SELECT current_setting('server_version_num')::int AS version, \
                    current_setting('server_version') AS version_text, \
                    pg_is_in_recovery() AS standby, current_setting('fsync') AS fsync, \
                    current_setting('full_page_writes') AS full_page_writes, \
                    current_setting('synchronous_commit') AS synchronous_commit, \
-                   current_setting('synchronous_standby_names') AS standby_names";
+                   current_setting('synchronous_standby_names') AS standby_names, ",
+            is_declared_durable!(),
+            " AS declared"
+        );
         let row = sqlx::query(sql).fetch_one(&mut self.connection).await.map_err(SessionError::from)?;
         let text = |name: &str| row.try_get::<String, _>(name).map_err(SessionError::from);
         let refused =
@@ -233,12 +244,11 @@ impl Session {
             let remedy = "connect to the primary (target_session_attrs or its own address)";
             return refused(STANDBY, "true".into(), remedy);
         }
-        if text("fsync")? != "on" {
-            return refused("fsync", text("fsync")?, "set it to on in postgresql.conf and reload");
-        }
-        if text("full_page_writes")? != "on" {
-            let remedy = "set it to on in postgresql.conf and reload";
-            return refused("full_page_writes", text("full_page_writes")?, remedy);
+        self.is_declared_durable = row.try_get("declared").map_err(SessionError::from)?;
+        for setting in ["fsync", "full_page_writes"] {
+            if Protection::of(&text(setting)?, self.is_declared_durable) == Protection::Missing {
+                return refused(setting, text(setting)?, POSTGRES_CURE);
+            }
         }
         let commit = text("synchronous_commit")?;
         if commit == "off" {
@@ -254,6 +264,17 @@ impl Session {
             self.forced = "remote_apply";
         }
         Ok(())
+    }
+
+    /// Refuses a role that may not use a function which a later statement needs.
+    async fn check_rights(&mut self) -> Result<(), DecisionLogError> {
+        let asked = rights::withheld(&mut self.connection, rights::OF_LOG);
+        let Some(withheld) = watch(self.limit, asked).await? else { return Ok(()) };
+        Err(DecisionLogError::Refused {
+            setting: "the role's access to the server's functions",
+            found: format!("insufficient (it lacks {})", withheld.grants),
+            remedy: "have the provider or a superuser run that in the log's database",
+        })
     }
 
     async fn set_up(&mut self, commits: Commits) -> Result<(), DecisionLogError> {

@@ -22,7 +22,7 @@ impl Admin {
         let nanos = i32::try_from(ahead % 1_000_000 * 1000).unwrap_or(0);
         let clock_difference = prost_types::Duration { seconds: ahead / 1_000_000, nanos };
         Ok(v1::GetLogStatusResponse {
-            facts: facts(&status),
+            facts: facts(&status, self.log.is_declared_durable()),
             write_latency: write.and_then(|length| length.try_into().ok()),
             clock_difference: Some(clock_difference),
             incarnations: status.incarnations.iter().rev().take(INCARNATIONS_MAX).map(incarnation).collect(),
@@ -47,7 +47,7 @@ fn server(seen: ServerState) -> v1::LogServer {
     }
 }
 
-fn facts(status: &LogStatus) -> Vec<v1::Fact> {
+fn facts(status: &LogStatus, is_declared_durable: bool) -> Vec<v1::Fact> {
     let mut facts = vec![
         ("kind", status.kind.to_owned()),
         ("cluster", status.cluster.to_string()),
@@ -62,6 +62,9 @@ fn facts(status: &LogStatus) -> Vec<v1::Fact> {
         facts.push(("standbys_required", replication.required.to_string()));
         facts.push(("standbys_confirmed", replication.confirmed.to_string()));
         facts.push(("standbys_visible", replication.visible.to_string()));
+    }
+    if is_declared_durable {
+        facts.push(("durable_storage", "declared".to_owned()));
     }
     facts.push(("went_back", status.switches.to_string()));
     facts.push(("absent_doubted", status.absent_doubted.to_string()));

@@ -67,8 +67,17 @@ _PREPARE = (
 )
 
 _CHECK: LiteralString = """
-SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync')::bool,
-       current_setting('default_transaction_read_only')::bool, current_setting('server_version')"""
+SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync'),
+       current_setting('default_transaction_read_only')::bool, current_setting('server_version'),
+       lower(current_setting('pactum.durable_storage', true)) IN ('on', 'true', 'yes', '1')"""
+
+# The functions that prove how a branch ended, if this role may not call them. Some are first needed after a failure.
+_WITHHELD: LiteralString = """
+SELECT string_agg(oid::regprocedure::text, ', ' ORDER BY proname), quote_ident(current_user) FROM pg_catalog.pg_proc
+ WHERE proname IN ('pg_control_system', 'pg_current_wal_flush_lsn', 'pg_current_wal_insert_lsn', 'pg_current_wal_lsn',
+                   'pg_logical_emit_message', 'pg_walfile_name', 'pg_xact_status')
+   AND pronamespace = 'pg_catalog'::regnamespace AND 'bytea'::regtype::oid <> ALL (proargtypes)
+   AND NOT has_function_privilege(oid, 'EXECUTE')"""
 
 # The server lists the names first, and reads each xid only when it returns the row. If the transaction has ended in
 # between, the row shows the xid of another one. So the names are read twice.
@@ -223,16 +232,26 @@ class Postgres:
         """Returns the database's identity, and settings for operators. Raises `Refused` if it cannot take part."""
         try:
             with self.own.use(new=True) as connection:
-                ((room, fsync, read_only, version),) = ask(connection, _CHECK)
+                ((room, fsync, read_only, version, is_declared_durable),) = ask(connection, _CHECK)
                 if room == 0:
                     raise HookError(
                         "max_prepared_transactions is 0: set it to at least max_connections, on the standbys first, "
                         "and restart each server"
                     )
-                if not fsync:
-                    raise HookError("fsync is off, so a crash of the machine could lose prepared branches: turn it on")
+                if fsync != "on" and not is_declared_durable:
+                    raise HookError(
+                        "fsync is off, so a crash of the machine could lose prepared branches: turn it on. Only if the "
+                        "provider's storage is durable without it, add options=-cpactum.durable_storage%3Don to the "
+                        "parameters of the URL"
+                    )
                 if read_only:
                     raise HookError("default_transaction_read_only is on: turn it off for this role or database")
+                ((withheld, role),) = ask(connection, _WITHHELD)
+                if withheld:
+                    raise HookError(
+                        "its role may not call some functions: have the provider or a superuser run this in that "
+                        f"database: GRANT EXECUTE ON FUNCTION {withheld} TO {role}"
+                    )
                 try:
                     ((database, system, *_),) = ask(connection, "SELECT current_database()::text, " + FLUSHED)
                 except psycopg.Error as error:
@@ -241,7 +260,10 @@ class Postgres:
                     raise HookError(f"{error}. On Aurora, set rds.logical_replication = 1") from None
         except HookError as error:
             raise Refused(f"database {self.name} cannot take part: {error}") from None
-        return f"postgresql:{system}/{database}", {"server_version": version, "max_prepared_transactions": str(room)}
+        settings = {"server_version": version, "max_prepared_transactions": str(room), "fsync": fsync}
+        if is_declared_durable:
+            settings["pactum.durable_storage"] = "on"
+        return f"postgresql:{system}/{database}", settings
 
     def prepare(self, name: str, session: Session, wait: float) -> Evidence:
         """Prepares a branch. Raises if it is not certainly prepared and durable."""

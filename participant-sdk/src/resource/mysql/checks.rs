@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pactum_guards::durability::{self, MYSQL_CURE, Protection};
 use sqlx::MySqlConnection;
 
 use super::marker;
@@ -50,7 +51,10 @@ async fn ask(
     server: &Server,
 ) -> Result<Result<Registration, HookError>, sqlx::Error> {
     let refuse = |why: String| Ok(Err(HookError::new(format!("resource {}: {why}", inner.name))));
-    let variables = variables(session).await?;
+    let mut variables = variables(session).await?;
+    if inner.settings().is_declared_durable {
+        variables.insert(durability::SETTING.to_owned(), "on".to_owned());
+    }
     if let Some(why) = judge(server.kind, &variables, !inner.throwaway.is_accepted()) {
         return refuse(why);
     }
@@ -132,6 +136,9 @@ fn judge(kind: Kind, variables: &Variables, must_be_durable: bool) -> Option<Str
     let version = version(value("version"));
     let flush = value("innodb_flush_log_at_trx_commit");
     let (is_mariadb, is_mysql) = (kind == Kind::MariaDb, kind == Kind::Mysql);
+    let doublewrite = Protection::of(value("innodb_doublewrite"), is_on(durability::SETTING));
+    let torn =
+        format!("innodb_doublewrite is off, so a torn page could destroy a promised branch: {MYSQL_CURE}");
     let refusals = [
         (
             is_mariadb && version < [10, 5, 2],
@@ -154,10 +161,7 @@ fn judge(kind: Kind, variables: &Variables, must_be_durable: bool) -> Option<Str
             must_be_durable && is_on("log_bin") && value("sync_binlog") != "1",
             "the binary log is on and sync_binlog is not 1, so a crash could lose a promised branch: set it to 1",
         ),
-        (
-            must_be_durable && matches!(value("innodb_doublewrite"), "OFF" | "DETECT_ONLY" | "0"),
-            "innodb_doublewrite is off, so a torn page could destroy a promised branch: turn it on",
-        ),
+        (must_be_durable && doublewrite == Protection::Missing, torn.as_str()),
         (
             is_on("wsrep_on"),
             "Galera does not support XA transactions: use a server outside of a Galera cluster",
@@ -316,6 +320,7 @@ mod tests {
                 ("innodb_flush_log_at_trx_commit", "0", "set it to 1"),
                 ("sync_binlog", "0", "sync_binlog"),
                 ("innodb_doublewrite", "OFF", "torn page"),
+                ("innodb_doublewrite", "DETECT_ONLY", "durable_storage"),
                 ("wsrep_on", "ON", "Galera"),
                 ("read_only", "ON", "primary"),
                 ("transaction_read_only", "ON", "transaction_read_only"),
@@ -329,6 +334,9 @@ mod tests {
                 let refusal =
                     judge(kind, &variables, true).unwrap_or_else(|| panic!("{name} = {value} passed"));
                 assert!(refusal.contains(says), "{name} = {value}: {refusal}");
+                variables.insert(durability::SETTING.to_owned(), "on".to_owned());
+                let is_excused = judge(kind, &variables, true).is_none();
+                assert_eq!(is_excused, name == "innodb_doublewrite", "{name} = {value} on durable storage");
             }
         }
         let mut variables = good(Kind::Mysql);

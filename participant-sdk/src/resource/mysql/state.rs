@@ -58,6 +58,7 @@ pub(super) struct Inner {
 pub(super) struct Settings {
     pub(super) operations: BTreeMap<String, operation::Handler<MySqlConnection>>,
     pub(super) replaced: Vec<Anchor>,
+    pub(super) is_declared_durable: bool,
     pub(super) enlister: Option<Enlister>,
 }
 

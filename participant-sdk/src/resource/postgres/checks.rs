@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use pactum_core::id::PreparedName;
+use pactum_guards::durability::{self, POSTGRES_CURE, Protection};
+use pactum_guards::is_declared_durable;
+use pactum_guards::rights::{self, WAL_LEVEL_CURE};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
 use super::notices::can_hear;
-use super::sql::{WAL_LEVEL, names};
+use super::sql::names;
 use super::state::Inner;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::hooks::{HookError, Registration};
@@ -20,12 +23,15 @@ const VERSION_MIN: i32 = 140_000;
 
 /// All facts in one statement. It looks for the marker tables in the catalogue, because naming them fails if
 /// they are missing or may not be used.
-const FACTS: &str = "SELECT \
+const FACTS: &str = concat!(
+    "SELECT ",
+    is_declared_durable!(),
+    " AS declared, \
      current_setting('server_version_num')::int AS version, \
      current_setting('max_prepared_transactions')::int AS room, \
      pg_is_in_recovery() AS standby, \
      current_setting('default_transaction_read_only')::bool AS read_only, \
-     current_setting('fsync')::bool AS fsync, \
+     current_setting('fsync') AS fsync, \
      current_setting('synchronous_commit') AS synchronous_commit, \
      current_setting('synchronous_standby_names') AS standby_names, \
      current_database()::text AS database, \
@@ -40,7 +46,8 @@ const FACTS: &str = "SELECT \
                AND has_table_privilege(c.oid, 'SELECT') \
                AND has_table_privilege(c.oid, CASE c.relname WHEN 'marker' THEN 'INSERT' ELSE 'UPDATE' END)), false) \
         FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
-       WHERE n.nspname = 'pactum_participant' AND c.relname IN ('marker', 'marker_floor')) AS marker_rights";
+       WHERE n.nspname = 'pactum_participant' AND c.relname IN ('marker', 'marker_floor')) AS marker_rights"
+);
 
 /// What each branch reads of the write-ahead log. Some servers refuse this if `wal_level` is low.
 const POSITION: &str = "SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), \
@@ -94,6 +101,11 @@ async fn ask(
             inner.name
         ))));
     }
+    let needed = if inner.settings().is_journal { rights::OF_JOURNAL } else { rights::OF_BRANCHES };
+    if let Some(withheld) = rights::withheld(session, needed).await? {
+        let (name, names, cure) = (&inner.name, &withheld.names, withheld.cure());
+        return Ok(Err(HookError::new(format!("resource {name}: its role may not use {names}: {cure}"))));
+    }
     let facts = sqlx::query(FACTS).fetch_one(&mut *session).await?;
     if let Err(error) = judge(inner, &facts)? {
         return Ok(Err(error));
@@ -106,7 +118,7 @@ async fn ask(
         Err(error) if names(&error, "wal_level") => {
             return Ok(Err(HookError::new(format!(
                 "resource {}: the position in the write-ahead log cannot be read, and is needed to prove how a \
-                 branch ended: {}{WAL_LEVEL}",
+                 branch ended: {}; {WAL_LEVEL_CURE}",
                 inner.name,
                 describe(&error)
             ))));
@@ -132,7 +144,14 @@ async fn ask(
             inner.name
         ))));
     }
-    let settings = settings(session, &facts).await?;
+    let mut settings = settings(session, &facts).await?;
+    if let Some(withheld) = rights::withheld(session, rights::OF_WAITS).await? {
+        tracing::warn!(
+            resource = %inner.name,
+            "deadlocks and abandoned statements may last until their time limits: {}", withheld.cure()
+        );
+        settings.insert("withheld".to_owned(), withheld.names);
+    }
     let is_lent = inner.settings().is_lent;
     let mut registration = Registration::new(identity(&system, &database)).with_marker(marker && !is_lent);
     registration.settings = settings;
@@ -201,6 +220,9 @@ async fn settings(
     }
     settings.insert("in_recovery".to_owned(), facts.try_get::<bool, _>("standby")?.to_string());
     settings.insert("role".to_owned(), facts.try_get("role")?);
+    if facts.try_get("declared")? {
+        settings.insert(durability::SETTING.to_owned(), "on".to_owned());
+    }
     if let Some(servers) = facts.try_get::<Option<String>, _>("foreign_servers")? {
         settings.insert("foreign_servers".to_owned(), servers);
     }
@@ -214,6 +236,7 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
     let room: i32 = facts.try_get("room")?;
     let role: String = facts.try_get("role")?;
     let is_throwaway = inner.throwaway.is_accepted();
+    let fsync = Protection::of(facts.try_get("fsync")?, facts.try_get("declared")?);
     let has_branches = !inner.settings().is_journal;
     let refusal = if facts.try_get("standby")? {
         Some(String::from("this server is a standby (pg_is_in_recovery): connect to the primary"))
@@ -222,8 +245,8 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
             "max_prepared_transactions is 0: set it to at least max_connections in postgresql.conf, on the \
              standbys first, and restart each server",
         ))
-    } else if !facts.try_get::<bool, _>("fsync")? && !is_throwaway {
-        Some(String::from("fsync is off, so a crash of the machine could lose prepared branches: turn it on"))
+    } else if fsync == Protection::Missing && !is_throwaway {
+        Some(format!("fsync is off, so a crash of the machine could lose prepared branches: {POSTGRES_CURE}"))
     } else if waits_for_standbys && !can_hear() {
         Some(String::from(
             "synchronous_standby_names is set, and this program was built without warnings (a feature of the crate \

@@ -4,6 +4,7 @@ use std::fmt;
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::rights::WAL_LEVEL_CURE;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
@@ -174,34 +175,30 @@ pub(super) fn names(error: &sqlx::Error, setting: &str) -> bool {
 }
 
 /// Advice if no more transactions can be prepared. A standby with a lower value stops replaying.
-const NO_ROOM: &str = "; no room for one more prepared transaction: raise max_prepared_transactions, on the standbys \
+const NO_ROOM: &str = "no room for one more prepared transaction: raise max_prepared_transactions, on the standbys \
      first, each with a restart; or retry";
-
-/// Advice if the server hides its write-ahead log, as Amazon Aurora does.
-pub(super) const WAL_LEVEL: &str = "; set wal_level to logical and restart the server (Amazon Aurora: \
-     rds.logical_replication = 1 in the cluster's parameter group)";
 
 /// The reason of a no vote, from the database's error.
 pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
     let code = code(error).unwrap_or_default();
     let (kind, advice) = match code.as_str() {
-        "25P02" => (AbortKind::LocalFailure, "; a statement of the branch had failed before"),
+        "25P02" => (AbortKind::LocalFailure, "a statement of the branch had failed before"),
         "25P01" => return ended_by_hand(doing),
         code if is_conflict(code) => (AbortKind::LockTimeout, ""),
         "57014" => (AbortKind::Deadline, ""),
-        "42710" => (AbortKind::VotedNo, "; a branch of this name is prepared already"),
+        "42710" => (AbortKind::VotedNo, "a branch of this name is prepared already"),
         "25006" => (
             AbortKind::LocalFailure,
-            "; this server takes no writes (it is a standby, or read-only), or the branch was rolled back by hand",
+            "this server takes no writes (it is a standby, or read-only), or the branch was rolled back by hand",
         ),
         "3F000" | "42883" if names(error, "pactum_participant") => {
-            (AbortKind::VotedNo, "; call pactum::outbox::install, or run `pactum outbox install`")
+            (AbortKind::VotedNo, "call pactum::outbox::install, or run `pactum outbox install`")
         }
         _ if names(error, "max_prepared_transactions") => (AbortKind::VotedNo, NO_ROOM),
-        _ if names(error, "wal_level") => (AbortKind::VotedNo, WAL_LEVEL),
+        _ if names(error, "wal_level") => (AbortKind::VotedNo, WAL_LEVEL_CURE),
         "0A000" => (
             AbortKind::VotedNo,
-            "; the branch used what PostgreSQL cannot prepare: a temporary table, LISTEN or \
+            "the branch used what PostgreSQL cannot prepare: a temporary table, LISTEN or \
              NOTIFY, a cursor WITH HOLD, or a foreign table",
         ),
         _ if is_lost(error) => (AbortKind::LocalFailure, ""),
@@ -212,7 +209,8 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
     };
     let constraint = refusal.constraint().map(|name| format!("{CONSTRAINT}{name}")).unwrap_or_default();
     let end = format!("{SQLSTATE}{code}{constraint})");
-    let text = format!("{doing}: {}{advice}", refusal.message());
+    let separator = if advice.is_empty() { "" } else { "; " };
+    let text = format!("{doing}: {}{separator}{advice}", refusal.message());
     let text = &text[..text.floor_char_boundary(REASON_BYTES_MAX.saturating_sub(end.len()))];
     AbortReason::new(kind, &format!("{text}{end}"))
 }

@@ -7,6 +7,7 @@ use pactum_proto::v1;
 
 use super::finding::Finding;
 use super::log::{clock, latency, standbys};
+use super::storage;
 use crate::admin::{Admin, Effect};
 
 const ABOUT: &str = "coordinator";
@@ -110,6 +111,9 @@ fn of_log(status: &v1::GetLogStatusResponse) -> Vec<Finding> {
     if let Some(required) = number("standbys_required") {
         let visible = facts.get("standbys_visible") == Some(&"true");
         findings.push(standbys(required, number("standbys_confirmed").filter(|_| visible)));
+    }
+    if facts.contains_key("durable_storage") {
+        findings.push(storage::declared("log"));
     }
     if let Some(took) = status.write_latency.and_then(|took| Duration::try_from(took).ok()) {
         findings.push(latency("write latency, from the coordinator", took));

@@ -8,10 +8,12 @@ use pactum_coordinator::decision_log::majority::servers_together;
 use pactum_coordinator::decision_log::postgres::{PostgresLogOptions, connect_options};
 use pactum_coordinator::decision_log::{schema_version, schema_version_of_several, standbys_required};
 use pactum_core::majority::majority;
+use pactum_guards::{is_declared_durable, rights};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _};
 
 use super::finding::{Finding, Level};
+use super::storage;
 
 const ABOUT: &str = "log";
 const ANSWERS: &str = "answers";
@@ -113,7 +115,12 @@ fn unanswered(why: &str) -> Finding {
 
 async fn ask(options: &PgConnectOptions, is_member: bool) -> Result<Vec<Finding>, sqlx::Error> {
     let mut connection = options.connect().await?;
+    if let Some(withheld) = rights::withheld(&mut connection, rights::OF_LOG).await? {
+        // The other checks need them too.
+        return Ok(vec![Finding::bad(ABOUT, "withheld", &withheld.names).next(withheld.cure())]);
+    }
     let mut findings = settings(&mut connection).await?;
+    findings.extend(protections(&mut connection).await?);
     let in_recovery: bool =
         sqlx::query_scalar("SELECT pg_is_in_recovery()").fetch_one(&mut connection).await?;
     findings.push(
@@ -135,7 +142,6 @@ async fn ask(options: &PgConnectOptions, is_member: bool) -> Result<Vec<Finding>
 async fn settings(connection: &mut PgConnection) -> Result<Vec<Finding>, sqlx::Error> {
     let row = sqlx::query(
         "SELECT current_setting('server_version_num')::int, current_setting('server_version'), \
-                current_setting('fsync'), current_setting('full_page_writes'), \
                 current_setting('synchronous_commit'), current_setting('synchronous_standby_names'), \
                 (SELECT count(*) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum'))::int, \
                 pg_has_role(current_user, 'pg_monitor', 'USAGE') OR (SELECT rolsuper FROM pg_roles WHERE rolname = current_user), \
@@ -147,22 +153,20 @@ async fn settings(connection: &mut PgConnection) -> Result<Vec<Finding>, sqlx::E
     .fetch_one(connection)
     .await?;
     let text = |place: usize| row.try_get::<String, _>(place);
-    let (version, commit) = (row.try_get::<i32, _>(0)?, text(4)?);
-    let required = standbys_required(&text(5)?);
-    let confirmed = u32::try_from(row.try_get::<i32, _>(6)?).unwrap_or_default();
-    let visible: bool = row.try_get(7)?;
-    let (age, bytes): (i64, i64) = (row.try_get(9)?, row.try_get(10)?);
-    let (used, room): (i32, i32) = (row.try_get(11)?, row.try_get(12)?);
+    let (version, commit) = (row.try_get::<i32, _>(0)?, text(2)?);
+    let required = standbys_required(&text(3)?);
+    let confirmed = u32::try_from(row.try_get::<i32, _>(4)?).unwrap_or_default();
+    let visible: bool = row.try_get(5)?;
+    let (age, bytes): (i64, i64) = (row.try_get(7)?, row.try_get(8)?);
+    let (used, room): (i32, i32) = (row.try_get(9)?, row.try_get(10)?);
     Ok(vec![
         Finding::bad(ABOUT, "server version", text(1)?).next("use PostgreSQL 14 or newer").unless(version >= 140_000),
-        must_be_on("fsync", &text(2)?),
-        must_be_on("full_page_writes", &text(3)?),
         synchronous_commit(&commit, required),
         standbys(required, visible.then_some(confirmed)),
-        Finding::warn(ABOUT, "autovacuum", text(8)?)
+        Finding::warn(ABOUT, "autovacuum", text(6)?)
             .next("turn it on: finished transactions leave dead rows")
             .more("PostgreSQL manual, Routine Vacuuming")
-            .unless(text(8)? == "on"),
+            .unless(text(6)? == "on"),
         Finding::warn(ABOUT, "transaction ids", format!("{age} since the last freeze"))
             .next("find out what blocks vacuum: old sessions, replication slots, prepared transactions")
             .more("PostgreSQL manual, Preventing Transaction ID Wraparound Failures")
@@ -185,14 +189,16 @@ async fn read_only(connection: &mut PgConnection) -> Result<Option<Finding>, sql
     Ok(is_on.then(|| Finding::bad(ABOUT, WHAT, "on").next("turn it off: no decision can be written here")))
 }
 
-fn must_be_on(name: &str, value: &str) -> Finding {
-    Finding::bad(ABOUT, name, value)
-        .next(
-            "set it to on in postgresql.conf and reload: without it a crash can lose decisions; coordinators \
-            refuse such a log",
-        )
-        .more("pactum explain LOG_SETTING_REFUSED")
-        .unless(value == "on")
+/// Checks the settings that durable storage can replace.
+async fn protections(connection: &mut PgConnection) -> Result<Vec<Finding>, sqlx::Error> {
+    let sql = concat!(
+        "SELECT current_setting('fsync') AS fsync, current_setting('full_page_writes') AS full_page_writes, ",
+        is_declared_durable!(),
+        " AS declared"
+    );
+    let row = sqlx::query(sql).fetch_one(connection).await?;
+    let findings = storage::of_settings(ABOUT, |name| row.try_get(name).ok(), row.try_get("declared")?);
+    Ok(findings.into_iter().map(|finding| finding.more("pactum explain LOG_SETTING_REFUSED")).collect())
 }
 
 fn synchronous_commit(value: &str, required: u32) -> Finding {
@@ -415,8 +421,8 @@ mod tests {
 
     #[test]
     fn what_could_lose_a_decision_is_bad() {
-        assert_eq!(must_be_on("fsync", "off").level, Level::Bad);
-        assert_eq!(must_be_on("fsync", "on").level, Level::Ok);
+        let fsync = |value| storage::of_settings(ABOUT, |name| (name == "fsync").then_some(value), false);
+        assert_eq!([fsync("off")[0].level, fsync("on")[0].level], [Level::Bad, Level::Ok]);
         for (value, required, level) in
             [("off", 0, Level::Bad), ("local", 1, Level::Bad), ("local", 0, Level::Ok), ("on", 1, Level::Ok)]
         {

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pactum_guards::durability;
 use pactum_proto::v1;
 
 use super::finding::Finding;
+use super::storage;
 use crate::admin::{Admin, Effect};
 use crate::output::view::ParticipantView;
 
@@ -94,19 +96,11 @@ fn of_settings(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding>
             );
         }
     }
-    if let Some(fsync) = text("fsync") {
-        findings.push(
-            Finding::bad(about, "fsync", fsync)
-                .next("set it to on: a crash of the machine could lose prepared branches")
-                .unless(fsync == "on"),
-        );
-    }
-    if let Some(pages) = text("full_page_writes") {
-        findings.push(
-            Finding::bad(about, "full_page_writes", pages)
-                .next("set it to on: a page that was half written in a crash can damage the data of many transactions")
-                .unless(pages == "on"),
-        );
+    findings.extend(storage::of_settings(about, text, text(durability::SETTING).is_some()));
+    if let Some(withheld) = text("withheld") {
+        findings.push(Finding::warn(about, "withheld", withheld).next(
+            "grant these to its role, as its log output says: without them, deadlocks last until a time limit passes",
+        ));
     }
     if let Some(commit) = text("synchronous_commit") {
         let names = text("synchronous_standby_names").unwrap_or_default();
@@ -245,6 +239,7 @@ mod tests {
         for (name, value, what) in [
             ("innodb_flush_log_at_trx_commit", "2", "innodb_flush_log_at_trx_commit"),
             ("sync_binlog", "0", "sync_binlog"),
+            ("innodb_doublewrite", "OFF", "innodb_doublewrite"),
             ("max_connections", "15", "connections"),
             ("not_checked", "whether this server is a replica", "not checked"),
         ] {
