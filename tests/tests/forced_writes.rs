@@ -33,6 +33,10 @@ async fn forces(server: &PostgresServer) -> i64 {
     })
     .await;
     let version: i64 = server.psql("postgres", "show server_version_num").unwrap().parse().unwrap();
+    if version < 150_000 {
+        // It may answer with statistics that are half a second old.
+        tokio::time::sleep(std::time::Duration::from_millis(600)).await;
+    }
     let query = if version < 180_000 {
         "select wal_sync from pg_stat_wal"
     } else {

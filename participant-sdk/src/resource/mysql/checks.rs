@@ -320,6 +320,7 @@ mod tests {
                 ("innodb_flush_log_at_trx_commit", "0", "set it to 1"),
                 ("sync_binlog", "0", "sync_binlog"),
                 ("innodb_doublewrite", "OFF", "torn page"),
+                ("innodb_doublewrite", "DETECT_ONLY", "durable_storage"),
                 ("wsrep_on", "ON", "Galera"),
                 ("read_only", "ON", "primary"),
                 ("transaction_read_only", "ON", "transaction_read_only"),
@@ -333,6 +334,9 @@ mod tests {
                 let refusal =
                     judge(kind, &variables, true).unwrap_or_else(|| panic!("{name} = {value} passed"));
                 assert!(refusal.contains(says), "{name} = {value}: {refusal}");
+                variables.insert(durability::SETTING.to_owned(), "on".to_owned());
+                let is_excused = judge(kind, &variables, true).is_none();
+                assert_eq!(is_excused, name == "innodb_doublewrite", "{name} = {value} on durable storage");
             }
         }
         let mut variables = good(Kind::Mysql);
