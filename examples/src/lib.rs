@@ -14,12 +14,13 @@
 //!   `docs/http.md`)
 //! * `publisher`: a participant and an application with mutual TLS, each a process of its own (see
 //!   `docs/security.md`)
+//! * `tutorial`, with the feature of its name: the three programs of `docs/tutorial.md`
 //!
 //! This library has the hooks of `custom_resource` and `publisher`.
 
 pub mod custom_resource;
 
-/// Compiles the programs in the README.
+/// Compiles the program in the README.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;
@@ -33,8 +34,3 @@ struct Mysql;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/locks.md")]
 struct Locks;
-
-/// Compiles the program on the page about testing.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/testing.md")]
-struct Testing;

@@ -3,7 +3,20 @@
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod custom_resource;
+mod guide;
 mod locks;
 mod pages;
 mod shop;
 mod transfer;
+
+/// Each piece of Rust on the page must be a part of the source.
+fn assert_quotes(page: &str, source: &str) {
+    // Without layout, which differs.
+    let plain = |text: &str| text.split_whitespace().collect::<String>();
+    let pieces: Vec<_> =
+        page.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
+    assert!(!pieces.is_empty());
+    for piece in pieces {
+        assert!(plain(source).contains(&plain(piece)), "the page has another program:\n{piece}");
+    }
+}

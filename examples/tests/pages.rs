@@ -6,14 +6,7 @@ use std::process::Command;
 
 /// Returns what the program prints. Each piece of Rust on the page must be a part of its source.
 fn run(program: &str, source: &str, page: &str) -> String {
-    // Without layout, which differs.
-    let plain = |text: &str| text.split_whitespace().collect::<String>();
-    let pieces: Vec<_> =
-        page.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
-    assert!(!pieces.is_empty());
-    for piece in pieces {
-        assert!(plain(source).contains(&plain(piece)), "the page has another program:\n{piece}");
-    }
+    crate::assert_quotes(page, source);
     let output = Command::new(program).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()

@@ -8,10 +8,8 @@ fn shop(arguments: &[&str]) -> Output {
 
 #[test]
 fn both_databases_are_changed() {
-    let output = shop(&[]);
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    assert_eq!(text(&output.stdout), "orders: 1\nlamps in stock: 9\n");
+    let page = include_str!("../../README.md").split_once("\n## One service, two databases").unwrap().1;
+    runs_as_on_its_page(env!("CARGO_BIN_EXE_shop"), include_str!("../src/shop/main.rs"), page);
 }
 
 /// A program of the manual runs as it stands: only the addresses differ. `page` is the text from its section on.

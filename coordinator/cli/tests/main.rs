@@ -32,3 +32,4 @@ mod serving;
 mod settings;
 mod shapes;
 mod support;
+mod tutorial;

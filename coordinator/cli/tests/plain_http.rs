@@ -1,22 +1,16 @@
 //! Runs all commands of docs/http.md in one shell, as they are written. Only the addresses are replaced, and `cargo`
 //! does nothing, because the programs are built already.
 
-use std::fs::{File, read_to_string};
+use std::fs::read_to_string;
 use std::os::unix::fs::symlink;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 
 use pactum_postgres_server::PostgresServer;
-use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::support::page::{Ran, blocks, run_script, with_addresses};
 
 const PAGE: &str = include_str!("../../../docs/http.md");
-
-/// The content of all blocks of this kind, in order.
-fn blocks(page: &str, kind: &str) -> String {
-    let begin = format!("```{kind}\n");
-    page.split(&begin).skip(1).map(|block| block.split("```").next().unwrap()).collect()
-}
 
 /// Replaces the names of transactions by `…`, as on the page.
 fn without_names(printed: &str) -> String {
@@ -51,7 +45,6 @@ fn play(page: &str) -> Played {
         symlink(repository.join(part), directory.path().join(part)).unwrap();
     }
 
-    let mut commands = blocks(page, "sh");
     let url = server.superuser_url();
     let free = [(); 3].map(|()| pactum_process::free_port().to_string());
     let replaced = [
@@ -60,40 +53,22 @@ fn play(page: &str) -> Played {
         ("8001", &free[1]),
         ("8002", &free[2]),
     ];
-    // In two steps, since an address may contain the digits of another one.
-    for (place, (written, _)) in replaced.iter().enumerate() {
-        assert!(commands.contains(written), "{written} is not on the page");
-        commands = commands.replace(written, &format!("<{place}>"));
-    }
-    for (place, (_, actual)) in replaced.iter().enumerate() {
-        commands = commands.replace(&format!("<{place}>"), actual);
-    }
+    let commands = with_addresses(&blocks(page, "sh"), &replaced);
 
     let programs = Path::new(env!("CARGO_BIN_EXE_pactum")).parent().unwrap();
     let path = std::env::var("PATH").unwrap();
-    let (printed, errors) = (directory.path().join("printed"), directory.path().join("errors"));
-    // A group of its own, so that the services end with it.
-    let mut shell = Command::new("sh");
-    crate::support::without_settings(&mut shell);
-    let mut shell = shell
-        .args(["-ec", &format!("cargo() {{ :; }}\n{commands}")])
-        .current_dir(directory.path())
-        .env("PATH", format!("{}:{}:{path}", programs.display(), server.bin().display()))
-        .env("SHARED_PYTHON", shared_python())
-        .env("PACTUM_LISTEN", format!("127.0.0.1:{}", free[0]))
-        .env("PACTUM_ADMIN_LISTEN", "127.0.0.1:0")
-        .stdout(File::create(&printed).unwrap())
-        .stderr(File::create(&errors).unwrap())
-        .process_group(0)
-        .spawn()
-        .unwrap();
-    let ended = shell.wait().unwrap();
-    // There is nobody left if the first command has failed.
-    kill_process_group(Pid::from_child(&shell), Signal::KILL).ok();
+    let variables = [
+        ("PATH", format!("{}:{}:{path}", programs.display(), server.bin().display())),
+        ("SHARED_PYTHON", shared_python()),
+        ("PACTUM_LISTEN", format!("127.0.0.1:{}", free[0])),
+        ("PACTUM_ADMIN_LISTEN", "127.0.0.1:0".to_owned()),
+    ];
+    let Ran { printed, errors, ended } =
+        run_script(&format!("cargo() {{ :; }}\n{commands}"), directory.path(), &variables);
     let logs = ["target/pactum.log", "target/python.log"].map(|log| directory.path().join(log));
-    let errors = [errors].into_iter().chain(logs).map(|log| read_to_string(log).unwrap_or_default());
+    let errors = [errors].into_iter().chain(logs.map(|log| read_to_string(log).unwrap_or_default()));
     let errors = errors.collect::<Vec<_>>().join("\n");
-    Played { printed: without_names(&read_to_string(printed).unwrap()), errors, ended, server }
+    Played { printed: without_names(&printed), errors, ended, server }
 }
 
 /// The two commands that install the Python SDK are left to the next test.

@@ -2,6 +2,7 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
+pub(crate) mod page;
 pub(crate) mod samples;
 pub(crate) mod scripted;
 pub(crate) mod terminal;
@@ -36,7 +37,7 @@ pub(crate) fn build_example(name: &str) {
     if !place.exists() {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let built = Command::new(cargo)
-            .args(["build", "--locked", "-p", "pactum-examples", "--bin", name])
+            .args(["build", "--locked", "-p", "pactum-examples", "--features", "tutorial", "--bin", name])
             .current_dir(env!("CARGO_MANIFEST_DIR"))
             .status();
         assert!(built.unwrap().success() && place.exists(), "the example cannot be built");

@@ -1,0 +1,32 @@
+// src/bin/shop.rs
+use std::env::{args, var};
+
+use pactum::{BoxError, Certainty, Pactum};
+use sqlx::PgPool;
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    let item = args().nth(1).ok_or("name an item")?;
+    let pactum = Pactum::embedded(var("ORDERS")?).await?;
+    let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
+    let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
+
+    let ordered = pactum.transaction(async |tx| {
+        let mut order = orders.begin(&tx).await?;
+        sqlx::query("INSERT INTO orders VALUES ($1)").bind(&item).execute(&mut *order).await?;
+
+        let mut shelf = stock.begin(&tx).await?;
+        let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
+        if take.bind(&item).execute(&mut *shelf).await?.rows_affected() == 0 {
+            return Err("sold out".into());
+        }
+        Ok(())
+    });
+    match ordered.await {
+        Ok(()) => println!("{item}: ordered"),
+        Err(error) if error.certainty() == Certainty::DidNotHappen => println!("{item}: {error}"),
+        Err(error) => println!("{item}: not known yet: {error}"),
+    }
+    pactum.shutdown().await;
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! The code of docs/sdk.md, which quotes this file.
+
+use std::time::Duration;
+
+use pactum::testing::{self, Fault};
+use pactum::{
+    BoxError, Certainty, CommitError, Pactum, PostgresResource, Standing, Statement, TransactionError,
+};
+use pactum_postgres_server::PostgresServer;
+use sqlx::PgPool;
+
+struct Shop {
+    pactum: Pactum,
+    orders: PostgresResource,
+    stock: PostgresResource,
+}
+
+async fn open(pactum: Pactum, orders: &PgPool, stock: &PgPool) -> Result<Shop, BoxError> {
+    let shop = Shop {
+        orders: pactum.postgres("orders", orders.clone()).await?,
+        stock: pactum.postgres("stock", stock.clone()).await?,
+        pactum,
+    };
+    shop.pactum.recovered(Duration::from_secs(30)).await?;
+    migrate(orders, stock).await?; // for example sqlx::migrate!().run(…) for each database
+    Ok(shop)
+}
+
+async fn migrate(orders: &PgPool, stock: &PgPool) -> sqlx::Result<()> {
+    let items = "CREATE TABLE items (name text PRIMARY KEY, pieces bigint CHECK (pieces >= 0)); \
+                 INSERT INTO items VALUES ('lamp', 10), ('desk', 0)";
+    sqlx::raw_sql("CREATE TABLE orders (id bigint PRIMARY KEY, item text)").execute(orders).await?;
+    sqlx::raw_sql(items).execute(stock).await?;
+    Ok(())
+}
+
+async fn order(shop: &Shop, id: i64, item: &str) -> Result<(), TransactionError> {
+    let ordered = shop.pactum.begin().name("order").label("id", id).run(async |tx| {
+        let mut order = shop.orders.begin(&tx).await?;
+        let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2) ON CONFLICT (id) DO NOTHING");
+        if insert.bind(id).bind(item).execute(&mut *order).await?.rows_affected() == 0 {
+            return Ok(()); // an earlier request with this id has committed
+        }
+        let take = Statement::new("UPDATE items SET pieces = pieces - 1 WHERE name = $1").bind(item);
+        shop.stock.at_commit(&tx, take.rows(1)).await?; // aborts unless one row is changed
+        Ok(())
+    });
+    ordered.await
+}
+
+async fn answer(shop: &Shop, id: i64, item: &str) -> &'static str {
+    let Err(error) = order(shop, id, item).await else { return "ordered" };
+    if error.sql_error().is_some_and(|error| error.constraint() == Some("items_pieces_check")) {
+        return "sold out";
+    }
+    if error.certainty() == Certainty::DidNotHappen {
+        return "not ordered";
+    }
+    if let TransactionError::Commit(CommitError::Unknown { id, branches, .. }) = error
+        && let Ok(Standing::Decided(outcome)) = shop.pactum.outcome(id, branches).await
+        && outcome.heuristic().is_none()
+    {
+        return if outcome.is_committed() { "ordered" } else { "not ordered" };
+    }
+    "not known yet"
+}
+
+#[tokio::test]
+async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), BoxError> {
+    let server = PostgresServer::start_with(&[("fsync", "off")])?;
+    let orders = PgPool::connect(&server.create_database("orders")?).await?;
+    let stock = PgPool::connect(&server.create_database("stock")?).await?;
+
+    let (pactum, faults) = testing::start().await?;
+    let shop = open(pactum, &orders, &stock).await?;
+    let lamps = || sqlx::query_scalar::<_, i64>("SELECT pieces FROM items WHERE name = 'lamp'");
+
+    faults.next_commit(Fault::Abort);
+    assert_eq!(answer(&shop, 1, "lamp").await, "not ordered");
+    faults.next_commit(Fault::UnknownAborted);
+    assert_eq!(answer(&shop, 1, "lamp").await, "not ordered");
+    assert_eq!(lamps().fetch_one(&stock).await?, 10);
+
+    faults.next_commit(Fault::UnknownCommitted);
+    assert_eq!(answer(&shop, 1, "lamp").await, "ordered");
+    assert_eq!(answer(&shop, 1, "lamp").await, "ordered"); // the same request again
+    assert_eq!(lamps().fetch_one(&stock).await?, 9);
+
+    assert_eq!(answer(&shop, 2, "desk").await, "sold out");
+    shop.pactum.shutdown().await;
+    Ok(())
+}
+
+#[test]
+fn the_guide_quotes_code_that_runs() {
+    let sources = concat!(
+        include_str!("guide.rs"),
+        include_str!("custom_resource.rs"),
+        include_str!("../src/custom_resource/resource.rs")
+    );
+    crate::assert_quotes(include_str!("../../docs/sdk.md"), sources);
+}
