@@ -13,6 +13,7 @@ import workspace
 
 CORE = ("proto/core",)
 ALL = (".", ":!*.md", ":!docs", f":!{record.RECORD}")
+WITH_PAGES = (".", f":!{record.RECORD}")
 
 TEST = f"cargo test {' '.join(workspace.EVERYTHING)} --test"
 LARGE = "PACTUM_SCALE=full"
@@ -65,7 +66,9 @@ LAYERS = {
     "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
-    "package": Layer("the published crates and the Debian package", "tests/checks/package"),
+    "package": Layer("the crates, the Debian package, and the installed command", "tests/checks/package"),
+    "book": Layer("the manual as a book, with all its links", "tests/checks/book", WITH_PAGES),
+    "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial", WITH_PAGES),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
     "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),

@@ -78,6 +78,19 @@ class Runner(unittest.TestCase):
         Path("page.md").write_text("[`here`][a] [`gone`][a] [`here`][b]\n\n[a]: tests/used.rs\n")
         self.assertEqual(len(list(references.missing(Path("page.md")))), 2)
 
+    def test_broken_links_and_pages_outside_the_book_are_found(self):
+        Path("docs").mkdir()
+        Path("docs/SUMMARY.md").write_text("* [A](a.md)\n")
+        Path("lost.md").write_text("# The `log`'s end\n## Twice\n## Twice\n```sh\n# comment\n```\n")
+        good = "[a](../lost.md#the-logs-end) [b](../lost.md#twice-1) [c](../tests) [d](https://example.org) `[e](code)`"
+        bad = "[two\nlines](gone.md) [f](../lost.md#comment) [g](#twice) [h](../..)\n\n[i]: ../tests/gone.rs"
+        Path("docs/a.md").write_text(f"{good}\n```\n[j](code)\n```\n{bad}\n")
+        targets = [problem.split()[3] for problem in references.broken(Path("docs/a.md"))]
+        self.assertEqual(targets, ["docs/gone.md,", "#comment,", "#twice,", "..,", "tests/gone.rs,"])
+        self.assertEqual([problem.split()[0] for problem in references.outside_the_book()], ["lost.md"])
+        Path("code.rs").write_text("// See docs/a.md and docs/gone.md.")
+        self.assertEqual(len(list(references.named_in_vain(Path("code.rs")))), 1)
+
     def test_a_circle_is_found_through_re_exports_and_paths_but_not_through_tests(self):
         sources = {
             (): "mod a; mod b; mod c; pub use self::b::B;",
