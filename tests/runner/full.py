@@ -13,6 +13,7 @@ import workspace
 
 CORE = ("proto/core",)
 ALL = (".", ":!*.md", ":!docs", f":!{record.RECORD}")
+WITH_PAGES = (".", f":!{record.RECORD}")
 
 TEST = f"cargo test {' '.join(workspace.EVERYTHING)} --test"
 LARGE = "PACTUM_SCALE=full"
@@ -67,7 +68,9 @@ LAYERS = {
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
     "checkout": Layer("a clone with the line ends and links of Windows", "tests/checks/checkout"),
-    "package": Layer("the published crates and the Debian package", "tests/checks/package"),
+    "package": Layer("the crates, the Debian package, and the installed command", "tests/checks/package"),
+    "book": Layer("the manual as a book, with all its links", "tests/checks/book", WITH_PAGES),
+    "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial", WITH_PAGES),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
     "rustdoc": Layer(

@@ -33,3 +33,4 @@ mod serving;
 mod settings;
 mod shapes;
 mod support;
+mod tutorial;
