@@ -32,8 +32,8 @@
 //! COMMITTED, and its role may write the log. `docs/databases.md` has the details.
 //!
 //! # Several copies of a service
-//! Each copy has its own coordinator on the same log. If one dies, the others finish its transactions after the lease
-//! (3 s), and a restarted copy does so as well. A log in a SQLite file can be used by one process at a time.
+//! Each copy has its own coordinator on the same log. If one dies, the others finish its transactions after 4 to 5 s,
+//! and a restarted copy does so as well. A log in a SQLite file can be used by one process at a time.
 //!
 //! # Operators
 //! The commands `pactum branch` and `pactum log` work with the log and the databases. For the console, metrics and all
