@@ -23,6 +23,7 @@ mod life_of_a_service;
 mod log_failover;
 mod log_full;
 mod log_majority;
+mod log_move;
 mod log_outage;
 mod log_restore;
 mod majority_gauntlet;

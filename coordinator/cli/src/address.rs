@@ -20,6 +20,21 @@ pub(crate) fn of_log(typed: &[String], file: Option<&Path>) -> Result<Option<Log
     Ok(Some(url))
 }
 
+/// The database to which a log is moved, from the option `--to` or from a file.
+///
+/// # Errors
+/// The file cannot be read, or the text is not the URL of one PostgreSQL database.
+pub(crate) fn of_target(typed: Option<String>, file: Option<&Path>) -> Result<LogUrl, Failure> {
+    let (url, place) =
+        read("--to", typed, file)?.ok_or_else(|| Failure::usage("no target is given: use --to URL"))?;
+    check(&url, &place)?;
+    if url.servers().is_some() || !url.reveal().starts_with("postgres") {
+        return Err(Failure::usage(format!("{place} is not the URL of one PostgreSQL database"))
+            .next("write it like postgres://user@host/database; for several servers, run `pactum log found` afterwards"));
+    }
+    Ok(url)
+}
+
 /// The URLs of the servers as one text; `None` if there are none.
 pub(crate) fn one_text(typed: &[String]) -> Option<String> {
     (!typed.is_empty()).then(|| typed.join(" "))

@@ -19,6 +19,7 @@ mod exit_codes;
 mod gateway;
 mod identities;
 mod log;
+mod log_move;
 mod log_servers;
 mod operations;
 #[cfg(feature = "otlp-test")]

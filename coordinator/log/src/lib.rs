@@ -578,10 +578,14 @@ pub mod log_url;
 pub mod majority;
 pub mod memory;
 pub mod postgres;
+#[cfg(feature = "sqlite")]
+pub mod relocation;
 mod schema;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 mod status;
+#[cfg(feature = "sqlite")]
+mod tables;
 mod task;
 mod unfinished;
 pub mod writer;

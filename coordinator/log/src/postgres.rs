@@ -18,6 +18,8 @@
 mod address;
 mod adoption;
 mod answer;
+#[cfg(feature = "sqlite")]
+pub(crate) mod arrival;
 mod audit;
 mod control;
 pub(crate) mod copies;

@@ -27,6 +27,12 @@ pub struct Migrated {
 /// The first of the steps that only a server of a log on several servers has.
 const VOTES: i64 = 5;
 
+/// No step, but the seal of a SQLite file whose move to PostgreSQL has begun. Its checksum is the new address.
+pub(super) const MOVING: i64 = 1_000_000;
+
+/// The same after the move.
+pub(super) const MOVED: i64 = 1_000_001;
+
 /// The remedy for a schema that is missing or old.
 const MIGRATE: &str = "run `pactum log migrate --log URL` as its owner";
 
@@ -103,6 +109,15 @@ pub(super) fn missing(
     for found in applied {
         let Some(ours) = migrator.iter().find(|ours| ours.version == found.version) else {
             let version = found.version;
+            let address = String::from_utf8_lossy(&found.checksum);
+            if version == MOVING {
+                return Err(not_ready(format!(
+                    "its move to {address} was interrupted; run `pactum log move` again"
+                )));
+            }
+            if version == MOVED {
+                return Err(not_ready(format!("it was moved to {address}; use the log there")));
+            }
             if version == VOTES && migrator.iter().any(|ours| ours.version == VOTES - 1) {
                 let problem = "it is one of the servers of a log, and all of them are needed; give each with --log, \
                                or one on each line of the file";

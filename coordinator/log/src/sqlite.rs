@@ -10,12 +10,14 @@
 //!   flush left only in the page cache could be taken for durable.
 //! * **Rewinds are noticed.** `generation.rs` notices a file that was replaced by an older copy, and `moving.rs` a
 //!   copy at another path; `doubt.rs` handles both.
+//! * **A file whose log was moved to PostgreSQL is refused** (`departure.rs`).
 //!
 //! All statements share one connection, since SQLite allows only one writer. Each piece of work runs in its own task,
 //! so a caller that is cancelled does not interrupt it. End records and prepare records are forced as well: there are
 //! only a few small writes a second.
 
 mod audit;
+pub(crate) mod departure;
 mod doubt;
 mod file;
 mod generation;

@@ -5,6 +5,7 @@ mod fork;
 mod found;
 mod migrate;
 mod release;
+mod relocate;
 mod status;
 
 use std::path::PathBuf;
@@ -31,6 +32,11 @@ pub(crate) enum Log {
     /// Stop its coordinators first. The first --log is the server that has the log, and the others are empty databases.
     /// A new log needs no such step: give its servers to `pactum serve`.
     Found(found::Found),
+    /// Move a log from a SQLite file to PostgreSQL, with its unfinished transactions and its audit
+    ///
+    /// Stop its coordinator first. Prepared branches may be left: the next coordinator on the new log finishes them. The
+    /// file is sealed, so that no coordinator can use it again.
+    Move(relocate::Move),
     /// Show a log's identity, replication and coordinators, and which incarnations are in doubt
     Status(status::Status),
     /// Release incarnations in doubt: their transactions without a record may be aborted again
@@ -131,6 +137,7 @@ impl Log {
         match self {
             Self::Migrate(migrate) => migrate.run(output).await,
             Self::Found(found) => found.run(output).await,
+            Self::Move(relocate) => relocate.run(output).await,
             Self::Status(status) => status.run(output).await,
             Self::Release(release) => release.run(output).await,
             Self::Doubt(doubt) => doubt.run(output).await,

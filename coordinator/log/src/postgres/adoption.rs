@@ -77,7 +77,7 @@ impl Session {
         identity(get(&row, "system")?, get(&row, "timeline")?)
     }
 
-    async fn observe(&mut self) -> Result<Observation, DecisionLogError> {
+    pub(super) async fn observe(&mut self) -> Result<Observation, DecisionLogError> {
         let statement = sqlx::query(sql::OBSERVE).bind(&self.mark).fetch_optional(&mut self.connection);
         let row = watch(self.limit, statement).await?.ok_or_else(rows::no_state)?;
         if !get::<bool>(&row, "own_session")? {
@@ -103,16 +103,11 @@ impl Session {
         self.execute(sql::LOCK_HISTORY).await?;
         let before = ledger.position();
         let seen = self.observe().await?;
-        let (system, timeline) = (seen.server.system.cast_signed(), i64::from(seen.server.timeline));
         match ledger.judge(&seen, before) {
             // Another process has adopted the log already.
             Verdict::Fits(_) => {}
             Verdict::LeftBehind(refused) => return Err(refused),
-            Verdict::Introduce => {
-                let statement = sqlx::query(sql::INTRODUCE).bind(system).bind(timeline).bind(&seen.objects);
-                let statement = statement.execute(&mut self.connection);
-                watch(self.limit, statement).await?;
-            }
+            Verdict::Introduce => self.introduce(&seen).await?,
             Verdict::WentBack { why, switches } => {
                 let doubted = self.doubt(Some(&seen), switches, &why).await?;
                 if seen.place != Place::Unchecked {
@@ -128,6 +123,14 @@ impl Session {
             }
         }
         self.execute("COMMIT").await?;
+        Ok(())
+    }
+
+    /// Stores the server's identity in a log that has none. Call it inside a transaction that holds the lock.
+    pub(super) async fn introduce(&mut self, seen: &Observation) -> Result<(), DecisionLogError> {
+        let (system, timeline) = (seen.server.system.cast_signed(), i64::from(seen.server.timeline));
+        let statement = sqlx::query(sql::INTRODUCE).bind(system).bind(timeline).bind(&seen.objects);
+        watch(self.limit, statement.execute(&mut self.connection)).await?;
         Ok(())
     }
 

@@ -133,16 +133,27 @@ const OF_PART: &str = select!(with_copies, "WHERE a.number >= $1 AND a.number < 
 impl Session {
     /// Adds an entry; see [`DecisionLog::append_audit`](crate::DecisionLog::append_audit).
     pub(super) async fn append_audit(&mut self, draft: AuditDraft) -> Result<AuditEntry, DecisionLogError> {
+        self.begin_forced().await?;
+        let entry = self.append_in_transaction(draft).await?;
+        self.execute("COMMIT").await?;
+        Ok(entry)
+    }
+
+    /// The same as a part of the caller's transaction.
+    pub(super) async fn append_in_transaction(
+        &mut self,
+        draft: AuditDraft,
+    ) -> Result<AuditEntry, DecisionLogError> {
         let (last, now) = self.lock_audit().await?;
         let entry = AuditEntry::after(last, now, draft);
         self.add_entry(ADD, &entry).await?;
-        self.execute("COMMIT").await?;
         Ok(entry)
     }
 
     /// Stores those of these entries that one of several servers lacks. They are sorted by their numbers. Entries that it
     /// has lost from its own chain go back there, so that it does not give their numbers again.
     pub(super) async fn keep_audit(&mut self, entries: &[AuditEntry]) -> Result<(), DecisionLogError> {
+        self.begin_forced().await?;
         let (mut last, _) = self.lock_audit().await?;
         for entry in entries {
             if last.is_some_and(|(number, hash)| (number + 1, hash) == (entry.number, entry.previous)) {
@@ -155,9 +166,8 @@ impl Session {
         Ok(self.execute("COMMIT").await?)
     }
 
-    /// Begins a transaction that adds entries. Returns the number and hash that the next one follows, and the time.
+    /// Lets this transaction add entries. Returns the number and hash that the next one follows, and the time.
     async fn lock_audit(&mut self) -> Result<(Option<(u64, AuditHash)>, i64), DecisionLogError> {
-        self.begin_forced().await?;
         self.execute(LOCK).await?;
         let statement = sqlx::query(LAST).fetch_one(&mut self.connection);
         let row = watch(self.limit, statement).await?;

@@ -113,7 +113,7 @@ pub(crate) async fn make_member(options: &PostgresLogOptions) -> Result<(), Deci
 
 /// A session on the primary, and its address. The session has checked the server's settings: with fsync off, the new schema
 /// could be lost.
-async fn checked_session(
+pub(super) async fn checked_session(
     options: &PostgresLogOptions,
 ) -> Result<(Session, PgConnectOptions), DecisionLogError> {
     let limit = options.answer_limit;
@@ -132,12 +132,16 @@ async fn refuse_a_log_of_one_server(
     if applied.is_empty() || schema::is_member(applied) {
         return Ok(());
     }
-    let sql = "SELECT EXISTS (SELECT FROM pactum.incarnations)";
-    let is_used = sqlx::query_scalar::<_, bool>(sql).fetch_one(&mut session.connection).await;
-    if is_used.map_err(not_ready_if_denied)? {
+    if has_incarnations(session).await? {
         return Err(log_of_its_own());
     }
     Ok(())
+}
+
+/// Whether a coordinator has ever run on this log.
+pub(super) async fn has_incarnations(session: &mut Session) -> Result<bool, DecisionLogError> {
+    let sql = "SELECT EXISTS (SELECT FROM pactum.incarnations)";
+    sqlx::query_scalar(sql).fetch_one(&mut session.connection).await.map_err(not_ready_if_denied)
 }
 
 pub(super) fn log_of_its_own() -> DecisionLogError {
@@ -149,7 +153,7 @@ pub(super) fn log_of_its_own() -> DecisionLogError {
 }
 
 /// The applied steps; none if the table of migrations does not exist.
-async fn applied(
+pub(super) async fn applied(
     connection: &mut PgConnection,
 ) -> Result<Vec<sqlx_core::migrate::AppliedMigration>, sqlx::Error> {
     let sql = "SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n \

@@ -8,7 +8,7 @@ use sqlx::sqlite::{
     SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqliteLockingMode, SqliteSynchronous,
 };
 use sqlx::{ConnectOptions as _, Connection as _};
-use sqlx_core::migrate::Migrate as _;
+use sqlx_core::migrate::{AppliedMigration, Migrate as _};
 
 use super::values::database;
 use crate::schema::{self, Migrated};
@@ -91,6 +91,12 @@ async fn connect_once(path: &Path) -> Result<SqliteConnection, DecisionLogError>
 
 /// Checks that there is a decision log with a version that allows `access`. Changes nothing.
 pub(super) async fn check_existing(path: &Path, access: Access) -> Result<(), DecisionLogError> {
+    let Some(applied) = applied(path).await? else { return Ok(()) };
+    schema::needed(&schema::sqlite(), &applied, access).map(drop)
+}
+
+/// The steps that an existing file has; `None` if it is in use. Changes nothing.
+pub(super) async fn applied(path: &Path) -> Result<Option<Vec<AppliedMigration>>, DecisionLogError> {
     if !path.exists() {
         let missing = std::io::Error::new(std::io::ErrorKind::NotFound, "there is no such file");
         return Err(DecisionLogError::Database(Box::new(missing)));
@@ -109,16 +115,13 @@ pub(super) async fn check_existing(path: &Path, access: Access) -> Result<(), De
         Ok::<_, sqlx::Error>(applied)
     };
     match looking.await {
-        Ok(applied) => {
-            let applied = applied.map_err(|error| schema::failed(error, |_| false, false))?;
-            schema::needed(&schema::sqlite(), &applied, access).map(drop)
-        }
+        Ok(applied) => applied.map(Some).map_err(|error| schema::failed(error, |_| false, false)),
         // The file is in use, which the caller will notice when it locks it.
         Err(error)
             if error.as_database_error().and_then(sqlx::error::DatabaseError::code).as_deref()
                 == Some("5") =>
         {
-            Ok(())
+            Ok(None)
         }
         Err(error) => Err(database(error)),
     }
