@@ -44,23 +44,31 @@ fn statement(options: BeginOptions, guard: Guard, name: &PreparedName, left: Dur
         Some(isolation) => sql.text(" ISOLATION LEVEL ").text(isolation.sql()),
     };
     let sql = guard.set(sql.text(if options.read_only { " READ ONLY" } else { "" }));
-    name_and_limit(sql, options, name, left, usual)
+    name_and_limit(sql, guard.commit, options, name, left, usual)
 }
 
 /// Gives the transaction the name and the time limits of its branch.
+///
+/// `pg_stat_statements` before PostgreSQL 18 keeps an entry for each value of a `SET`, but only one for a query. A query
+/// takes the transaction's snapshot, so it is used only if the transaction `has_snapshot` anyway (`guard.rs`).
 pub(super) fn name_and_limit(
     sql: Sql,
+    has_snapshot: bool,
     options: BeginOptions,
     name: &PreparedName,
     left: Duration,
     usual: Limits,
 ) -> Sql {
-    let sql = sql
-        .text("; SET LOCAL pactum.branch = '")
-        .splice(name)
-        .text("'; SET LOCAL application_name = '")
-        .splice(&SessionName::new(name))
-        .text("'");
+    let [start, between, end] = if has_snapshot {
+        [
+            "; SELECT pg_catalog.set_config('pactum.branch', '",
+            "', true), pg_catalog.set_config('application_name', '",
+            "', true)",
+        ]
+    } else {
+        ["; SET LOCAL pactum.branch = '", "'; SET LOCAL application_name = '", "'"]
+    };
+    let sql = sql.text(start).splice(name).text(between).splice(&SessionName::new(name)).text(end);
     time_limits(sql, options, left, usual)
 }
 

@@ -44,8 +44,8 @@ pub(super) const TAKES_WRITES: &str = "SELECT (NOT (CASE WHEN $1::text::bool \
 /// What the server refuses in one branch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guard {
-    /// A COMMIT.
-    commit: bool,
+    /// A COMMIT. Such a branch takes its snapshot when it begins.
+    pub(super) commit: bool,
     /// Writes after a rollback.
     pub(super) after_rollback: bool,
 }

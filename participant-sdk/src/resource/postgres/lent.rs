@@ -158,7 +158,7 @@ async fn join(
     // Before the coordinator knows the branch, since a hook may come at once.
     let (mut slot, age) = (inner.early.open(name.clone()), inner.ages.begin(&name));
     let sql = Sql::default().text(forbid_commit!("send COMMIT as a statement of its own"));
-    let sql = begin::name_and_limit(sql, BeginOptions::new(), &name, context.time_left(), limits);
+    let sql = begin::name_and_limit(sql, true, BeginOptions::new(), &name, context.time_left(), limits);
     let marking = limited(time_max(deadline), run(session, sql));
     let adding = timeout(COORDINATOR_WITHIN, enlister.add(context, &inner.name, name.branch));
     let (added, marked) = tokio::join!(adding, marking);
