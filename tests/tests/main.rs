@@ -15,6 +15,7 @@ mod forced_writes;
 mod forgotten_work;
 mod gateway_gauntlet;
 mod gauntlet;
+mod guest;
 mod heuristics;
 mod identities;
 mod in_doubt;

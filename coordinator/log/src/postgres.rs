@@ -9,6 +9,8 @@
 //! * The log may move between several hosts (`hosts.rs`).
 //! * Forced and lazy statements use separate connections. Heartbeats, finish marks and prepare records run with
 //!   `synchronous_commit = off`, so they cost no flush and delay no decision.
+//! * An idle coordinator holds two connections: a lazy one for heartbeats, and a forced one that its periodic work and its
+//!   writers share (`control.rs`, `resting.rs`).
 //! * To raise the floor or end an incarnation, the table is first locked in EXCLUSIVE mode. Row locks would be safe
 //!   too, but two lanes with overlapping batches could block the UPDATE for ever. The table lock queues, and waits only
 //!   for the batches that are already running.
@@ -39,6 +41,7 @@ pub(crate) mod options;
 pub(crate) mod parameters;
 mod pooler;
 mod reading;
+mod resting;
 mod rows;
 pub(crate) mod seat;
 mod session;
@@ -69,6 +72,7 @@ use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
 pub use self::options::PostgresLogOptions;
+use self::resting::RestingWriter;
 use self::session::{Commits, Server, Session};
 use self::writer::PostgresWriter;
 pub use super::schema::Migrated;
@@ -206,6 +210,9 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn heartbeat(&self, incarnation: Incarnation) -> Result<LogView, DecisionLogError> {
+        self.lazy.close_unused(1);
+        self.forced.close_unused(1);
+        self.listings.close_unused(0);
         let server = Arc::clone(&self.server);
         let beat =
             self.lazy.run(move |session| Box::pin(heartbeat::beat(session, server, incarnation))).await;
@@ -235,7 +242,8 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
-        Ok(Box::new(PostgresWriter::open(Arc::clone(&self.server)).await?))
+        let writer = PostgresWriter::open(Arc::clone(&self.server)).await?;
+        Ok(Box::new(RestingWriter::new(writer, &self.forced)))
     }
 
     fn use_last_branches(&self, branches: LastBranches) {
@@ -253,6 +261,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn unrecovered_incarnations(&self) -> Result<Vec<Incarnation>, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced
             .run(move |session| {
                 Box::pin(async move {
@@ -348,6 +357,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn raise_floor(&self, to: Gid) -> Result<Gid, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced
             .run(move |session| {
                 Box::pin(async move {
@@ -375,7 +385,9 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn delete_below_floor(&self, limit: u32) -> Result<u64, DecisionLogError> {
-        self.lazy
+        // It could be lazy, but would then take the heartbeat's connection.
+        let _turn = self.forced.turn().await;
+        self.forced
             .run(move |session| {
                 Box::pin(async move {
                     let statement =
@@ -390,7 +402,8 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn newest_older_than(&self, age: Duration) -> Result<Option<Gid>, DecisionLogError> {
-        self.lazy
+        let _turn = self.forced.turn().await;
+        self.forced
             .run(move |session| {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, Uuid>(sql::NEWEST_OLDER_THAN);
@@ -483,6 +496,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn clear_agreeing_heuristics(&self) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced.run(|session| Box::pin(session.clear_agreeing_heuristics())).await
     }
 
@@ -496,6 +510,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn unended_audits(&self) -> Result<Vec<AuditEntry>, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced.run(|session| Box::pin(session.unended_audits())).await
     }
 }

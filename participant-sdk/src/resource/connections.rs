@@ -10,6 +10,8 @@
 //! 3. After a lost answer, or an answer of a server that takes no writes, all idle connections are tested
 //!    before use. If one fails, all are closed.
 //! 4. Each connection is set up by statements, since poolers refuse startup parameters.
+//! 5. Those that a burst has left are closed soon. The one that was used last stays, so that a branch can be ended while
+//!    the server accepts no more connections.
 
 use std::fmt;
 use std::future::Future;
@@ -34,9 +36,13 @@ const TRUSTED_IDLE_MAX: Duration = Duration::from_secs(1);
 const ACQUIRE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How often to look for connections that were idle for too long.
-const TIDY_PERIOD_MAX: Duration = Duration::from_secs(30);
+const TIDY_PERIOD_MAX: Duration = Duration::from_secs(2);
 
-/// How long our connections may be idle if the service's pool has no limit.
+/// How long all but the most recent connection may be idle. A shorter time would make bursts that come every few seconds
+/// connect each time.
+const SURPLUS_IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// How long the most recent connection may be idle if the service's pool has no limit.
 const IDLE_TIME_DEFAULT: Duration = Duration::from_mins(10);
 
 /// Fewest and most connections for ending branches, by default. Ending a branch is one forced write, and the
@@ -302,7 +308,9 @@ async fn tidy<P: Purpose>(shared: Weak<Shared<P>>, idle_max: Duration) {
         let (old, done) = {
             let mut idle = shared.lock();
             // Those that were idle longest come first.
-            let count = idle.all.partition_point(|one| one.since.elapsed() >= idle_max);
+            let idle_for = |time| idle.all.partition_point(|one| one.since.elapsed() >= time);
+            let surplus = idle_for(SURPLUS_IDLE_MAX).min(idle.all.len().saturating_sub(1));
+            let count = idle_for(idle_max).max(surplus);
             let old: Vec<Idle<P>> = idle.all.drain(..count).collect();
             idle.tidied = !idle.all.is_empty();
             (old, !idle.tidied)

@@ -5,13 +5,17 @@
 //! only after success; after an error it is closed. If its era has passed, it is closed too, and its answer is
 //! discarded, since it may come from a server that was replaced. One that was idle is tested first, since a proxy or a
 //! firewall may have closed it.
+//!
+//! Connections are opened when all others are in use, and closed when they are not needed for a while. Periodic work takes
+//! [turns](Control::turn), since it would otherwise keep several open by coming at the same moment. Other work does not.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use sqlx::Connection as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{MutexGuard, Semaphore};
+use tokio::time::timeout;
 
 use super::answer::SessionError;
 use super::session::{Commits, Server, Session};
@@ -29,20 +33,35 @@ const TRUSTED_IDLE_MAX: Duration = Duration::from_secs(3);
 /// How long to wait for the answer to a test.
 const TEST_LIMIT: Duration = Duration::from_secs(1);
 
+/// A connection that had no work for this long is given up. A shorter time would make work that comes every few seconds
+/// connect each time.
+pub(super) const UNUSED_MAX: Duration = Duration::from_secs(10);
+
+/// How long periodic work waits for its turn. After that it uses another connection, so that one slow statement stops
+/// nothing else.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// A small pool of connections of one kind.
 #[derive(Debug)]
 pub(super) struct Control {
     server: Arc<Server>,
     commits: Commits,
-    /// With the time of the last use.
+    /// With the time of the last use. The last one was used most recently, and is used next.
     idle: Mutex<Vec<(Session, Instant)>>,
     permits: Semaphore,
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl Control {
     pub(super) fn new(server: &Arc<Server>, commits: Commits) -> Arc<Self> {
         let permits = Semaphore::new(CONNECTIONS_MAX);
-        Arc::new(Self { server: Arc::clone(server), commits, idle: Mutex::default(), permits })
+        Arc::new(Self {
+            server: Arc::clone(server),
+            commits,
+            idle: Mutex::default(),
+            permits,
+            turn: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Runs `work` on a connection to its end, even if the caller is cancelled.
@@ -59,20 +78,45 @@ impl Control {
             Ok(permit) => permit,
             Err(closed) => return Err(DecisionLogError::Database(Box::new(closed))),
         };
-        let mut session = match self.reusable().await {
-            Some(session) => session,
-            None => self.server.session(self.commits).await?,
-        };
+        let mut session = self.take().await?;
         let mut result = work(&mut session).await;
         if result.is_ok() && !self.is_current(&session) {
             result = Err(SessionError::Outdated.into());
         }
         match &result {
-            Ok(_) => self.idle().push((session, Instant::now())),
+            Ok(_) => self.keep(session),
             // The idle connections are probably broken too, for example after a restart of the server.
             Err(_) => self.idle().clear(),
         }
         result
+    }
+
+    /// For periodic work: waits a moment until other such work has ended. Hold the result during the work.
+    pub(super) async fn turn(&self) -> Option<MutexGuard<'_, ()>> {
+        timeout(TURN_WAIT_MAX, self.turn.lock()).await.ok()
+    }
+
+    /// An idle connection, or a new one.
+    pub(super) async fn take(&self) -> Result<Session, DecisionLogError> {
+        match self.reusable().await {
+            Some(session) => Ok(session),
+            None => self.server.session(self.commits).await,
+        }
+    }
+
+    /// Keeps a connection whose last statement has succeeded, and which has no open transaction.
+    pub(super) fn keep(&self, session: Session) {
+        self.idle().push((session, Instant::now()));
+    }
+
+    /// Closes the connections that were not used for [`UNUSED_MAX`], except for the `kept` most recent ones.
+    pub(super) fn close_unused(&self, kept: usize) {
+        let mut idle = self.idle();
+        let unused = idle.partition_point(|(_, used_at)| used_at.elapsed() >= UNUSED_MAX);
+        let count = unused.min(idle.len().saturating_sub(kept));
+        for (session, _) in idle.drain(..count) {
+            tokio::spawn(timeout(TEST_LIMIT, session.connection.close()));
+        }
     }
 
     /// An idle connection that still works.
@@ -80,7 +124,7 @@ impl Control {
         let idle = self.idle().pop();
         let (mut session, used_at) = idle.filter(|(session, _)| self.is_current(session))?;
         if used_at.elapsed() > TRUSTED_IDLE_MAX {
-            let answered = tokio::time::timeout(TEST_LIMIT, session.connection.ping()).await;
+            let answered = timeout(TEST_LIMIT, session.connection.ping()).await;
             if !matches!(answered, Ok(Ok(()))) {
                 // The others have been idle for longer.
                 self.idle().clear();

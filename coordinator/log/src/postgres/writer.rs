@@ -113,6 +113,26 @@ pub(crate) struct PostgresWriter {
     written: Instant,
 }
 
+/// What a writer keeps while it has no connection (`resting.rs`).
+#[derive(Debug)]
+pub(super) struct Rested {
+    server: Arc<Server>,
+    era: Era,
+    written: Instant,
+}
+
+impl Rested {
+    /// Goes on with a forced connection. After a new era has begun, a new writer must be opened.
+    pub(super) fn resume(self, session: Session) -> Result<PostgresWriter, DecisionLogError> {
+        let Self { server, era, written } = self;
+        if session.era != Some(era) {
+            return Err(SessionError::Outdated.into());
+        }
+        server.check_standbys(&session)?;
+        Ok(PostgresWriter { server, session, era, problem: None, spent: false, written })
+    }
+}
+
 /// The results of one round, and whether the connection is spent.
 struct Answers {
     results: Vec<ProposalResult>,
@@ -139,6 +159,15 @@ impl PostgresWriter {
         session.try_write().await?;
         let era = session.era.ok_or(SessionError::Outdated)?;
         Ok(Self { server, session, era, problem: None, spent: false, written: Instant::now() })
+    }
+
+    pub(super) fn is_spent(&self) -> bool {
+        self.spent
+    }
+
+    /// Gives up the connection of a writer that is not spent.
+    pub(super) fn rest(self) -> (Rested, Session) {
+        (Rested { server: self.server, era: self.era, written: self.written }, self.session)
     }
 
     /// Fails if a newer era has begun, since the answers on this connection then count as lost.

@@ -1,0 +1,104 @@
+//! What a service with an embedded coordinator takes from a server that it shares: connections, and entries of
+//! `pg_stat_statements`. `docs/sizing.md` has these figures.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use pactum::resource::BeginOptions;
+use pactum::{Pactum, PostgresResource};
+use pactum_postgres_server::PostgresServer;
+use pactum_tests::bank::{Books, Entry, apply};
+use pactum_tests::history::fresh_key;
+use pactum_tests::postgres;
+use pactum_tests::wait::until_ok;
+use sqlx::{Connection as _, PgConnection, PgPool};
+
+/// The program of the README.
+struct Service {
+    pactum: Pactum,
+    pools: [PgPool; 2],
+    banks: [PostgresResource; 2],
+}
+
+impl Service {
+    async fn start([a, b]: &[String; 2]) -> Self {
+        let pactum = Pactum::embedded(a).await.unwrap();
+        let pools = [PgPool::connect(a).await.unwrap(), PgPool::connect(b).await.unwrap()];
+        let from = pactum.postgres("bank-a", pools[0].clone()).await.unwrap();
+        let to = pactum.postgres("bank-b", pools[1].clone()).await.unwrap();
+        Self { pactum, pools, banks: [from, to] }
+    }
+
+    async fn transfer(&self, account: usize, options: BeginOptions) {
+        let entry = Entry::new(&fresh_key(), &account.to_string(), 1);
+        let [from, to] = &self.banks;
+        let done = self.pactum.transaction(async |tx| {
+            apply(&mut *from.begin_with(&tx, options).await?, &entry).await?;
+            apply(&mut *to.begin_with(&tx, options).await?, &entry).await?;
+            Ok(())
+        });
+        done.await.unwrap();
+    }
+}
+
+async fn databases(server: &PostgresServer) -> [String; 2] {
+    let urls = ["bank-a", "bank-b"].map(|name| postgres::database(server, name));
+    for url in &urls {
+        Books::create(url).await.pool().close().await;
+    }
+    urls
+}
+
+async fn count(watcher: &mut PgConnection, sql: &'static str) -> i64 {
+    sqlx::query_scalar(sql).fetch_one(watcher).await.unwrap()
+}
+
+/// The connections to both databases that are in no service's pool.
+async fn beyond_pools(watcher: &mut PgConnection, copies: &[Service]) -> i64 {
+    let all = "SELECT count(*) FROM pg_stat_activity WHERE datname LIKE 'bank%' AND backend_type = 'client backend'";
+    let pooled: u32 = copies.iter().flat_map(|copy| &copy.pools).map(PgPool::size).sum();
+    count(watcher, all).await - i64::from(pooled)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ten_idle_copies_hold_forty_connections_also_after_a_burst() {
+    let server = postgres::own(&[]);
+    let urls = databases(&server).await;
+    let mut copies = Vec::new();
+    for _ in 0..10 {
+        copies.push(Service::start(&urls).await);
+    }
+    // Under REPEATABLE READ no branch writes the decision, so the log's writers are used.
+    let options = [BeginOptions::new(), BeginOptions::new().repeatable_read()];
+    for (copy, options) in copies.iter().zip(options) {
+        join_all((0..8).map(|account| copy.transfer(account, options))).await;
+    }
+    let watcher = tokio::sync::Mutex::new(PgConnection::connect(&server.superuser_url()).await.unwrap());
+    let held = async || beyond_pools(&mut *watcher.lock().await, &copies).await;
+    assert!(held().await > 40, "the burst has opened no connection");
+    until_ok("at most 40 connections", || async {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        let held = held().await;
+        if held <= 40 { Ok(()) } else { Err(format!("{held} are held")) }
+    })
+    .await;
+
+    // A writer that has given up its connection gets one again.
+    copies[1].transfer(0, options[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_branch_that_has_its_snapshot_is_named_without_a_new_entry_in_pg_stat_statements() {
+    let server = postgres::own(&[("shared_preload_libraries", "pg_stat_statements")]);
+    server.psql("postgres", "CREATE EXTENSION pg_stat_statements").unwrap();
+    let service = Service::start(&databases(&server).await).await;
+    for _ in 0..10 {
+        service.transfer(0, BeginOptions::new().read_committed()).await;
+    }
+    let mut watcher = PgConnection::connect(&server.superuser_url()).await.unwrap();
+    let naming = "SELECT count(*) FROM pg_stat_statements WHERE calls = 1 AND query ~ 'pactum.branch|application_name'";
+    assert!(count(&mut watcher, naming).await < 10);
+    let counted =
+        "SELECT count(*) FROM pg_stat_statements WHERE calls >= 10 AND query LIKE 'insert into ledger%'";
+    assert_eq!(count(&mut watcher, counted).await, 2);
+}
