@@ -9,6 +9,8 @@
 //! * The log may move between several hosts (`hosts.rs`).
 //! * Forced and lazy statements use separate connections. Heartbeats, finish marks and prepare records run with
 //!   `synchronous_commit = off`, so they cost no flush and delay no decision.
+//! * An idle coordinator holds two connections: a lazy one for heartbeats, and a forced one that its periodic work and its
+//!   writers share (`control.rs`, `resting.rs`).
 //! * To raise the floor or end an incarnation, the table is first locked in EXCLUSIVE mode. Row locks would be safe
 //!   too, but two lanes with overlapping batches could block the UPDATE for ever. The table lock queues, and waits only
 //!   for the batches that are already running.
@@ -18,6 +20,8 @@
 mod address;
 mod adoption;
 mod answer;
+#[cfg(feature = "sqlite")]
+pub(crate) mod arrival;
 mod audit;
 mod control;
 pub(crate) mod copies;
@@ -37,6 +41,7 @@ pub(crate) mod options;
 pub(crate) mod parameters;
 mod pooler;
 mod reading;
+mod resting;
 mod rows;
 pub(crate) mod seat;
 mod session;
@@ -67,6 +72,7 @@ use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
 pub use self::options::PostgresLogOptions;
+use self::resting::RestingWriter;
 use self::session::{Commits, Server, Session};
 use self::writer::PostgresWriter;
 pub use super::schema::Migrated;
@@ -210,6 +216,9 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn heartbeat(&self, incarnation: Incarnation) -> Result<LogView, DecisionLogError> {
+        self.lazy.close_unused(1);
+        self.forced.close_unused(1);
+        self.listings.close_unused(0);
         let server = Arc::clone(&self.server);
         let beat =
             self.lazy.run(move |session| Box::pin(heartbeat::beat(session, server, incarnation))).await;
@@ -239,7 +248,8 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
-        Ok(Box::new(PostgresWriter::open(Arc::clone(&self.server)).await?))
+        let writer = PostgresWriter::open(Arc::clone(&self.server)).await?;
+        Ok(Box::new(RestingWriter::new(writer, &self.forced)))
     }
 
     fn use_last_branches(&self, branches: LastBranches) {
@@ -257,6 +267,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn unrecovered_incarnations(&self) -> Result<Vec<Incarnation>, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced
             .run(move |session| {
                 Box::pin(async move {
@@ -352,6 +363,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn raise_floor(&self, to: Gid) -> Result<Gid, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced
             .run(move |session| {
                 Box::pin(async move {
@@ -379,7 +391,9 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn delete_below_floor(&self, limit: u32) -> Result<u64, DecisionLogError> {
-        self.lazy
+        // It could be lazy, but would then take the heartbeat's connection.
+        let _turn = self.forced.turn().await;
+        self.forced
             .run(move |session| {
                 Box::pin(async move {
                     let statement =
@@ -394,7 +408,8 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn newest_older_than(&self, age: Duration) -> Result<Option<Gid>, DecisionLogError> {
-        self.lazy
+        let _turn = self.forced.turn().await;
+        self.forced
             .run(move |session| {
                 Box::pin(async move {
                     let statement = sqlx::query_scalar::<_, Uuid>(sql::NEWEST_OLDER_THAN);
@@ -487,6 +502,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn clear_agreeing_heuristics(&self) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced.run(|session| Box::pin(session.clear_agreeing_heuristics())).await
     }
 
@@ -500,6 +516,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn unended_audits(&self) -> Result<Vec<AuditEntry>, DecisionLogError> {
+        let _turn = self.forced.turn().await;
         self.forced.run(|session| Box::pin(session.unended_audits())).await
     }
 }
