@@ -181,6 +181,7 @@ pub use crate::error::{
 pub use crate::participant::Participant;
 #[cfg(feature = "journal")]
 pub use crate::resource::journal;
+pub use crate::resource::postgres::follow_primary;
 #[cfg(feature = "outbox")]
 pub use crate::resource::postgres::outbox;
 pub use crate::resource::{

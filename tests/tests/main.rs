@@ -38,6 +38,7 @@ mod requests;
 mod resource_restore;
 mod rolling_kill;
 mod service_tests;
+mod several_hosts;
 mod sql_mutants;
 mod takeover;
 mod tls;

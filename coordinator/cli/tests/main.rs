@@ -30,5 +30,6 @@ mod relay;
 mod released_logs;
 mod serving;
 mod settings;
+mod several_hosts;
 mod shapes;
 mod support;

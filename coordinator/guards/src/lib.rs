@@ -1,11 +1,17 @@
 //! What the decision log and the SDK share.
 //!
+//! * [`address`] and [`parameters`] read the address of a database, which may list several hosts.
+//! * [`hosts`] tries them, and [`primary`] keeps a pool on the one that is the primary.
 //! * [`last_branch`] is where a branch in the log's database waits for its commit record.
 //! * [`notices`] reads the WARNINGs of a PostgreSQL server, which turn a success into an unknown result.
 //! * [`pooler`] detects a connection pooler behind which session settings do not hold.
 //!
 //! This crate is a part of Pactum, and has no stable interface of its own.
 
+pub mod address;
+pub mod hosts;
 pub mod last_branch;
 pub mod notices;
+pub mod parameters;
 pub mod pooler;
+pub mod primary;

@@ -6,11 +6,11 @@
 
 use std::fmt;
 
+use pactum_guards::parameters;
 use serde::{Deserialize, Serialize};
 
 use crate::config_error::ConfigError;
 use crate::postgres::options::PostgresLogOptions;
-use crate::postgres::parameters;
 
 /// The URL of a decision log. `Display`, `Debug` and the serialised form leave out the password, and show nothing of an
 /// invalid address.

@@ -34,7 +34,6 @@ pub(crate) mod member;
 mod migration;
 mod moving;
 pub(crate) mod options;
-pub(crate) mod parameters;
 mod pooler;
 mod reading;
 mod rows;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pactum::Resource as _;
 use pactum::participant::StartError;
 use pactum::resource::postgres::LentResource;
+use pactum_guards::address::one_each;
 use socket2::{SockRef, TcpKeepalive};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -59,7 +60,8 @@ pub enum DatabaseError {
 
 impl Database {
     /// `name` is what clients give as the database, and the name of its resource. The login in `url` ends and recovers
-    /// branches. Clients get neither that login nor its certificate. This does not connect yet.
+    /// branches. Clients get neither that login nor its certificate. If `url` lists [several hosts](pactum::follow_primary),
+    /// new connections lead to the primary. This does not wait for a connection.
     ///
     /// # Errors
     /// The name or the URL is invalid.
@@ -68,9 +70,9 @@ impl Database {
     /// Outside of a tokio runtime.
     pub fn new(name: &str, url: &str) -> Result<Self, DatabaseError> {
         let resource = LentResource::new(name, url)?;
-        let mode = resource.own_pool().connect_options().get_ssl_mode();
-        let tls =
-            Tls::new(mode, url).map_err(|problem| DatabaseError::Tls { name: name.to_owned(), problem })?;
+        let (url, mode) = (url.trim(), resource.own_pool().connect_options().get_ssl_mode());
+        let tls = Tls::new(mode, &one_each(url)[0])
+            .map_err(|problem| DatabaseError::Tls { name: name.to_owned(), problem })?;
         Ok(Self { resource, tls })
     }
 
@@ -88,13 +90,15 @@ impl Database {
         let new = Self::new(self.name(), url)?;
         let place = |database: &Self| {
             let options = database.options();
-            let server = (options.get_host().to_owned(), options.get_port(), options.get_socket().cloned());
-            (server, database.name_at_server(), std::mem::discriminant(&options.get_ssl_mode()))
+            let hosts = database.resource.hosts().cloned();
+            let only = (options.get_host().to_owned(), options.get_port(), options.get_socket().cloned());
+            (hosts.ok_or(only), database.name_at_server(), std::mem::discriminant(&options.get_ssl_mode()))
         };
         if place(&new) != place(self) {
             return Err(DatabaseError::Moved(self.name().to_owned()));
         }
-        self.resource.own_pool().set_connect_options(PgConnectOptions::clone(&new.options()));
+        let (login, now) = (PgConnectOptions::clone(&new.options()), self.options());
+        self.resource.own_pool().set_connect_options(login.host(now.get_host()).port(now.get_port()));
         Ok(())
     }
 
@@ -116,13 +120,33 @@ impl Database {
         self.resource.own_pool().connect_options()
     }
 
+    /// The server that new sessions get.
+    pub(crate) fn server(&self) -> Server {
+        Server { options: self.options(), tls: self.tls.clone() }
+    }
+
+    /// Whether a session may stay on a server that has reported this parameter at its login. Of several hosts, the last
+    /// known primary may have become a standby, and a client would keep that connection.
+    pub(crate) fn accepts(&self, parameter: &[u8]) -> bool {
+        self.resource.hosts().is_none() || parameter != b"in_hot_standby\0on\0"
+    }
+}
+
+/// One host of a database.
+#[derive(Clone)]
+pub(crate) struct Server {
+    options: Arc<PgConnectOptions>,
+    tls: Option<Tls>,
+}
+
+impl Server {
     /// Opens a connection on which nothing was said yet, except for TLS.
     pub(crate) async fn connect(&self) -> io::Result<Box<dyn Socket>> {
         timeout(CONNECT_WITHIN, Box::pin(self.connect_now())).await?
     }
 
     async fn connect_now(&self) -> io::Result<Box<dyn Socket>> {
-        let options = self.options();
+        let options = &self.options;
         let (host, port) = (options.get_host().trim_matches(['[', ']']), options.get_port());
         if let Some(directory) =
             options.get_socket().cloned().or_else(|| host.starts_with('/').then(|| host.into()))
@@ -146,20 +170,21 @@ impl Database {
 #[derive(Clone)]
 pub(crate) struct Cancel {
     database: Database,
+    server: Server,
     request: Arc<[u8]>,
 }
 
 impl Cancel {
     /// `key` is what the server gave the session.
-    pub(crate) fn new(database: &Database, key: &[u8]) -> Self {
+    pub(crate) fn new(database: &Database, server: Server, key: &[u8]) -> Self {
         let head = [wire::length(8 + key.len()), CANCEL_REQUEST].map(i32::to_be_bytes);
-        Self { database: database.clone(), request: [head.as_flattened(), key].concat().into() }
+        Self { database: database.clone(), server, request: [head.as_flattened(), key].concat().into() }
     }
 
     /// Returns when the server has signalled the session, which it shows by closing the connection.
     pub(crate) async fn send(&self) {
         let sending = async {
-            let mut server = self.database.connect().await?;
+            let mut server = self.server.connect().await?;
             server.write_all(&self.request).await?;
             server.flush().await?;
             drop(server.read_u8().await);

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::database::{CANCEL_REQUEST, Cancel, SSL_REQUEST};
+use crate::database::{CANCEL_REQUEST, Cancel, SSL_REQUEST, Server};
 use crate::link::{Link, Socket};
 use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
@@ -82,13 +82,14 @@ pub(crate) async fn serve(shared: Arc<Shared>, mut client: Box<dyn Socket>, arri
             Report::error("53300", "the gateway has too many clients")
                 .hint("Raise its setting connections_max.")
         })?;
-        let logging_in = Box::pin(log_in(&mut *client, &chosen, &start, shared.options.unsafe_trust));
+        let host = chosen.database.server();
+        let logging_in = Box::pin(log_in(&mut *client, &chosen, &host, &start, shared.options.unsafe_trust));
         let (server, key) = timeout(LOGIN_WITHIN, logging_in).await.map_err(too_late)??;
-        Ok((chosen, place, server, key))
+        Ok((chosen, place, host, server, key))
     };
     match admitted.await {
-        Ok((chosen, _place, server, key)) => {
-            let (cancel, _counted) = (Cancel::new(&chosen.database, &key), chosen.metrics.connected());
+        Ok((chosen, _place, host, server, key)) => {
+            let (cancel, _counted) = (Cancel::new(&chosen.database, host, &key), chosen.metrics.connected());
             shared.keys().insert(key.clone(), cancel.clone());
             Session::new(Link::new(client, server), Arc::clone(&shared), chosen, cancel).run().await;
             shared.keys().remove(&key);
@@ -155,6 +156,7 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<(Arc<Served>, Vec<u8>), Faile
 async fn log_in(
     client: &mut dyn Socket,
     chosen: &Served,
+    host: &Server,
     start: &[u8],
     may_trust: bool,
 ) -> Result<(Box<dyn Socket>, Vec<u8>), Failed> {
@@ -162,7 +164,7 @@ async fn log_in(
         tracing::warn!(database = chosen.name(), %error, "the database cannot be reached");
         Report::error("08001", &format!("the gateway cannot reach database {}: {error}", chosen.name()))
     };
-    let mut server = chosen.database.connect().await.map_err(unreachable)?;
+    let mut server = host.connect().await.map_err(unreachable)?;
     send(&mut *server, start).await.map_err(unreachable)?;
     let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
     loop {
@@ -185,6 +187,10 @@ async fn log_in(
         }
         match kind {
             b'K' => key = body,
+            b'S' if !chosen.database.accepts(&body) => {
+                let problem = format!("database {} has no primary at the moment", chosen.name());
+                return Err(Report::error("57P03", &problem).into());
+            }
             b'Z' if is_proved => return Ok((server, key)),
             b'E' | b'Z' => return Err(Failed::Over),
             b'R' if is_question => {

@@ -24,7 +24,7 @@ use tokio::time::{timeout, timeout_at};
 use super::ending::Failed;
 use super::errors::unsettled;
 use super::hooks::HookError;
-use super::pool::{IDLE_ANSWER_TIME_MAX, Source};
+use super::pool::{IDLE_ANSWER_TIME_MAX, Source, again_if_moved};
 
 /// A connection that was idle for at most this long is used without a test, which would cost each branch a
 /// round trip.
@@ -231,6 +231,11 @@ impl<P: Purpose> Connections<P> {
     }
 
     async fn connect(&self) -> Result<Session<P>, HookError> {
+        // In a box, since the future is large.
+        again_if_moved(&self.shared.pool, || Box::pin(self.connect_once())).await
+    }
+
+    async fn connect_once(&self) -> Result<Session<P>, HookError> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
         // The text of declared statements contains their values.
         maker.set_connect_options((*self.shared.pool.connect_options()).clone().disable_statement_logging());

@@ -20,6 +20,9 @@ use crate::context::Context;
 /// How long to wait for the answer to a test. A healthy server under load is faster.
 pub(super) const IDLE_ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// How often to look at a pool's options while waiting for a connection.
+const OPTIONS_LOOK: Duration = Duration::from_millis(200);
+
 /// How many connections a pool has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolStatus {
@@ -79,6 +82,29 @@ impl<D: Database> Closable for PoolConnection<D> {
         // The orderly way needs a runtime.
         if Handle::try_current().is_ok() { self.close_on_drop() } else { drop(self.detach()) }
     }
+}
+
+/// Waits for a connection, and begins again if the pool gets other options meanwhile. After a failover, the former host may
+/// never answer.
+pub(super) async fn again_if_moved<D: Database, F: Future>(
+    pool: &Pool<D>,
+    connect: impl Fn() -> F,
+) -> F::Output {
+    let options = pool.connect_options();
+    let moved = async {
+        loop {
+            tokio::time::sleep(OPTIONS_LOOK).await;
+            if !Arc::ptr_eq(&options, &pool.connect_options()) {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        made = connect() => return made,
+        () = moved => {}
+    }
+    connect().await
 }
 
 /// Takes a connection and begins the branch's local transaction on it.

@@ -77,6 +77,7 @@ mod place;
 mod plans;
 mod pooler;
 mod prepare;
+mod primary;
 mod probe;
 mod recover;
 mod settings;
@@ -105,8 +106,10 @@ pub use self::driver::SqlError;
 use self::driver::{Driver, Pooled, ServicePool};
 pub use self::lease::{Lease, LeaseError};
 pub use self::lent::{JoinError, LentBranch, LentResource, Returned};
+pub use self::primary::follow_primary;
+use self::primary::own_pool;
 use self::sql::Identifier;
-use self::state::{Handler, Inner, own_pool};
+use self::state::{Handler, Inner};
 pub use self::statement::Statement;
 pub use self::value::Parameter;
 use super::erased::DynResource;
@@ -139,7 +142,7 @@ impl PostgresResource {
     /// # Errors
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
     pub fn new(name: &str, pool: PgPool) -> Result<Self, NameError> {
-        Ok(Self::of(ResourceName::new(name)?, pool.clone(), pool, true))
+        Ok(Self::of(ResourceName::new(name)?, pool.clone(), pool))
     }
 
     /// Creates the marker tables in the schema `pactum_participant`, if they are missing. A transaction with
@@ -174,7 +177,7 @@ impl PostgresResource<sea_orm::DatabaseConnection> {
             });
         }
         let own = database.get_postgres_connection_pool().clone();
-        Ok(Self::of(resource, database, own, true).guarded())
+        Ok(Self::of(resource, database, own).guarded())
     }
 }
 
@@ -184,7 +187,8 @@ impl<D: Driver> PostgresResource<D> {
     ///
     /// The resource ends and recovers branches on connections of its own, which it opens with `url`. That must lead to the
     /// pool's database, which is checked. Use the pool's login, or a [role that both may act as](Self::branch_owner).
-    /// Settings for TLS go into the URL: `postgres://shop@db/orders?sslmode=verify-full&sslrootcert=ca.pem`.
+    /// Settings for TLS go into the URL: `postgres://shop@db/orders?sslmode=verify-full&sslrootcert=ca.pem`. It may list
+    /// [several hosts](follow_primary).
     ///
     /// # Errors
     /// The name or the URL is invalid.
@@ -194,16 +198,16 @@ impl<D: Driver> PostgresResource<D> {
     pub fn with_driver(name: &str, pool: D, url: &str) -> Result<Self, StartError> {
         let resource = ResourceName::new(name)?;
         match own_pool(url) {
-            Ok(own) => Ok(Self::of(resource, pool, own, false).guarded()),
+            Ok((own, follower)) => {
+                let inner = Inner::new(resource, ServicePool::new(pool), own, false).following(follower);
+                Ok(Self { inner: Arc::new(inner), driver: PhantomData }.guarded())
+            }
             Err(problem) => Err(StartError::Check { resource, problem }),
         }
     }
 
-    fn of(name: ResourceName, pool: D, own: PgPool, own_is_like_pool: bool) -> Self {
-        Self {
-            inner: Arc::new(Inner::new(name, ServicePool::new(pool), own, own_is_like_pool)),
-            driver: PhantomData,
-        }
+    fn of(name: ResourceName, pool: D, own: PgPool) -> Self {
+        Self { inner: Arc::new(Inner::new(name, ServicePool::new(pool), own, true)), driver: PhantomData }
     }
 
     /// A pool of sqlx to this database, whose options the resource's own connections have. Services with another driver

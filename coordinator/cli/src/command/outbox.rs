@@ -7,7 +7,7 @@ use pactum_proto::error::ErrorCode;
 use pactum_relay::{Backlog, Outbox, OutboxError, Waiting};
 use pactum_terminal::table::{age, cut, render, table};
 use serde_json::{Value, json};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection as _, PgConnection, PgPool};
 use uuid::Uuid;
 
@@ -94,18 +94,22 @@ impl Database {
             }
             None => return Err(Failure::usage("no database is given: use --database URL")),
         };
-        let options: PgConnectOptions = url
-            .reveal()
-            .parse()
-            .map_err(|error| Failure::usage(format!("{url} cannot be used")).because(&error))?;
-        // A pool would try again, and report only a timeout.
+        let connecting = async {
+            let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(global.timeout);
+            let pool = pactum::follow_primary(pool, url.reveal()).await?;
+            // The pool would try again, and report only a timeout.
+            drop(PgConnection::connect_with(&pool.connect_options()).await?.close().await);
+            Ok::<_, sqlx::Error>(pool)
+        };
         let unreachable = || Failure::new(Exit::CannotConnect, format!("cannot connect to {url}"));
-        match tokio::time::timeout(global.connect_timeout, PgConnection::connect_with(&options)).await {
-            Ok(Ok(connection)) => drop(connection.close().await),
-            Ok(Err(error)) => return Err(unreachable().because(&error)),
-            Err(_) => return Err(unreachable().cause("it did not answer within --connect-timeout")),
+        match tokio::time::timeout(global.connect_timeout, connecting).await {
+            Ok(Ok(pool)) => Ok(pool),
+            Ok(Err(sqlx::Error::Configuration(error))) => {
+                Err(Failure::usage(format!("{url} cannot be used")).because(&*error))
+            }
+            Ok(Err(error)) => Err(unreachable().because(&error)),
+            Err(_) => Err(unreachable().cause("it did not answer within --connect-timeout")),
         }
-        Ok(PgPoolOptions::new().max_connections(1).acquire_timeout(global.timeout).connect_lazy_with(options))
     }
 }
 

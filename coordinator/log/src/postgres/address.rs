@@ -1,56 +1,25 @@
-//! Converts the address of a PostgreSQL database into connection options.
-//!
-//! Used for every address that Pactum reads as text: the log's, and those of databases that the command connects to. An
-//! address may contain a password, so errors never repeat any part of it.
+//! The address of a PostgreSQL database as connection options, for other crates. The rules are in `pactum-guards`.
 
-use std::net::Ipv6Addr;
-
+use pactum_guards::address;
 use sqlx::postgres::PgConnectOptions;
-use url::Url;
-
-use super::parameters;
 
 /// An address that cannot be used. The error text repeats nothing of the address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the database's address cannot be read: {problem}; write it like postgres://user:password@host:5432/database, with %40 for an @ in the password"
-)]
-pub struct AddressError {
-    problem: String,
-}
+#[error(transparent)]
+pub struct AddressError(address::AddressError);
 
 /// Reads `postgres://user:password@host:port/database?sslmode=…`, with one host. Does not connect.
 ///
 /// # Errors
 /// The address is malformed.
 pub fn connect_options(address: &str) -> Result<PgConnectOptions, AddressError> {
-    let refused = |problem: &str| AddressError { problem: problem.to_owned() };
-    // These errors have fixed texts, without any part of the address.
-    let url = Url::parse(address).map_err(|error| refused(&error.to_string()))?;
-    if !matches!(url.scheme(), "postgres" | "postgresql") {
-        return Err(refused("it does not begin with postgres://"));
-    }
-    let (address, unknown) = parameters::known(address);
-    for parameter in unknown {
-        tracing::warn!(parameter, "a parameter of a database's address is not known and is ignored");
-    }
-    // These errors may repeat a value from the address, so their text is dropped.
-    let options: PgConnectOptions = address
-        .parse()
-        .map_err(|_may_hold_a_secret: sqlx::Error| refused("a parameter after the ? is not valid"))?;
-    // sqlx keeps the brackets of an IPv6 address, but they are not part of the host name.
-    let unbracketed = options.get_host().strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let options = match unbracketed.filter(|host| host.parse::<Ipv6Addr>().is_ok()).map(str::to_owned) {
-        Some(host) => options.host(&host),
-        None => options,
-    };
-    // PgBouncer refuses this startup parameter by default. Supported servers (14 or newer) print floating-point numbers
-    // exactly without it.
-    Ok(options.extra_float_digits(None))
+    address::connect_options(address).map_err(AddressError)
 }
 
 #[cfg(test)]
 mod tests {
+    use pactum_guards::parameters::known;
+
     use super::*;
 
     #[test]
@@ -78,6 +47,28 @@ mod tests {
             let error = connect_options(address).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{address}: {error}");
             assert!(error.contains("postgres://user:password@host:5432/database"), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_known_parameters_are_handed_on() {
+        for (address, handed_on, names) in [
+            ("postgres://h/db", "postgres://h/db", vec![]),
+            (
+                "postgres://h/db?sslmode=require&options[a]=b",
+                "postgres://h/db?sslmode=require&options[a]=b",
+                vec![],
+            ),
+            ("postgres://h/db?sslpassword=canary", "postgres://h/db", vec!["sslpassword"]),
+            ("postgres://a,b/db?target_session_attrs=read-write", "postgres://a,b/db", vec![]),
+            ("postgres://h/db?target_session_attrs=primary&port=5", "postgres://h/db?port=5", vec![]),
+            ("postgres://h/db?target_session_attrs=standby", "postgres://h/db", vec!["target_session_attrs"]),
+            ("postgres://h/db?x=1&port=5", "postgres://h/db?port=5", vec!["x"]),
+            ("postgres://u:1?canary@h/db", "postgres://u:1", vec!["(not shown)"]),
+            ("postgres://u:12?canary=x@h/db", "postgres://u:12", vec!["(not shown)"]),
+            ("postgres://u:12?a=b&canary=x@h/db", "postgres://u:12", vec!["(not shown)", "(not shown)"]),
+        ] {
+            assert_eq!(known(address), (handed_on.to_owned(), names));
         }
     }
 }

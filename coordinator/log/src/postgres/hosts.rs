@@ -1,29 +1,19 @@
 //! The hosts of the log's server: one, or several of which one is the primary.
 //!
-//! A URL lists several as in libpq: `postgres://user@h1:5432,h2:5433/database`. The attempts start a moment apart and
-//! run in parallel, so a host that hangs delays the others only by that moment. The first host that is the primary on
-//! the latest known timeline is used.
+//! A URL lists several as in libpq: `postgres://user@h1:5432,h2:5433/database`. The first host that is the primary on
+//! the latest known timeline is used. It may be read-only, whatever `target_session_attrs` says: decisions must stay readable.
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicUsize;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
+use pactum_guards::address::{HOSTS_MAX, one_each};
+use pactum_guards::{hosts, parameters};
 use sqlx::postgres::PgConnectOptions;
 
 use super::address::connect_options;
 use super::credentials::Credentials;
-use super::parameters;
 use crate::DecisionLogError;
-
-/// The head start of each host before the next one is tried. Longer than a connection usually takes, and too short to
-/// be noticed.
-const HEAD_START: Duration = Duration::from_millis(200);
-
-/// The most hosts in one URL: a primary, its standbys, and room for a move.
-const HOSTS_MAX: usize = 16;
 
 /// The hosts of one log. Clones share the knowledge of the last primary.
 #[derive(Clone)]
@@ -106,39 +96,9 @@ impl Hosts {
     where
         F: Future<Output = Result<T, DecisionLogError>>,
     {
-        let count = self.candidates.len();
-        let latest = self.latest.load(Ordering::Relaxed);
         let connect = &connect;
-        let attempt = |step: usize| {
-            let place = (latest + step) % count;
-            async move {
-                match self.current(place).await {
-                    Ok(options) => (place, connect(options).await),
-                    Err(error) => (place, Err(error)),
-                }
-            }
-        };
-        let mut running = FuturesUnordered::from_iter([attempt(0)]);
-        let (mut begun, mut failure) = (1, None);
-        loop {
-            let next = tokio::time::timeout(HEAD_START, running.next());
-            match next.await {
-                Ok(Some((place, Ok(connected)))) => {
-                    self.latest.store(place, Ordering::Relaxed);
-                    return Ok(connected);
-                }
-                Ok(Some((_, Err(error)))) => failure = Some(farther(failure, error)),
-                // The remaining attempts have their own time limits.
-                Ok(None) | Err(_) => {}
-            }
-            if begun < count {
-                running.push(attempt(begun));
-                begun += 1;
-            } else if running.is_empty() {
-                let nobody = || DecisionLogError::Database("the log's URL names no host".into());
-                return Err(failure.unwrap_or_else(nobody));
-            }
-        }
+        let attempt = |place: usize| async move { connect(self.current(place).await?).await };
+        hosts::first(self.candidates.len(), &self.latest, attempt, farther).await
     }
 
     /// Calls `look` for all hosts at once, and leaves out those that return `None`.
@@ -158,28 +118,17 @@ impl Hosts {
 }
 
 /// Chooses the error that is more useful to an operator.
-fn farther(one: Option<DecisionLogError>, other: DecisionLogError) -> DecisionLogError {
+fn farther(one: DecisionLogError, other: DecisionLogError) -> DecisionLogError {
     let is_standby = |error: &DecisionLogError| matches!(error, DecisionLogError::Refused { setting, .. } if *setting == super::session::STANDBY);
-    match one {
-        // With several hosts it is normal that some are standbys.
-        Some(one) if is_standby(&other) || matches!(other, DecisionLogError::Database(_)) => one,
-        Some(_) | None => other,
-    }
-}
-
-/// Returns one URL for each host.
-fn one_each(url: &str) -> Vec<String> {
-    let Some((scheme, rest)) = url.split_once("://") else { return vec![url.to_owned()] };
-    let end = rest.find(['/', '?']).unwrap_or(rest.len());
-    // In a password, `@` and `/` must be escaped.
-    let (authority, path) = rest.split_at(end);
-    let (user, hosts) = authority.rsplit_once('@').map_or(("", authority), |(user, hosts)| (user, hosts));
-    let at = if user.is_empty() { "" } else { "@" };
-    hosts.split(',').map(|host| format!("{scheme}://{user}{at}{host}{path}")).collect()
+    // With several hosts it is normal that some are standbys.
+    if is_standby(&other) || matches!(other, DecisionLogError::Database(_)) { one } else { other }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -192,6 +141,14 @@ mod tests {
                 vec!["postgres://u:a,b@h1:1/db?sslmode=require", "postgres://u:a,b@h2/db?sslmode=require"],
             ),
             ("postgres://[::1]:5,h2?x=1,2", vec!["postgres://[::1]:5?x=1,2", "postgres://h2?x=1,2"]),
+            (
+                "postgres:///db?host=a,b&port=1,2",
+                vec!["postgres:///db?host=a&port=1", "postgres:///db?host=b&port=2"],
+            ),
+            (
+                "postgres:///db?port=1&host=a,b",
+                vec!["postgres:///db?port=1&host=a", "postgres:///db?port=1&host=b"],
+            ),
         ];
         for (url, each) in cases {
             assert_eq!(one_each(url), each, "{url}");
@@ -211,5 +168,19 @@ mod tests {
         let only_one =
             async |options: PgConnectOptions| Ok::<_, DecisionLogError>(options.get_host().to_owned());
         assert_eq!(hosts.first(&only_one).await.unwrap(), "h2");
+    }
+
+    #[tokio::test]
+    async fn a_standby_that_is_promoted_is_found_while_the_former_primary_hangs() {
+        let (hosts, attempts) = (Hosts::from_url("postgres://u@h0,h1/db").unwrap(), AtomicUsize::new(0));
+        let connect = async |options: PgConnectOptions| match options.get_host() {
+            "h0" => std::future::pending().await,
+            _ if attempts.fetch_add(1, Ordering::Relaxed) == 0 => {
+                Err(DecisionLogError::Database("standby".into()))
+            }
+            host => Ok(host.to_owned()),
+        };
+        let found = tokio::time::timeout(Duration::from_mins(1), hosts.first(&connect)).await;
+        assert_eq!(found.unwrap().unwrap(), "h1");
     }
 }

@@ -230,7 +230,7 @@ impl Session {
             return refused("server_version", text("version_text")?, "use PostgreSQL 14 or newer");
         }
         if row.try_get::<bool, _>("standby").map_err(SessionError::from)? {
-            let remedy = "connect to the primary (target_session_attrs or its own address)";
+            let remedy = "connect to the primary, or list all hosts in the address, with commas between them";
             return refused(STANDBY, "true".into(), remedy);
         }
         if text("fsync")? != "on" {

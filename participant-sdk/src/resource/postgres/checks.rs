@@ -56,6 +56,8 @@ const OTHERS: &str = "SELECT string_agg(DISTINCT coalesce(quote_ident(owner), 'a
 
 /// The hook `check`.
 pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
+    let found = inner.follower.found().await;
+    found.map_err(|error| HookError::new(format!("resource {}: {}", inner.name, describe(&error))))?;
     // Once: it takes new connections, and this runs before each attach. `connections.rs` notices a later change.
     if inner.passed.get().is_none() {
         pooler::check::<PgConnection>(&inner.name, &inner.own.connect_options()).await?;

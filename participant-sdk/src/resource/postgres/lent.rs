@@ -26,10 +26,11 @@ use super::early::Slot;
 use super::guard::forbid_commit;
 use super::place;
 use super::prepare::{self, Then};
+use super::primary::own_pool;
 use super::probe::{self, Work};
 use super::settings::{Limits, session_limits, session_settings};
 use super::sql::{Identifier, Sql, one_row, run};
-use super::state::{Inner, own_pool};
+use super::state::Inner;
 use crate::context::Context;
 use crate::participant::{EnlistError, StartError};
 use crate::resource::ages::Age;
@@ -66,7 +67,8 @@ pub struct LentResource {
 }
 
 impl LentResource {
-    /// Makes a resource whose own connections are opened with `url`. This does not connect yet.
+    /// Makes a resource whose own connections are opened with `url`, which may list
+    /// [several hosts](super::follow_primary). This does not wait for a connection.
     ///
     /// # Errors
     /// The name or the URL is invalid.
@@ -75,9 +77,9 @@ impl LentResource {
     /// Outside of a tokio runtime.
     pub fn new(name: &str, url: &str) -> Result<Self, StartError> {
         let resource = ResourceName::new(name)?;
-        let own =
+        let (own, follower) =
             own_pool(url).map_err(|problem| StartError::Check { resource: resource.clone(), problem })?;
-        let inner = Inner::new(resource, ServicePool::new(own.clone()), own, true);
+        let inner = Inner::new(resource, ServicePool::new(own.clone()), own, true).following(follower);
         inner.settings().is_lent = true;
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -93,6 +95,12 @@ impl LentResource {
     /// As [`PostgresResource::own_pool`](super::PostgresResource::own_pool).
     pub fn own_pool(&self) -> &PgPool {
         &self.inner.own
+    }
+
+    /// The hosts of its URL, if there are several. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn hosts(&self) -> Option<&pactum_guards::primary::Hosts> {
+        self.inner.follower.hosts()
     }
 
     /// Makes the session's open transaction a branch of the context's. It must not be inside a savepoint. From here on its

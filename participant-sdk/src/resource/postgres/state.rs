@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use pactum_core::id::ResourceName;
 use pactum_guards::last_branch::LastBranches;
+use pactum_guards::primary::Follower;
 use sqlx::PgPool;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -36,7 +37,9 @@ pub(super) struct Inner {
     pub(super) pool: ServicePool,
     /// Has the options of the resource's own connections.
     pub(super) own: PgPool,
-    /// Whether that is the service's pool, so that these connections are set up like the service's.
+    /// Keeps `own` on the primary, if the resource has made that pool from a URL.
+    pub(super) follower: Follower,
+    /// Whether `own` is the service's pool, so that these connections are set up like the service's.
     pub(super) own_is_like_pool: bool,
     /// Connections that end branches. Made at first use, when all settings are known.
     pub(super) ending: OnceLock<Ending>,
@@ -102,6 +105,7 @@ impl Inner {
             name,
             pool,
             own,
+            follower: Follower::default(),
             own_is_like_pool,
             ending: OnceLock::new(),
             looking: OnceLock::new(),
@@ -119,6 +123,10 @@ impl Inner {
             throwaway: Throwaway::default(),
             settings: Mutex::default(),
         }
+    }
+
+    pub(super) fn following(self, follower: Follower) -> Self {
+        Self { follower, ..self }
     }
 
     /// How many connections may run statements.
@@ -196,13 +204,4 @@ impl Inner {
     pub(super) fn keeps_witness(&self) -> bool {
         self.settings().witness
     }
-}
-
-/// The error does not quote the URL, which may contain a password.
-pub(super) fn own_pool(url: &str) -> Result<PgPool, String> {
-    let url = url.trim();
-    if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
-        return Err(String::from("its address must be a URL such as postgres://user:password@host/database"));
-    }
-    PgPool::connect_lazy(url).map_err(|error| format!("its URL is invalid: {error}"))
 }

@@ -6,13 +6,12 @@ use std::time::Duration;
 use pactum::resource::postgres::evidence;
 use pactum::resource::{PostgresResource, PreparedBranch, Resource as _};
 use pactum_coordinator::config::LogUrl;
-use pactum_coordinator::decision_log::postgres::connect_options;
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
-use sqlx::postgres::{PgConnectOptions, PgDatabaseError, PgPoolOptions, PgSeverity};
-use sqlx::{ConnectOptions as _, Executor as _, PgConnection, Row as _};
+use sqlx::postgres::{PgDatabaseError, PgPoolOptions, PgSeverity};
+use sqlx::{ConnectOptions as _, Executor as _, PgConnection, PgPool, Row as _};
 
 use super::database::{Ended, Trouble, fate_of, unreachable};
 use super::hooks::Hooks;
@@ -34,7 +33,6 @@ SELECT set_config('search_path', 'pg_catalog', false),
 /// A participant's PostgreSQL.
 #[derive(Debug)]
 pub(super) struct Postgres {
-    options: PgConnectOptions,
     connection: Option<PgConnection>,
     resource: PostgresResource,
     hooks: Hooks,
@@ -80,15 +78,18 @@ impl Postgres {
             Failure::usage(format!("{url} is not the URL of a participant's database"))
                 .next("write it like postgres://user@host/database")
         };
-        let options = connect_options(url.reveal()).map_err(|error| malformed().because(&error))?;
-        let options = options.application_name("pactum branch").disable_statement_logging();
-        let pool = PgPoolOptions::new()
-            .after_connect(|connection, _| {
-                Box::pin(async move { connection.execute(SET_UP).await.map(drop) })
-            })
-            .connect_lazy_with(options.clone());
+        let pool = PgPoolOptions::new().after_connect(|connection, _| {
+            Box::pin(async move { connection.execute(SET_UP).await.map(drop) })
+        });
+        let pool = match tokio::time::timeout(limit, pactum::follow_primary(pool, url.reveal())).await {
+            Ok(Ok(pool)) => pool,
+            Ok(Err(sqlx::Error::Configuration(error))) => return Err(malformed().because(&*error)),
+            Ok(Err(error)) => return Err(unreachable(url, &trouble(&error))),
+            Err(_elapsed) => return Err(unreachable(url, &Trouble::late(limit))),
+        };
+        let options = (*pool.connect_options()).clone();
+        pool.set_connect_options(options.application_name("pactum branch").disable_statement_logging());
         let mut database = Self {
-            options,
             connection: None,
             resource: PostgresResource::new("database", pool).expect("a valid name"),
             hooks: Hooks { limit, trouble: of_resource, refusals_pass: false },
@@ -134,11 +135,11 @@ impl Postgres {
         &mut self,
         work: impl AsyncFnOnce(&mut PgConnection) -> Result<T, sqlx::Error>,
     ) -> Result<T, Trouble> {
-        let Self { options, connection, hooks, .. } = self;
+        let Self { resource, connection, hooks, .. } = self;
         let limited = tokio::time::timeout(hooks.limit, async {
             let mut session = match connection.take() {
                 Some(session) => session,
-                None => open(options).await?,
+                None => open(resource.own_pool()).await?,
             };
             let done = work(&mut session).await;
             // Put back only here, so that a dropped future or a lost answer also drops the connection.
@@ -182,8 +183,8 @@ impl Postgres {
     }
 }
 
-async fn open(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
-    let mut connection = options.connect().await?;
+async fn open(pool: &PgPool) -> Result<PgConnection, sqlx::Error> {
+    let mut connection = pool.connect_options().connect().await?;
     connection.execute(SET_UP).await?;
     Ok(connection)
 }

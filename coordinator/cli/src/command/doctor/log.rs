@@ -5,10 +5,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::majority::servers_together;
-use pactum_coordinator::decision_log::postgres::{PostgresLogOptions, connect_options};
+use pactum_coordinator::decision_log::postgres::PostgresLogOptions;
 use pactum_coordinator::decision_log::{schema_version, schema_version_of_several, standbys_required};
 use pactum_core::majority::majority;
-use sqlx::postgres::PgConnectOptions;
+use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _};
 
 use super::finding::{Finding, Level};
@@ -91,15 +91,18 @@ async fn of_one(url: &LogUrl, limit: Duration, is_member: bool) -> Vec<Finding> 
     if let Some(path) = url.reveal().strip_prefix("sqlite:") {
         return file(path.strip_prefix("//").unwrap_or(path)).await;
     }
-    let Ok(options) = connect_options(url.reveal()) else {
-        return vec![
-            Finding::bad(ABOUT, "URL", format!("{url} is not the URL of a single server"))
-                .next("give one host: doctor checks one server at a time"),
-        ];
+    let asking = async {
+        let pool = pactum::follow_primary(PgPoolOptions::new(), url.reveal()).await?;
+        let primary = PgConnectOptions::clone(&pool.connect_options());
+        pool.close().await;
+        ask(&primary.application_name("pactum doctor").disable_statement_logging(), is_member).await
     };
-    let options = options.application_name("pactum doctor").disable_statement_logging();
-    match tokio::time::timeout(limit, ask(&options, is_member)).await {
+    match tokio::time::timeout(limit, asking).await {
         Ok(Ok(findings)) => findings,
+        Ok(Err(sqlx::Error::Configuration(_))) => vec![
+            Finding::bad(ABOUT, "URL", format!("{url} is not the URL of a server"))
+                .next("write it like postgres://user:password@host:5432/database"),
+        ],
         Ok(Err(error)) => vec![unanswered(&error.to_string())],
         Err(_elapsed) => vec![unanswered(&format!("no answer within {}", humantime::format_duration(limit)))],
     }

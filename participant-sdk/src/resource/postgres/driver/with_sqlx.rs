@@ -11,14 +11,14 @@ use sqlx_core::transaction::TransactionManager as _;
 use super::error::SqlError;
 use super::message::{Answer, Message, Row};
 use super::traits::{Driver, Pooled, Session, SqlFuture};
-use crate::resource::pool::{Closable, PoolStatus, Source};
+use crate::resource::pool::{Closable, PoolStatus, Source, again_if_moved};
 use crate::resource::postgres::notices;
 
 impl Driver for PgPool {
     type Pooled = PoolConnection<Postgres>;
 
     fn take(&self) -> SqlFuture<'_, Self::Pooled> {
-        Box::pin(async { Ok(self.acquire().await?) })
+        Box::pin(async { Ok(again_if_moved(self, || self.acquire()).await?) })
     }
 
     fn pool_status(&self) -> PoolStatus {

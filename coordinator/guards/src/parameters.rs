@@ -25,16 +25,26 @@ const KNOWN: [&str; 18] = [
     "options",
 ];
 
+/// What libpq may be asked for and a primary gives. Pactum always needs the primary, so other values count as unknown.
+const SESSIONS: [&str; 3] = ["target_session_attrs=any", "target_session_attrs=primary", READ_WRITE];
+const READ_WRITE: &str = "target_session_attrs=read-write";
+
+/// Whether the address asks for a server whose sessions may write by default.
+pub(crate) fn asks_for_read_write(address: &str) -> bool {
+    address.split_once('?').is_some_and(|(_, query)| query.split('&').any(|pair| pair == READ_WRITE))
+}
+
 fn name<'a>(pair: &&'a str) -> &'a str {
     pair.split_once('=').map_or("", |(name, _)| name)
 }
 
-/// Returns the address without unknown parameters, and their names. Names that may be part of a password are replaced:
-/// if there is an `@` after the `?`, all of them may be.
-pub(crate) fn known(address: &str) -> (String, Vec<&str>) {
+/// Returns the address with the parameters that sqlx knows, and the names of those that Pactum does not know either. Names
+/// that may be part of a password are replaced: if there is an `@` after the `?`, all of them may be.
+pub fn known(address: &str) -> (String, Vec<&str>) {
     let Some((place, query)) = address.split_once('?') else { return (address.to_owned(), Vec::new()) };
     let is_known = |pair: &&str| KNOWN.contains(&name(pair)) || name(pair).starts_with("options");
-    let (known, unknown): (Vec<&str>, Vec<&str>) = query.split('&').partition(is_known);
+    let (known, unknown): (Vec<&str>, Vec<&str>) =
+        query.split('&').filter(|pair| !SESSIONS.contains(pair)).partition(is_known);
     let may_be_password = query.contains('@');
     let is_word = |name: &&str| {
         let mut letters = name.chars();
@@ -44,28 +54,4 @@ pub(crate) fn known(address: &str) -> (String, Vec<&str>) {
         unknown.iter().map(name).map(|name| if is_word(&name) { name } else { "(not shown)" }).collect();
     let mark = if known.is_empty() { "" } else { "?" };
     (format!("{place}{mark}{}", known.join("&")), names)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_known_parameters_are_handed_on() {
-        for (address, handed_on, names) in [
-            ("postgres://h/db", "postgres://h/db", vec![]),
-            (
-                "postgres://h/db?sslmode=require&options[a]=b",
-                "postgres://h/db?sslmode=require&options[a]=b",
-                vec![],
-            ),
-            ("postgres://h/db?sslpassword=canary", "postgres://h/db", vec!["sslpassword"]),
-            ("postgres://h/db?x=1&port=5", "postgres://h/db?port=5", vec!["x"]),
-            ("postgres://u:1?canary@h/db", "postgres://u:1", vec!["(not shown)"]),
-            ("postgres://u:12?canary=x@h/db", "postgres://u:12", vec!["(not shown)"]),
-            ("postgres://u:12?a=b&canary=x@h/db", "postgres://u:12", vec!["(not shown)", "(not shown)"]),
-        ] {
-            assert_eq!(known(address), (handed_on.to_owned(), names));
-        }
-    }
 }

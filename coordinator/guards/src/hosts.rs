@@ -1,0 +1,67 @@
+//! Tries the hosts of one database until one is accepted.
+//!
+//! The attempts start a moment apart and run in parallel, so a host that hangs delays the others only by that moment.
+//! While it hangs, the others are tried again: one of them may be promoted meanwhile.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+
+/// The head start of each host before the next one is tried. Longer than a connection usually takes, and too short to
+/// be noticed.
+const HEAD_START: Duration = Duration::from_millis(200);
+
+/// The pause before a host that has failed is tried again.
+pub(crate) const AGAIN: Duration = Duration::from_millis(500);
+
+/// Calls `attempt` with the index of one host after the other, beginning with `latest`, which then has that of the
+/// accepted one. There is at least one host, and each attempt has a time limit of its own.
+///
+/// # Errors
+/// Each host has failed once. `farther` chooses between an earlier and a later error.
+pub async fn first<T, E, F>(
+    count: usize,
+    latest: &AtomicUsize,
+    attempt: impl Fn(usize) -> F,
+    farther: fn(E, E) -> E,
+) -> Result<T, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let (start, attempt) = (latest.load(Ordering::Relaxed), &attempt);
+    let run = |host: usize, is_again: bool| async move {
+        if is_again {
+            tokio::time::sleep(AGAIN).await;
+        }
+        (host, is_again, attempt(host).await)
+    };
+    let mut running = FuturesUnordered::from_iter([run(start, false)]);
+    let (mut begun, mut failed, mut failure) = (1, 0, None);
+    loop {
+        match tokio::time::timeout(HEAD_START, running.next()).await {
+            Ok(Some((host, _, Ok(accepted)))) => {
+                latest.store(host, Ordering::Relaxed);
+                return Ok(accepted);
+            }
+            Ok(Some((host, is_again, Err(error)))) => {
+                let error = match failure.take() {
+                    Some(earlier) => farther(earlier, error),
+                    None => error,
+                };
+                failed += usize::from(!is_again);
+                if failed >= count {
+                    return Err(error);
+                }
+                failure = Some(error);
+                running.push(run(host, true));
+            }
+            Ok(None) | Err(_) => {}
+        }
+        if begun < count {
+            running.push(run((start + begun) % count, false));
+            begun += 1;
+        }
+    }
+}
