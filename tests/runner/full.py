@@ -53,6 +53,7 @@ LAYERS = {
     "last_branch_gauntlet": Layer("the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json"),
     "gateway_gauntlet": Layer("the same through gateways", f"{GAUNTLET} gateway -o json"),
     "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),
+    "patroni": Layer("transfers while the log and a bank fail over under Patroni", "tests/checks/patroni"),
     "effects_gauntlet": Layer("the same with payments and messages", f"{LARGE} {TEST} system effects_gauntlet::"),
     "brokers": Layer("the relay with NATS and Kafka", "tests/checks/brokers"),
     "relay_speed": Layer("the relay beside the brokers' bare clients", "tests/checks/relay_speed"),

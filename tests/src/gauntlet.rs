@@ -48,7 +48,7 @@ use tokio::task::JoinHandle;
 
 pub use self::outcome::Outcome;
 
-use self::arguments::{Arguments, Format, Mode, Run};
+use self::arguments::{Arguments, Format, Hosted, Mode, Run};
 use self::journal::Follower;
 use self::recovery::{Clock, Recoveries};
 use self::report::{Report, say, tell_evidence};
@@ -81,6 +81,7 @@ pub fn main() -> ExitCode {
                 Some(Mode::Majority { run }) => gauntlet("majority-gauntlet", THREE, &run).await,
                 Some(Mode::LastBranch { run }) => gauntlet("last-branch-gauntlet", IN_BANK, &run).await,
                 Some(Mode::Gateway { run }) => gauntlet(WITH_GATEWAYS, ONE, &run).await,
+                Some(Mode::Hosted { run, hosted }) => on_hosted(&run, hosted).await,
                 Some(Mode::RollingKill { run }) => rolling::run(&run).await,
                 Some(Mode::RecoveryRate { transactions, output }) => rate::run(transactions, output).await,
                 Some(Mode::Role { .. }) => Ok(true),
@@ -125,13 +126,22 @@ fn draw_seed() -> u64 {
 
 /// A run with all faults.
 async fn gauntlet(mode: &'static str, logs: &[&'static str], run: &Run) -> anyhow::Result<bool> {
-    let running = Running::start(mode, logs, run).await?;
+    let running = Running::start(mode, logs, None, run).await?;
     attack::run(&running.stage, running.seed, running.enough.clone()).await;
+    running.finish(run).await
+}
+
+/// A run whose faults the caller makes.
+async fn on_hosted(run: &Run, hosted: Hosted) -> anyhow::Result<bool> {
+    let mut running = Running::start("hosted", &[], Some(hosted), run).await?;
+    running.enough.wait_for(|enough| *enough).await?;
     running.finish(run).await
 }
 
 /// When a run has done enough.
 enum End {
+    /// When this thread has read the standard input to its end.
+    WithInput(std::thread::JoinHandle<usize>),
     After(Duration),
     At(Targets),
 }
@@ -158,14 +168,23 @@ impl Drop for Running {
 }
 
 impl Running {
-    async fn start(mode: &'static str, logs: &[&'static str], run: &Run) -> anyhow::Result<Self> {
+    async fn start(
+        mode: &'static str,
+        logs: &[&'static str],
+        hosted: Option<Hosted>,
+        run: &Run,
+    ) -> anyhow::Result<Self> {
         let seed = run.seed.unwrap_or_else(draw_seed);
         say(&format!("{mode}: seed {seed}; repeat with --seed {seed}"));
         let end = match run.seconds {
             Some(seconds) => End::After(Duration::from_secs(seconds)),
+            None if hosted.is_some() => {
+                End::WithInput(std::thread::spawn(|| std::io::stdin().lines().map_while(Result::ok).count()))
+            }
             None => End::At(Targets::read(mode)?),
         };
-        let stage = Arc::new(Stage::start(logs, mode == WITH_GATEWAYS, seed, run.keep.as_deref()).await?);
+        let stage =
+            Arc::new(Stage::start(logs, hosted, mode == WITH_GATEWAYS, seed, run.keep.as_deref()).await?);
         let (stop, enough) = watch::channel(false);
         let (began, followed) = (Instant::now(), Arc::clone(&stage));
         let progress = tokio::spawn(async move {
@@ -249,6 +268,7 @@ async fn follow(stage: &Stage, mut end: End) -> anyhow::Result<()> {
             say(&format!("{:>5} s: {}", start.elapsed().as_secs(), parts.join(", ")));
         }
         let is_enough = match &mut end {
+            End::WithInput(reader) => reader.is_finished(),
             End::After(time) => start.elapsed() >= *time,
             End::At(targets) => targets.are_reached(&counters, Instant::now())?,
         };

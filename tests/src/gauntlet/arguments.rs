@@ -64,6 +64,14 @@ pub(crate) enum Mode {
         #[command(flatten)]
         run: Run,
     },
+    /// Makes transfers with the log and the first bank in empty databases of the caller, who also makes the faults. Ends when
+    /// the standard input does. `tests/checks/patroni.py` uses it.
+    Hosted {
+        #[command(flatten)]
+        run: Run,
+        #[command(flatten)]
+        hosted: Hosted,
+    },
     /// Measures how fast a new coordinator finishes the commits of one that is gone, beside a bare loop of COMMIT
     /// PREPARED on the same databases.
     RecoveryRate {
@@ -82,6 +90,22 @@ pub(crate) enum Mode {
     },
 }
 
+/// Databases with standbys that the caller runs. The processes get their addresses in turn, and the checks use the first,
+/// which must have one host.
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Hosted {
+    /// An address of the log's database.
+    #[arg(long = "log", required = true)]
+    pub(crate) logs: Vec<String>,
+    /// An address of the first bank's database.
+    #[arg(long = "bank", required = true)]
+    pub(crate) banks: Vec<String>,
+    /// The coordinators' `log_standbys_min`.
+    #[arg(long)]
+    pub(crate) standbys_min: u32,
+}
+
 /// The arguments of a process. Each role uses some of them.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct RoleArguments {
@@ -94,7 +118,7 @@ pub(crate) struct RoleArguments {
     #[arg(long, default_value = "")]
     pub(crate) database: String,
     /// The databases of a service, in the order of the banks.
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ' ')]
     pub(crate) databases: Vec<String>,
     /// The bank's or the application's name.
     #[arg(long, default_value = "")]
@@ -117,6 +141,9 @@ pub(crate) struct RoleArguments {
     /// The banks in PostgreSQL are reached through gateways.
     #[arg(long)]
     pub(crate) gateways: bool,
+    /// Set if the log and the first bank have standbys: the coordinators' `log_standbys_min`.
+    #[arg(long)]
+    pub(crate) standbys_min: Option<u32>,
     /// The step of its start at which the process kills itself.
     #[arg(long)]
     pub(crate) trap: Option<String>,

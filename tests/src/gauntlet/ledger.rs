@@ -160,8 +160,9 @@ async fn statement_of(pool: &PgPool, prepared: Vec<String>) -> Result<Statement,
 /// The pool of a bank's process.
 pub(crate) fn pool(url: &str, connections_max: u32) -> anyhow::Result<PgPool> {
     let options: PgConnectOptions = url.parse()?;
-    Ok(PgPoolOptions::new()
-        .max_connections(connections_max)
-        .acquire_timeout(Duration::from_secs(5))
-        .connect_lazy_with(options))
+    Ok(pool_options(connections_max).connect_lazy_with(options))
+}
+
+pub(crate) fn pool_options(connections_max: u32) -> PgPoolOptions {
+    PgPoolOptions::new().max_connections(connections_max).acquire_timeout(Duration::from_secs(5))
 }

@@ -12,7 +12,7 @@ const BETWEEN: Duration = Duration::from_secs(7);
 
 /// Kills one after the other until the run has done enough, each as often as the others and at least once.
 pub(super) async fn run(run: &Run) -> anyhow::Result<bool> {
-    let mut running = Running::start("rolling-kill", ONE, run).await?;
+    let mut running = Running::start("rolling-kill", ONE, None, run).await?;
     let coordinators = &running.stage.coordinators;
     for (kills, coordinator) in coordinators.iter().cycle().enumerate() {
         let may_end = kills > 0 && kills.is_multiple_of(coordinators.len());

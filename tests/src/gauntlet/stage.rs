@@ -11,7 +11,8 @@
 //! A *front* is a link that keeps its address while the process behind it is killed and restarted. Processes know each
 //! other only by the addresses of fronts, so that all connections pass links that can be cut.
 //!
-//! The log may be on three servers. Each coordinator then has a link to each of them.
+//! The log may be on three servers. Each coordinator then has a link to each of them. Databases that the caller
+//! runs ([`Hosted`]) are reached without links.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,8 +23,9 @@ use anyhow::Context as _;
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError};
 use tempfile::TempDir;
 
+use super::arguments::Hosted;
 use super::child::{Child, Kind, Plan, log_path};
-use super::ledger::{BANKS, Books, IN_POSTGRES};
+use super::ledger::{self, BANKS, Books, IN_POSTGRES};
 use super::link::Link;
 use super::outages::Outages;
 use super::register::Row;
@@ -195,11 +197,12 @@ impl Server {
 #[derive(Debug)]
 pub(crate) struct Servers {
     pub(crate) logs: Vec<Server>,
-    /// One for each bank.
+    /// One for each bank, except for a hosted one.
     pub(crate) banks: Vec<Server>,
     pub(crate) log_urls: Vec<String>,
     pub(crate) bank_urls: Vec<String>,
     pub(crate) books: Vec<Books>,
+    hosted: Option<Hosted>,
 }
 
 impl Servers {
@@ -233,9 +236,25 @@ impl Servers {
         Ok(servers)
     }
 
+    /// Starts the servers of all banks but the first.
+    async fn start_beside(hosted: Hosted) -> anyhow::Result<Self> {
+        let mut all = Server::start(&BANKS[1..IN_POSTGRES], SETTINGS).await?;
+        for name in &BANKS[IN_POSTGRES..] {
+            all.push(Server::start_mariadb(name).await?);
+        }
+        let mut servers = Self::with(0, all).await?;
+        let books = Books::open(&hosted.banks[0])?;
+        books.create().await?;
+        // For the rows of `witnessed`.
+        pactum::PostgresResource::install(&ledger::pool(&hosted.banks[0], 1)?).await?;
+        servers.books.insert(0, books);
+        servers.bank_urls.insert(0, hosted.banks[0].clone());
+        Ok(Self { logs: Vec::new(), log_urls: hosted.logs[..1].to_vec(), hosted: Some(hosted), ..servers })
+    }
+
     /// The server to which a wrong address of this bank leads. There is no second one of MariaDB.
     fn instead_of(&self, bank: usize) -> Option<&Server> {
-        (bank < IN_POSTGRES).then(|| &self.banks[(bank + 1) % IN_POSTGRES])
+        (bank < IN_POSTGRES && self.hosted.is_none()).then(|| &self.banks[(bank + 1) % IN_POSTGRES])
     }
 
     /// The first `logs` are for the log.
@@ -255,7 +274,7 @@ impl Servers {
         if logs == 0 {
             (all, log_urls) = (banks[..1].to_vec(), bank_urls[..1].to_vec());
         }
-        Ok(Self { logs: all, banks, log_urls, bank_urls, books })
+        Ok(Self { logs: all, banks, log_urls, bank_urls, books, hosted: None })
     }
 
     /// The address of the log, without links.
@@ -302,13 +321,18 @@ impl Stage {
     /// Starts everything. The applications start when all others serve.
     pub(crate) async fn start(
         logs: &[&'static str],
+        hosted: Option<Hosted>,
         has_gateways: bool,
         seed: u64,
         keep: Option<&Path>,
     ) -> anyhow::Result<Self> {
         let (directory, temporary) = directory(keep)?;
         let tally = Arc::new(Tally::listing(&directory.join("faults"))?);
-        let servers = Servers::start_mixed(logs, SETTINGS).await?;
+        let more = for_all(hosted.as_ref(), has_gateways);
+        let servers = match hosted {
+            Some(hosted) => Servers::start_beside(hosted).await?,
+            None => Servers::start_mixed(logs, SETTINGS).await?,
+        };
         let (mut fronts, mut log_links) = (Vec::new(), vec![Vec::new(); servers.logs.len()]);
         let mut bank_links = vec![Vec::new(); BANKS.len()];
 
@@ -339,7 +363,7 @@ impl Stage {
         }
 
         let start = |plans: Vec<Plan>| -> anyhow::Result<Vec<Arc<Child>>> {
-            let plans = plans.into_iter().map(|plan| if has_gateways { with_gateways(plan) } else { plan });
+            let plans = plans.into_iter().map(|plan| with(plan, more.clone()));
             plans.map(|plan| Ok(Arc::new(Child::start(plan, Arc::clone(&tally))?))).collect()
         };
         let (coordinators, banks) = (start(coordinator_plans)?, start(bank_plans)?);
@@ -365,7 +389,7 @@ impl Stage {
             for place in 0..BANKS.len() {
                 urls.push(link_to_bank(&servers, place, &name, &mut bank_links).await?);
             }
-            let given = ["--database", &log_url, "--databases", &urls.join(",")].map(String::from);
+            let given = ["--database", &log_url, "--databases", &urls.join(" ")].map(String::from);
             let number = APPLICATIONS + number;
             making_transfers.push(transferring(Kind::Service, name, seed, number, &directory, &given));
         }
@@ -426,12 +450,21 @@ async fn link_to_bank(
     name: &str,
     links: &mut [Vec<Arc<Link>>],
 ) -> anyhow::Result<String> {
-    let server = &servers.banks[bank];
+    if let Some(hosted) = servers.hosted.as_ref().filter(|_| bank == 0) {
+        return Ok(in_turn(&hosted.banks, name));
+    }
+    let server = &servers.banks[bank - usize::from(servers.hosted.is_some())];
     let link =
         Link::start(format!("{name} to the database of {}", server.name), Some(server.address())).await?;
     let url = link.lead(&servers.bank_urls[bank]);
     links[bank].push(Arc::new(link));
     Ok(url)
+}
+
+/// The address for a process, by the number at the end of its name.
+fn in_turn(urls: &[String], name: &str) -> String {
+    let number: usize = name.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(1);
+    urls[(number - 1) % urls.len()].clone()
 }
 
 fn detours(servers: &Servers, links: &[Vec<Arc<Link>>]) -> Vec<(Arc<Link>, SocketAddr)> {
@@ -442,6 +475,9 @@ fn detours(servers: &Servers, links: &[Vec<Arc<Link>>]) -> Vec<(Arc<Link>, Socke
 
 /// Makes a link from a coordinator to each of the log's servers, and returns the address of the log through them.
 async fn link_to_log(servers: &Servers, name: &str, links: &mut [Vec<Arc<Link>>]) -> anyhow::Result<String> {
+    if let Some(hosted) = &servers.hosted {
+        return Ok(in_turn(&hosted.logs, name));
+    }
     let mut urls = Vec::new();
     for ((server, url), links) in servers.logs.iter().zip(&servers.log_urls).zip(links) {
         let link = Link::start(format!("{name} to {}", server.name), Some(server.address())).await?;
@@ -491,12 +527,15 @@ fn transferring(
     Plan { kind, directory, name, arguments, front: None }
 }
 
-fn with_gateways(plan: Plan) -> Plan {
+/// The arguments that every process gets.
+fn for_all(hosted: Option<&Hosted>, has_gateways: bool) -> Vec<String> {
+    let standbys = hosted.map(|hosted| format!("--standbys-min={}", hosted.standbys_min));
+    standbys.into_iter().chain(has_gateways.then(|| String::from("--gateways"))).collect()
+}
+
+fn with(plan: Plan, more: Vec<String>) -> Plan {
     let arguments = plan.arguments;
-    Plan {
-        arguments: Box::new(move |life| [arguments(life), vec![String::from("--gateways")]].concat()),
-        ..plan
-    }
+    Plan { arguments: Box::new(move |life| [arguments(life), more.clone()].concat()), ..plan }
 }
 
 /// The arguments with which this program runs a role.

@@ -37,7 +37,7 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
             None,
         )
     } else {
-        let bank = Teller::open(&arguments.name, &arguments.database, CONNECTIONS_MAX)?;
+        let bank = Teller::open(&arguments.name, &arguments.database, CONNECTIONS_MAX, &arguments).await?;
         loop {
             let builder = Participant::builder(arguments.coordinators.clone()).observer(observer.clone());
             match bank.join(builder).start().await {

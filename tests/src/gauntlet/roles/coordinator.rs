@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::observe::{Observer, Step};
-use pactum_coordinator::{Config, Coordinator, Listeners, open_log};
+use pactum_coordinator::{Config, Coordinator, Listeners, open_log_with};
 use pactum_core::outcome::Decision;
 
 use super::{Shared, ready, tell};
@@ -19,11 +19,12 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
         listen: ([127, 0, 0, 1], 0).into(),
         admin_listen: ([127, 0, 0, 1], 0).into(),
         advertise: Some(arguments.advertise),
+        log_standbys_min: arguments.standbys_min.unwrap_or(0),
         observer: Observer::new(move |step| on_step(&observer, step)),
         ..Config::default()
     };
     let log = loop {
-        match open_log(&arguments.database).await {
+        match open_log_with(&arguments.database, &config).await {
             Ok(log) => break log,
             // Its server may be restarting.
             Err(error) => tracing::warn!(%error, "the log cannot be opened yet"),

@@ -21,10 +21,10 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
     let all = BANKS.into_iter().zip(arguments.databases.iter().map(String::as_str));
     let gateways = if arguments.gateways { IN_POSTGRES } else { 0 };
     for (name, url) in all.clone().skip(gateways) {
-        banks.push(Teller::open(name, url, ALL_MAX.into())?);
+        banks.push(Teller::open(name, url, ALL_MAX.into(), &arguments).await?);
     }
     let (pactum, participant) = loop {
-        match start(&arguments.database, &banks, &shared).await {
+        match start(&arguments, &banks, &shared).await {
             Ok(started) => break started,
             // A database may be restarting.
             Err(error) => tracing::warn!(%error, "the service cannot start yet"),
@@ -47,15 +47,16 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
 }
 
 async fn start(
-    log: &str,
+    arguments: &RoleArguments,
     banks: &[Teller],
     shared: &Arc<Shared>,
 ) -> Result<(Pactum, Participant), Box<dyn std::error::Error>> {
     let observer = Arc::clone(shared);
     let observer =
         pactum_coordinator::observe::Observer::new(move |step| coordinator::on_step(&observer, step));
-    let config = Config { observer, ..Config::default() };
-    let pactum = Pactum::embedded_with(log).config(config).start().await?;
+    let config =
+        Config { observer, log_standbys_min: arguments.standbys_min.unwrap_or(0), ..Config::default() };
+    let pactum = Pactum::embedded_with(&arguments.database).config(config).start().await?;
     let builder = pactum.participant().observer(bank::observer(shared));
     let participant = banks.iter().fold(builder, |builder, bank| bank.join(builder)).start().await?;
     Ok((pactum, participant))

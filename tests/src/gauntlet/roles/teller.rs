@@ -14,6 +14,7 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{MySqlConnection, PgConnection, PgPool};
 
 use crate::gateway;
+use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::ledger::{self, mariadb};
 use crate::gauntlet::work::{Flaw, Way, Work};
 
@@ -32,14 +33,24 @@ pub(super) enum Teller {
 }
 
 impl Teller {
-    pub(super) fn open(name: &str, url: &str, connections_max: u32) -> anyhow::Result<Self> {
+    pub(super) async fn open(
+        name: &str,
+        url: &str,
+        connections_max: u32,
+        arguments: &RoleArguments,
+    ) -> anyhow::Result<Self> {
         if url.starts_with("mysql") {
             let resource = MysqlResource::new(name, mariadb::pool(url, connections_max)?)?;
             return Ok(Self::Mariadb(resource.operation(Way::Mariadb.name(), |bank, payload| {
                 Box::pin(async move { at_mariadb(bank, &read(&payload)?).await.map_err(|error| no(&error)) })
             })));
         }
-        let pool = ledger::pool(url, connections_max)?;
+        let has_standbys = arguments.standbys_min.is_some() && name == ledger::BANKS[0];
+        let pool = if has_standbys {
+            pactum::follow_primary(ledger::pool_options(connections_max), url).await?
+        } else {
+            ledger::pool(url, connections_max)?
+        };
         let lease = LostLease::lose(pool.clone());
         let same = lease.clone();
         let resource = PostgresResource::new(name, pool)?
@@ -49,7 +60,7 @@ impl Teller {
             .statements(Way::AtCommit.name(), move |payload| {
                 statements(&read(payload)?, &same).map_err(|error| no(&error))
             });
-        Ok(Self::Postgres(resource, lease))
+        Ok(Self::Postgres(if has_standbys { resource.witnessed() } else { resource }, lease))
     }
 
     /// Starts a gateway for a bank in PostgreSQL, as soon as that answers.
