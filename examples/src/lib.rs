@@ -29,6 +29,11 @@ struct Readme;
 #[doc = include_str!("../../docs/mysql.md")]
 struct Mysql;
 
+/// Compiles the program on the page about failover.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/failover.md")]
+struct Failover;
+
 /// Compiles the programs on the page about locks.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/locks.md")]

@@ -17,14 +17,15 @@ use crate::deployment::{hand_over, open_directory, read, succeed};
 use crate::support::{Coordinator, run};
 
 const FOLDER: &str = "coordinator/deploy/kubernetes";
+const MAJORITY: &str = "coordinator/deploy/kubernetes/majority";
 
-/// The documents of all resources in the kustomization.
-fn documents() -> Vec<Value> {
+/// The documents of all resources in a folder's kustomization.
+fn documents(folder: &str) -> Vec<Value> {
     let kustomization: Value =
-        serde_saphyr::from_str(&read(&format!("{FOLDER}/kustomization.yaml"))).unwrap();
+        serde_saphyr::from_str(&read(&format!("{folder}/kustomization.yaml"))).unwrap();
     let files = kustomization["resources"].as_array().unwrap().iter().map(|file| file.as_str().unwrap());
     files
-        .flat_map(|file| serde_saphyr::from_multiple::<Value>(&read(&format!("{FOLDER}/{file}"))).unwrap())
+        .flat_map(|file| serde_saphyr::from_multiple::<Value>(&read(&format!("{folder}/{file}"))).unwrap())
         .collect()
 }
 
@@ -37,28 +38,28 @@ fn typed<T: DeserializeOwned + Serialize>(manifest: &Value) -> T {
     read
 }
 
-fn of_kind<T: DeserializeOwned + Serialize>(kind: &str) -> Vec<T> {
-    documents().iter().filter(|one| one["kind"] == kind).map(typed).collect()
+fn of_kind<T: DeserializeOwned + Serialize>(folder: &str, kind: &str) -> Vec<T> {
+    documents(folder).iter().filter(|one| one["kind"] == kind).map(typed).collect()
 }
 
 fn coordinators() -> StatefulSet {
-    of_kind("StatefulSet").pop().unwrap()
+    of_kind(FOLDER, "StatefulSet").pop().unwrap()
 }
 
 fn container(set: &StatefulSet) -> &Container {
     &set.spec.as_ref().unwrap().template.spec.as_ref().unwrap().containers[0]
 }
 
-#[test]
-fn the_manifests_are_valid_and_fit_together() {
-    let set = coordinators();
+/// Checks a folder with one set of pods, and returns that.
+fn fitting_together(folder: &str, replicas: i32, services_count: usize) -> StatefulSet {
+    let set: StatefulSet = of_kind(folder, "StatefulSet").pop().unwrap();
     let spec = set.spec.as_ref().unwrap();
     let labels = spec.template.metadata.as_ref().unwrap().labels.clone();
     assert!(labels.is_some() && spec.selector.match_labels == labels);
-    assert_eq!(spec.replicas, Some(2));
+    assert_eq!(spec.replicas, Some(replicas));
 
-    let services: Vec<Service> = of_kind("Service");
-    assert_eq!(services.len(), 2);
+    let services: Vec<Service> = of_kind(folder, "Service");
+    assert_eq!(services.len(), services_count);
     let ports = container(&set).ports.as_ref().unwrap();
     for service in &services {
         let service = service.spec.as_ref().unwrap();
@@ -72,12 +73,46 @@ fn the_manifests_are_valid_and_fit_together() {
     let names: Vec<_> = services.iter().map(|service| service.metadata.name.clone().unwrap()).collect();
     assert!(names.contains(spec.service_name.as_ref().unwrap()), "{names:?}");
 
-    let budgets: Vec<PodDisruptionBudget> = of_kind("PodDisruptionBudget");
+    let budgets: Vec<PodDisruptionBudget> = of_kind(folder, "PodDisruptionBudget");
     assert_eq!(budgets[0].spec.as_ref().unwrap().selector.as_ref().unwrap().match_labels, labels);
-    assert_eq!(documents().len(), 1 + services.len() + budgets.len(), "a kind is not checked");
+    assert_eq!(budgets[0].spec.as_ref().unwrap().max_unavailable, Some(IntOrString::Int(1)));
+    assert_eq!(documents(folder).len(), 1 + services.len() + budgets.len(), "a kind is not checked");
+    set
+}
 
+#[test]
+fn the_manifests_are_valid_and_fit_together() {
+    fitting_together(FOLDER, 2, 2);
     let kustomization = read(&format!("{FOLDER}/kustomization.yaml"));
     assert!(kustomization.contains(&format!("newTag: {}\n", env!("CARGO_PKG_VERSION"))));
+}
+
+#[test]
+fn the_servers_of_a_majority_are_valid_and_have_the_addresses_of_the_manual() {
+    let set = fitting_together(MAJORITY, 3, 1);
+    let (name, spec) = (set.metadata.name.as_ref().unwrap(), set.spec.as_ref().unwrap());
+    let pod = serde_json::to_value(&spec.template).unwrap();
+    let apart =
+        &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][0];
+    assert_eq!(apart["labelSelector"]["matchLabels"], pod["metadata"]["labels"]);
+    let postgres = &pod["spec"]["containers"][0];
+    let claim = spec.volume_claim_templates.as_ref().unwrap()[0].metadata.name.as_deref();
+    assert_eq!(postgres["volumeMounts"][0]["name"].as_str(), claim);
+
+    let page = read("docs/majority.md");
+    let (_, section) = page.split_once("## Kubernetes").unwrap();
+    let block = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
+    let (user, secret) = (&postgres["env"][0]["value"], &postgres["env"][1]["valueFrom"]["secretKeyRef"]);
+    let [user, secret, key] = [user, &secret["name"], &secret["key"]].map(|text| text.as_str().unwrap());
+    assert!(block.contains(&format!("generic {secret} --from-file {key}\n")), "{block}");
+    let made = tempfile::tempdir().unwrap();
+    let script: Vec<&str> = block.lines().filter(|line| !line.starts_with("kubectl ")).collect();
+    succeed(Command::new("sh").args(["-ec", &script.join("\n")]).current_dir(&made));
+    let [password, urls] =
+        [key, "log-url"].map(|file| std::fs::read_to_string(made.path().join(file)).unwrap());
+    let service = spec.service_name.as_ref().unwrap();
+    let expected = [0, 1, 2].map(|pod| format!("postgres://{user}:{password}@{name}-{pod}.{service}/{user}"));
+    assert_eq!(urls.lines().collect::<Vec<_>>(), expected);
 }
 
 /// Makes the secrets as docs/install.md says, and puts them where the manifest mounts them, below `root`.
