@@ -32,6 +32,7 @@ mod relay;
 mod released_logs;
 mod serving;
 mod settings;
+mod several_hosts;
 mod shapes;
 mod support;
 mod tutorial;
