@@ -37,14 +37,20 @@ GROUPS = {
 }
 
 #: Jobs that load the machine only together, and how many of their tests run at once.
-THREADS = {"system/ways": 3, "system/console": 2, "system/conformance": 3, "coordinator/decision_log_majority": 3}
+THREADS = {
+    "system/ways": 3,
+    "system/console": 2,
+    "system/conformance": 3,
+    "coordinator/decision_log_majority": 3,
+    "sdk/postgres_resource": 3,
+}
 
 #: The tests of two lanes. All others wait.
 COMPUTES = ["checks/*", "simulation/full_stack"]
 LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover", *THREADS]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
-FIRST = ["system/python_sdk", "sdk/*_resource"]
+FIRST = ["system/python_sdk", "cli/branch", "cli/demo", "cli/gateway"]
 
 
 def matches(name: str, patterns: Iterable[str]) -> bool:
