@@ -1,7 +1,13 @@
 //! Addresses that list several hosts, with a real standby that is promoted. `tests/full patroni` has failovers under load.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
 use pactum::{Pactum, follow_primary};
 use pactum_gateway::{Database, Gateway, Listener, Options};
+use pactum_guards::address::one_each;
+use pactum_guards::hosts::{Searches, first};
+use pactum_guards::parameters::known;
 use pactum_postgres_server::PostgresServer;
 use pactum_process::wait;
 use pactum_tests::faults::Proxy;
@@ -115,4 +121,80 @@ async fn read_write_passes_over_a_read_only_primary_and_no_standby_is_taken() {
         Ok(())
     })
     .await;
+}
+
+#[test]
+fn a_url_with_several_hosts_is_one_for_each() {
+    let cases = [
+        ("postgres://h/db", vec!["postgres://h/db"]),
+        ("postgres:///db?host=/run", vec!["postgres:///db?host=/run"]),
+        (
+            "postgres://u:a,b@h1:1,h2/db?sslmode=require",
+            vec!["postgres://u:a,b@h1:1/db?sslmode=require", "postgres://u:a,b@h2/db?sslmode=require"],
+        ),
+        ("postgres://[::1]:5,h2?x=1,2", vec!["postgres://[::1]:5?x=1,2", "postgres://h2?x=1,2"]),
+        (
+            "postgres:///db?host=a,b&port=1,2",
+            vec!["postgres:///db?host=a&port=1", "postgres:///db?host=b&port=2"],
+        ),
+        (
+            "postgres:///db?port=1&host=a,b",
+            vec!["postgres:///db?port=1&host=a", "postgres:///db?port=1&host=b"],
+        ),
+    ];
+    for (url, each) in cases {
+        assert_eq!(one_each(url), each, "{url}");
+    }
+}
+
+#[test]
+fn only_known_parameters_are_handed_on() {
+    for (address, handed_on, names) in [
+        ("postgres://h/db", "postgres://h/db", vec![]),
+        (
+            "postgres://h/db?sslmode=require&options[a]=b",
+            "postgres://h/db?sslmode=require&options[a]=b",
+            vec![],
+        ),
+        ("postgres://h/db?sslpassword=canary", "postgres://h/db", vec!["sslpassword"]),
+        ("postgres://a,b/db?target_session_attrs=read-write", "postgres://a,b/db", vec![]),
+        ("postgres://h/db?target_session_attrs=primary&port=5", "postgres://h/db?port=5", vec![]),
+        ("postgres://h/db?target_session_attrs=standby", "postgres://h/db", vec!["target_session_attrs"]),
+        ("postgres://h/db?x=1&port=5", "postgres://h/db?port=5", vec!["x"]),
+        ("postgres://u:1?canary@h/db", "postgres://u:1", vec!["(not shown)"]),
+        ("postgres://u:12?canary=x@h/db", "postgres://u:12", vec!["(not shown)"]),
+        ("postgres://u:12?a=b&canary=x@h/db", "postgres://u:12", vec!["(not shown)", "(not shown)"]),
+    ] {
+        assert_eq!(known(address), (handed_on.to_owned(), names));
+    }
+}
+
+#[tokio::test]
+async fn a_standby_that_is_promoted_is_found_while_the_former_primary_hangs() {
+    let (searches, attempts) = (Searches::default(), &AtomicUsize::new(0));
+    let connect = |host: usize| async move {
+        if host == 0 {
+            std::future::pending::<()>().await;
+        }
+        if attempts.fetch_add(1, Ordering::Relaxed) == 0 { Err("a standby") } else { Ok(host) }
+    };
+    let found = tokio::time::timeout(wait::SOON, first(2, &searches, connect, |one, _| one)).await;
+    assert_eq!(found.unwrap(), Ok(1));
+}
+
+#[tokio::test]
+async fn many_connections_to_a_slow_primary_take_turns_at_its_standby() {
+    let (searches, attempts) = (Searches::default(), &AtomicUsize::new(0));
+    let connect = |host: usize| async move {
+        if host == 0 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            return Ok(());
+        }
+        attempts.fetch_add(1, Ordering::Relaxed);
+        Err("a standby")
+    };
+    let all = (0..20).map(|_| first(2, &searches, connect, |one, _| one));
+    futures::future::try_join_all(all).await.unwrap();
+    // Each asks it once, and all together ask again four times a second.
+    assert!(attempts.load(Ordering::Relaxed) < 40, "{attempts:?}");
 }

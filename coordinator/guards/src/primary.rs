@@ -6,7 +6,6 @@
 //!
 //! As in libpq, the first host that claims to be the primary is taken. No outcome depends on that choice.
 
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,8 +17,11 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::address::{AddressError, HOSTS_MAX, connect_options, one_each};
-use crate::hosts::{AGAIN, first};
+use crate::hosts::{Searches, first};
 use crate::parameters;
+
+/// The pause between two questions to the primary, and between two searches.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// How long the primary may be silent before the hosts are searched. If it is only slow, the search finds it again.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
@@ -196,14 +198,14 @@ fn cause(error: &sqlx::Error) -> String {
 }
 
 async fn follow(hosts: Arc<Hosts>, pool: PgPool, moved: Moved, found: watch::Sender<Found>) {
-    let latest = AtomicUsize::new(0);
+    let searches = Searches::default();
     loop {
-        match first(hosts.places.len(), &latest, |host| hosts.attempt(host, &pool), farther).await {
+        match first(hosts.places.len(), &searches, |host| hosts.attempt(host, &pool), farther).await {
             Ok((host, mut connection)) => loop {
                 // Each time, since the service may set options with the host of an earlier moment.
                 lead(&pool, &hosts, host, &moved);
                 found.send_replace(Some(Ok(())));
-                sleep(AGAIN).await;
+                sleep(LOOK_AGAIN).await;
                 if limited(ANSWER_TIME_MAX, check(&mut connection, &hosts)).await.is_err() {
                     break;
                 }
@@ -213,7 +215,7 @@ async fn follow(hosts: Arc<Hosts>, pool: PgPool, moved: Moved, found: watch::Sen
                 if matches!(found.send_replace(Some(Err(problem.clone()))), Some(Ok(()))) {
                     tracing::warn!(problem, "the database has no primary; the search goes on");
                 }
-                sleep(AGAIN).await;
+                sleep(LOOK_AGAIN).await;
             }
         }
     }

@@ -18,8 +18,6 @@ pub fn connect_options(address: &str) -> Result<PgConnectOptions, AddressError> 
 
 #[cfg(test)]
 mod tests {
-    use pactum_guards::parameters::known;
-
     use super::*;
 
     #[test]
@@ -47,28 +45,6 @@ mod tests {
             let error = connect_options(address).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{address}: {error}");
             assert!(error.contains("postgres://user:password@host:5432/database"), "{error}");
-        }
-    }
-
-    #[test]
-    fn only_known_parameters_are_handed_on() {
-        for (address, handed_on, names) in [
-            ("postgres://h/db", "postgres://h/db", vec![]),
-            (
-                "postgres://h/db?sslmode=require&options[a]=b",
-                "postgres://h/db?sslmode=require&options[a]=b",
-                vec![],
-            ),
-            ("postgres://h/db?sslpassword=canary", "postgres://h/db", vec!["sslpassword"]),
-            ("postgres://a,b/db?target_session_attrs=read-write", "postgres://a,b/db", vec![]),
-            ("postgres://h/db?target_session_attrs=primary&port=5", "postgres://h/db?port=5", vec![]),
-            ("postgres://h/db?target_session_attrs=standby", "postgres://h/db", vec!["target_session_attrs"]),
-            ("postgres://h/db?x=1&port=5", "postgres://h/db?port=5", vec!["x"]),
-            ("postgres://u:1?canary@h/db", "postgres://u:1", vec!["(not shown)"]),
-            ("postgres://u:12?canary=x@h/db", "postgres://u:12", vec!["(not shown)"]),
-            ("postgres://u:12?a=b&canary=x@h/db", "postgres://u:12", vec!["(not shown)", "(not shown)"]),
-        ] {
-            assert_eq!(known(address), (handed_on.to_owned(), names));
         }
     }
 }

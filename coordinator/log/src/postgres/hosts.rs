@@ -5,7 +5,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use pactum_guards::address::{HOSTS_MAX, one_each};
 use pactum_guards::{hosts, parameters};
@@ -23,8 +22,7 @@ pub(super) struct Hosts {
     /// The name of the connections in `pg_stat_activity`.
     name: String,
     pub(super) credentials: Option<Credentials>,
-    /// The index of the last known primary.
-    latest: Arc<AtomicUsize>,
+    searches: Arc<hosts::Searches>,
 }
 
 /// Leaves out the options, which contain the password.
@@ -69,7 +67,7 @@ impl Hosts {
             Err(error) => Err(DecisionLogError::Database(error.into())),
         };
         let candidates = urls.into_iter().map(parse).collect::<Result<_, _>>()?;
-        Ok(Self { candidates, name: "pactum log".into(), credentials: None, latest: Arc::default() })
+        Ok(Self { candidates, name: "pactum log".into(), credentials: None, searches: Arc::default() })
     }
 
     #[must_use]
@@ -98,7 +96,7 @@ impl Hosts {
     {
         let connect = &connect;
         let attempt = |place: usize| async move { connect(self.current(place).await?).await };
-        hosts::first(self.candidates.len(), &self.latest, attempt, farther).await
+        hosts::first(self.candidates.len(), &self.searches, attempt, farther).await
     }
 
     /// Calls `look` for all hosts at once, and leaves out those that return `None`.
@@ -126,34 +124,7 @@ fn farther(one: DecisionLogError, other: DecisionLogError) -> DecisionLogError {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::Ordering;
-    use std::time::Duration;
-
     use super::*;
-
-    #[test]
-    fn a_url_with_several_hosts_is_one_for_each() {
-        let cases = [
-            ("postgres://h/db", vec!["postgres://h/db"]),
-            ("postgres:///db?host=/run", vec!["postgres:///db?host=/run"]),
-            (
-                "postgres://u:a,b@h1:1,h2/db?sslmode=require",
-                vec!["postgres://u:a,b@h1:1/db?sslmode=require", "postgres://u:a,b@h2/db?sslmode=require"],
-            ),
-            ("postgres://[::1]:5,h2?x=1,2", vec!["postgres://[::1]:5?x=1,2", "postgres://h2?x=1,2"]),
-            (
-                "postgres:///db?host=a,b&port=1,2",
-                vec!["postgres:///db?host=a&port=1", "postgres:///db?host=b&port=2"],
-            ),
-            (
-                "postgres:///db?port=1&host=a,b",
-                vec!["postgres:///db?port=1&host=a", "postgres:///db?port=1&host=b"],
-            ),
-        ];
-        for (url, each) in cases {
-            assert_eq!(one_each(url), each, "{url}");
-        }
-    }
 
     #[tokio::test]
     async fn a_hung_host_delays_the_next_one_by_a_moment_only() {
@@ -168,19 +139,5 @@ mod tests {
         let only_one =
             async |options: PgConnectOptions| Ok::<_, DecisionLogError>(options.get_host().to_owned());
         assert_eq!(hosts.first(&only_one).await.unwrap(), "h2");
-    }
-
-    #[tokio::test]
-    async fn a_standby_that_is_promoted_is_found_while_the_former_primary_hangs() {
-        let (hosts, attempts) = (Hosts::from_url("postgres://u@h0,h1/db").unwrap(), AtomicUsize::new(0));
-        let connect = async |options: PgConnectOptions| match options.get_host() {
-            "h0" => std::future::pending().await,
-            _ if attempts.fetch_add(1, Ordering::Relaxed) == 0 => {
-                Err(DecisionLogError::Database("standby".into()))
-            }
-            host => Ok(host.to_owned()),
-        };
-        let found = tokio::time::timeout(Duration::from_mins(1), hosts.first(&connect)).await;
-        assert_eq!(found.unwrap().unwrap(), "h1");
     }
 }
