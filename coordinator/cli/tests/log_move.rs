@@ -197,7 +197,8 @@ fn of_two_files_that_go_to_one_database_only_the_first_arrives() {
     log.until_waiting("wait_event_type = 'Lock'");
     log.open_trap();
     assert!(wait(&mut first).success());
-    is_refused(&second.wait_with_output().unwrap(), 6, "already used");
+    is_refused(&second.wait_with_output().unwrap(), 6, "start no coordinator on this file");
+    is_refused(&copy.run(), 6, "from another copy of the file");
     assert!(!log.completes());
     assert_exit(&Coordinator::start(serve(&log.to, &[])).ask(&["audit", "verify"]), 0);
 }

@@ -1,8 +1,8 @@
 //! Moves a log from a SQLite file to PostgreSQL. At no moment can both decide.
 //!
 //! ```text
-//!  file:      lock, end incarnations ── read ──▶ seal "moving to X" ───────────▶ seal "moved to X"
-//!  database:  empty log X ── BEGIN, lock ── insert ─────────────────▶ COMMIT ──┘
+//!  file:      lock ─────────────────────┬─ end incarnations, read ─▶ seal "moving to X" ──────────▶ seal "moved to X"
+//!  database:  empty log X ─ BEGIN, lock ┴─ insert ──────────────────────────────────────▶ COMMIT ─┘
 //! ```
 //!
 //! * The new log gets the cluster name, the floor and all rows of the old one. So the names of prepared branches stay valid,
@@ -48,6 +48,9 @@ pub enum MoveError {
     /// The database has a log that was opened before. The file is not sealed.
     #[error("the database has a log that was already used")]
     Occupied,
+    /// The database has this log already, from another file. That one was sealed, and this one is not.
+    #[error("the database got this log from another copy of the file")]
+    Copy,
     /// The file is sealed for another log than the one in this database.
     #[error("its move to {address} has begun or is done, and this database does not have that log")]
     Elsewhere {
@@ -98,16 +101,18 @@ async fn move_from(source: &mut Source, to: PostgresLogOptions, who: &str) -> Re
         return Err(MoveError::Elsewhere { address: seal.address.clone() });
     }
     let rows = if !found.is_used {
+        source.end_incarnations().await.map_err(MoveError::Source)?;
         let rows = copy(source, &mut target).await?;
         let arrival =
             Arrival { cluster: &source.cluster, first_name: &found.first_name, file: &source.name, who };
         target.record(arrival).await.map_err(MoveError::Target)?;
         source.seal(&found.first_name, &address, false).await.map_err(MoveError::Unfinished)?;
         Some(rows)
-    } else if has_arrived && seal.is_some() {
+    } else if has_arrived {
+        // A copy may have decided other things. A seal would make the next run report that these were moved.
+        seal.ok_or(MoveError::Copy)?;
         None
     } else {
-        // Without a seal, this may be a copy of the file that was moved. It may have decided other things since.
         source.unseal().await.map_err(MoveError::Source)?;
         return Err(MoveError::Occupied);
     };

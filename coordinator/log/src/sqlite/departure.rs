@@ -45,7 +45,7 @@ pub(crate) struct Seal {
     pub(crate) is_done: bool,
 }
 
-/// A locked file in which no incarnation is live.
+/// A locked file.
 #[derive(Debug)]
 pub(crate) struct Source {
     /// Its path, for people.
@@ -74,8 +74,6 @@ impl Source {
             file::run_migrations(&mut connection).await?;
             generation::advance(&mut connection, path).await?;
             moving::arrive(&mut connection, path).await?;
-            // After the checks, which put only live incarnations in doubt. The lock shows that their processes are gone.
-            sqlx::query(END_ALL).bind(now()).execute(&mut connection).await.map_err(database)?;
         }
         let cluster = sqlx::query_scalar("SELECT cluster FROM log_state").fetch_one(&mut connection).await;
         Ok(Self {
@@ -85,6 +83,11 @@ impl Source {
             connection,
             _lock: lock,
         })
+    }
+
+    /// The lock shows that their processes are gone. Afterwards `pactum log doubt` has no effect on them.
+    pub(crate) async fn end_incarnations(&mut self) -> Result<(), DecisionLogError> {
+        sqlx::query(END_ALL).bind(now()).execute(&mut self.connection).await.map(drop).map_err(database)
     }
 
     pub(crate) fn pages(&mut self, table: &Table) -> Pages<'_> {

@@ -73,6 +73,8 @@ fn failure(from: &LogUrl, to: &LogUrl, error: &MoveError) -> Failure {
         server::log_failure(to, error)
     } else if matches!(error, MoveError::Occupied) {
         refused().next("give a database without a log; until then, coordinators can use the file")
+    } else if matches!(error, MoveError::Copy) {
+        refused().next("use the log in the database, and start no coordinator on this file")
     } else if matches!(error, MoveError::Elsewhere { .. }) {
         refused().next("give the database of that move; if it is lost, see docs/backup.md")
     } else {
