@@ -52,6 +52,25 @@ async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {
 }
 
 #[tokio::test]
+async fn a_writer_shares_the_last_connection_while_the_server_accepts_no_other() {
+    let server = PostgresServer::start().unwrap();
+    let url = server.create_database("log").unwrap();
+    let own = open(&url).await.start_incarnation("here").await.unwrap();
+    let log = open(&url).await;
+    let mut writer = log.open_writer().await.unwrap();
+    writer.check().await.unwrap();
+    assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
+    server.psql("postgres", "ALTER DATABASE log ALLOW_CONNECTIONS false").unwrap();
+    log.look_up(&[gid(1)]).await.unwrap_err();
+    for number in 2..4 {
+        let proposal = commit(own, gid(number), number);
+        assert_eq!(writer.write(own, std::slice::from_ref(&proposal)).await, [ProposalResult::Won]);
+        let stands = LookUpResult::Stands(Box::new(proposal.record));
+        assert_eq!(log.look_up(&[gid(number)]).await.unwrap(), [stands]);
+    }
+}
+
+#[tokio::test]
 async fn one_force_serves_a_batch_and_an_abort_costs_one_only_if_it_is_written() {
     // The server's WAL writer also forces lazy writes from time to time. These settings prevent that.
     let settings = [("autovacuum", "off"), ("checkpoint_timeout", "1h"), ("wal_writer_delay", "10s")];

@@ -9,6 +9,7 @@
 //! Connections are opened when all others are in use, and closed when they are not needed for a while. Periodic work takes
 //! [turns](Control::turn), since it would otherwise keep several open by coming at the same moment. Other work does not.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -50,6 +51,7 @@ pub(super) struct Control {
     idle: Mutex<Vec<(Session, Instant)>>,
     permits: Semaphore,
     turn: tokio::sync::Mutex<()>,
+    is_starved: AtomicBool,
 }
 
 impl Control {
@@ -61,6 +63,7 @@ impl Control {
             idle: Mutex::default(),
             permits,
             turn: tokio::sync::Mutex::default(),
+            is_starved: AtomicBool::new(false),
         })
     }
 
@@ -98,10 +101,17 @@ impl Control {
 
     /// An idle connection, or a new one.
     pub(super) async fn take(&self) -> Result<Session, DecisionLogError> {
-        match self.reusable().await {
-            Some(session) => Ok(session),
-            None => self.server.session(self.commits).await,
+        if let Some(session) = self.reusable().await {
+            return Ok(session);
         }
+        let made = self.server.session(self.commits).await;
+        self.is_starved.store(made.is_err(), Ordering::Relaxed);
+        made
+    }
+
+    /// Whether the last attempt to connect has failed.
+    pub(super) fn is_starved(&self) -> bool {
+        self.is_starved.load(Ordering::Relaxed)
     }
 
     /// Keeps a connection whose last statement has succeeded, and which has no open transaction.

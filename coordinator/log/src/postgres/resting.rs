@@ -2,6 +2,9 @@
 //!
 //! A writer that was idle for a while *rests*: it leaves its connection to the forced ones of `control.rs`, and makes its
 //! checks on those. For its next decision it takes one of them, or opens another. It never waits for one that is in use.
+//!
+//! While the server accepts no new connection, a writer rests after each batch. Recovery could otherwise never end the
+//! branches whose locks keep the server full.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -77,7 +80,13 @@ impl DecisionWriter for RestingWriter {
     async fn write(&mut self, incarnation: Incarnation, proposals: &[Proposal]) -> Vec<ProposalResult> {
         self.used = Some(Instant::now());
         match self.connected().await {
-            Ok(writer) => writer.write(incarnation, proposals).await,
+            Ok(writer) => {
+                let results = writer.write(incarnation, proposals).await;
+                if self.forced.is_starved() && self.problem().is_none() {
+                    self.rest();
+                }
+                results
+            }
             Err(error) => {
                 tracing::warn!(error = chain(&error), "the decision log cannot be reached");
                 vec![ProposalResult::Unknown; proposals.len()]
@@ -89,7 +98,7 @@ impl DecisionWriter for RestingWriter {
         let forced = Arc::clone(&self.forced);
         let _turn = if matches!(self.state, State::Resting(_)) { forced.turn().await } else { None };
         self.connected().await?.check().await?;
-        if self.used.is_none_or(|used| used.elapsed() >= UNUSED_MAX) {
+        if forced.is_starved() || self.used.is_none_or(|used| used.elapsed() >= UNUSED_MAX) {
             self.rest();
         }
         Ok(())
