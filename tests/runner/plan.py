@@ -47,7 +47,7 @@ THREADS = {
 
 #: The tests of two lanes. All others wait.
 COMPUTES = ["checks/*", "simulation/full_stack"]
-LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover", *THREADS]
+LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover", "system/guest", *THREADS]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = ["system/python_sdk", "cli/branch", "cli/demo", "cli/gateway"]

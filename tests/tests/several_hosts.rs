@@ -69,7 +69,7 @@ async fn the_log_a_pool_and_the_gateway_follow_a_promotion() {
     until_ok("a commit with the pool", with_pool).await;
     until_ok("a commit through the gateway", || through(front)).await;
     let settled = || async {
-        anyhow::ensure!(new.psql("shop", "SELECT count(*) FROM items")? == "2");
+        anyhow::ensure!(new.psql("shop", "SELECT count(DISTINCT way) FROM items")? == "2");
         Ok(())
     };
     until_ok("both rows at the standby", settled).await;
@@ -121,6 +121,41 @@ async fn read_write_passes_over_a_read_only_primary_and_no_standby_is_taken() {
         Ok(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn branches_are_ended_at_the_new_primary_while_the_former_one_still_answers() {
+    let old = postgres::own(&[]);
+    old.psql("postgres", "CREATE TABLE items (way text)").unwrap();
+    let new = old.standby("new").unwrap();
+    let pactum = Pactum::embedded(postgres::database(postgres::shared(), "log")).await.unwrap();
+    let pool =
+        follow_primary(PgPoolOptions::new(), &on([&old, &new], "postgres", "read-write")).await.unwrap();
+    let shop = pactum.postgres("shop", pool.clone()).await.unwrap();
+    new.promote().unwrap();
+    old.set("default_transaction_read_only", "on").unwrap();
+    let moved = || async {
+        anyhow::ensure!(pool.connect_options().get_port() == new.port());
+        Ok(())
+    };
+    until_ok("the move", moved).await;
+    old.set("default_transaction_read_only", "off").unwrap();
+
+    let (pactum, shop) = (&pactum, &shop);
+    let insert = || async move {
+        let tx = pactum.begin().await?;
+        let mut branch = shop.begin(tx.context()).await?;
+        branch.execute("INSERT INTO items VALUES ('pool')").await?;
+        branch.enlist().await?;
+        anyhow::ensure!(tx.commit().wait_decision().await?.is_committed());
+        anyhow::Ok(())
+    };
+    until_ok("a commit", insert).await;
+    let ended = || async {
+        anyhow::ensure!(new.psql("postgres", "SELECT count(*) > 0 FROM items")? == "t");
+        Ok(())
+    };
+    until_ok("its row at the new primary", ended).await;
 }
 
 #[test]

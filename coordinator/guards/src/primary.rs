@@ -4,7 +4,8 @@
 //! If that fails, the task searches the hosts, and writes the new one into the pool's options. All other options stay the
 //! pool's, so a new password holds for the search too.
 //!
-//! As in libpq, the first host that claims to be the primary is taken. No outcome depends on that choice.
+//! As in libpq, the first host that claims to be the primary is taken. Only synchronous replication keeps a
+//! former primary that still makes this claim from acknowledging writes.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -229,7 +230,10 @@ fn lead(pool: &PgPool, hosts: &Hosts, host: usize, moved: &Moved) {
     }
     tracing::info!(host = name, port, "the primary of the database is at this host");
     pool.set_connect_options(hosts.at(host, &options));
-    *moved.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    // The size counts connections that are being made, too.
+    if pool.size() > 0 {
+        *moved.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
     while let Some(idle) = pool.try_acquire() {
         drop(idle.detach());
     }

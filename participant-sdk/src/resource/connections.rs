@@ -95,6 +95,12 @@ pub(super) trait Purpose: fmt::Debug + Send + Sync + 'static {
     /// Whether the error means that this server takes no writes, so that another one should be asked.
     fn leads_astray(error: &sqlx::Error) -> bool;
 
+    /// Whether the pool's options name another server than those with which a session was made.
+    fn has_moved(then: &Options<Self>, now: &Options<Self>) -> bool {
+        let _ = (then, now);
+        false
+    }
+
     /// Whether the session should not be used again.
     fn is_used_up(known: &Self::Known) -> bool {
         let _ = known;
@@ -108,6 +114,7 @@ pub(super) trait Purpose: fmt::Debug + Send + Sync + 'static {
 }
 
 type Connection<P> = <<P as Purpose>::Database as Database>::Connection;
+type Options<P> = <Connection<P> as sqlx::Connection>::Options;
 
 /// Connections of one purpose to one database. Clones share them.
 pub(super) struct Connections<P: Purpose> {
@@ -142,6 +149,7 @@ struct Idle<P: Purpose> {
 
 struct Session<P: Purpose> {
     connection: Connection<P>,
+    options: Arc<Options<P>>,
     made: Instant,
     known: P::Known,
 }
@@ -221,6 +229,10 @@ impl<P: Purpose> Connections<P> {
             let Some(Idle { mut session, since, suspect }) = self.shared.lock().all.pop() else {
                 return self.connect().await;
             };
+            // A former primary may still answer, and does not have the new branches.
+            if P::has_moved(&session.options, &self.shared.pool.connect_options()) {
+                continue;
+            }
             if !suspect && since.elapsed() <= TRUSTED_IDLE_MAX {
                 return Ok(session);
             }
@@ -243,8 +255,9 @@ impl<P: Purpose> Connections<P> {
 
     async fn connect_once(&self) -> Result<Session<P>, HookError> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
+        let options = self.shared.pool.connect_options();
         // The text of declared statements contains their values.
-        maker.set_connect_options((*self.shared.pool.connect_options()).clone().disable_statement_logging());
+        maker.set_connect_options((*options).clone().disable_statement_logging());
         let connecting = async {
             let mut connection = maker.acquire().await?.detach();
             let known = purpose.set_up(&mut connection).await?;
@@ -259,7 +272,7 @@ impl<P: Purpose> Connections<P> {
         };
         match purpose.refuse(&known) {
             Some(refused) => Err(refused),
-            None => Ok(Session { connection, made: Instant::now(), known }),
+            None => Ok(Session { connection, options, made: Instant::now(), known }),
         }
     }
 

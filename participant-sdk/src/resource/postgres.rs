@@ -212,7 +212,7 @@ impl<D: Driver> PostgresResource<D> {
 
     /// A pool of sqlx to this database, whose options the resource's own connections have. Services with another driver
     /// use it for [`install`](PostgresResource::install) and for [leases](Lease), and to set a new password:
-    /// `resource.own_pool().set_connect_options(url.parse()?)`.
+    /// `pool.set_connect_options((*pool.connect_options()).clone().password(new))`.
     pub fn own_pool(&self) -> &PgPool {
         &self.inner.own
     }

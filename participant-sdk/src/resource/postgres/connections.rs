@@ -168,6 +168,10 @@ impl connections::Purpose for Purpose {
         leads_astray(error)
     }
 
+    fn has_moved(then: &PgConnectOptions, now: &PgConnectOptions) -> bool {
+        (then.get_host(), then.get_port()) != (now.get_host(), now.get_port())
+    }
+
     fn is_used_up(known: &Known) -> bool {
         known.statements.is_full()
     }
