@@ -158,6 +158,16 @@ async fn branches_are_ended_at_the_new_primary_while_the_former_one_still_answer
     until_ok("its row at the new primary", ended).await;
 }
 
+#[tokio::test]
+async fn an_address_with_more_than_sixteen_hosts_is_refused() {
+    let refusal = async |count| {
+        let url = format!("postgres://nobody@{}/shop", vec!["127.0.0.1:1"; count].join(","));
+        follow_primary(PgPoolOptions::new(), &url).await.unwrap_err().to_string()
+    };
+    assert!(refusal(17).await.contains("more than 16 hosts"));
+    assert!(!refusal(16).await.contains("more than 16 hosts"));
+}
+
 #[test]
 fn a_url_with_several_hosts_is_one_for_each() {
     let cases = [

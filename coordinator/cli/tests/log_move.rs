@@ -204,6 +204,22 @@ fn of_two_files_that_go_to_one_database_only_the_first_arrives() {
 }
 
 #[test]
+fn a_file_can_still_be_put_in_doubt_after_a_move_that_has_failed() {
+    let folder = tempfile::tempdir().unwrap();
+    let from = format!("sqlite:{}/log.db", folder.path().display());
+    let coordinator = Coordinator::start(serve(&from, &[]));
+    until("its incarnation", || coordinator.ask(&["check"]).status.success().then_some(()));
+    drop(coordinator);
+    let to = folder.path().join("to");
+    std::fs::write(&to, "postgres://nobody@127.0.0.1:1/log\n").unwrap();
+    is_refused(&run(&["log", "move", "--log", &from, "--to-file", to.to_str().unwrap()]), 4, "127.0.0.1:1");
+    let doubt = run(&["log", "doubt", "--log", &from, "-o", "json"]);
+    assert_exit(&doubt, 0);
+    let doubt: Value = serde_json::from_str(&stdout(&doubt)).unwrap();
+    assert_eq!(doubt["doubted"].as_array().unwrap().len(), 1, "{doubt}");
+}
+
+#[test]
 fn wrong_addresses_are_refused_before_anything_is_made() {
     let folder = tempfile::tempdir().unwrap();
     let missing = format!("sqlite:{}/log.db", folder.path().display());

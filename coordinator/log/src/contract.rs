@@ -180,14 +180,15 @@ async fn finish_through(log: &Log, incarnation: Incarnation, number: u64) {
     log.record_finished(&update).await.expect("end records are taken in");
 }
 
-/// Asks until the answer is the expected one. The floor of a log on several servers waits for the slowest of them, which
-/// may still be writing what a majority has acknowledged.
-async fn comes_to<T, A>(expected: T, ask: impl Fn() -> A)
+/// Checks an answer about the floor. Only a log on several servers is asked again: its floor waits for the slowest of them,
+/// which may still be writing what a majority has acknowledged.
+async fn comes_to<T, A>(log: &Log, expected: T, ask: impl Fn() -> A)
 where
     T: PartialEq + std::fmt::Debug,
     A: Future<Output = Result<T, crate::DecisionLogError>>,
 {
-    for _ in 0..200 {
+    let repeats = if log.servers().is_empty() { 0 } else { 200 };
+    for _ in 0..repeats {
         if ask().await.expect("the log answers") == expected {
             return;
         }

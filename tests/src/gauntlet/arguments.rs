@@ -65,7 +65,7 @@ pub(crate) enum Mode {
         run: Run,
     },
     /// Makes transfers with the log and the first bank in empty databases of the caller, who also makes the faults. Ends when
-    /// the standard input does. `tests/checks/patroni.py` uses it.
+    /// the standard input does. `tests/checks/patroni_run.py` uses it.
     Hosted {
         #[command(flatten)]
         run: Run,

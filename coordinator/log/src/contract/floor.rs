@@ -45,9 +45,9 @@ pub async fn the_floor_is_not_raised_over_an_unfinished_commit(log: Log) {
     assert_eq!(log.raise_floor(gid(3)).await.expect("it is asked for"), Gid::NIL);
     finish_through(&log, own, 1).await;
     assert_eq!(log.raise_floor(gid(3)).await.expect("it is asked for"), Gid::NIL);
-    comes_to(gid(1), || log.raise_floor(gid(1))).await;
+    comes_to(&log, gid(1), || log.raise_floor(gid(1))).await;
     finish_through(&log, own, 2).await;
-    comes_to(gid(3), || log.raise_floor(gid(3))).await;
+    comes_to(&log, gid(3), || log.raise_floor(gid(3))).await;
 }
 
 /// Law 7: stragglers and heuristic outcomes are kept when the floor passes them.
@@ -65,7 +65,7 @@ pub async fn stragglers_and_heuristics_outlive_the_floor(log: Log) {
     let outcome = HeuristicOutcome::Aborted;
     let heuristic = HeuristicRecord { id: batch[1].record.id, branch: branch(1), outcome };
     log.record_heuristics(&[heuristic]).await.expect("a heuristic outcome is kept");
-    comes_to(gid(3), || log.raise_floor(gid(3))).await;
+    comes_to(&log, gid(3), || log.raise_floor(gid(3))).await;
     assert_eq!(log.delete_below_floor(100).await.expect("records are deleted"), 1);
     let left = log.unfinished_commits(own, None, 10).await.expect("commits are read");
     assert_eq!(left.iter().map(|c| &c.record).collect::<Vec<_>>(), [&batch[0].record]);
@@ -104,7 +104,7 @@ pub async fn the_floor_may_pass_only_what_is_old_enough(log: Log) {
     assert_eq!(log.newest_older_than(Duration::ZERO).await.expect("it is read"), None);
     writer.write(own, &[abort(own, gid(3)), abort(own, gid(7))]).await;
     assert_eq!(log.newest_older_than(Duration::from_hours(1)).await.expect("it is read"), None);
-    comes_to(Some(gid(7)), || log.newest_older_than(Duration::ZERO)).await;
+    comes_to(&log, Some(gid(7)), || log.newest_older_than(Duration::ZERO)).await;
     log.raise_floor(gid(7)).await.expect("it is raised");
     assert_eq!(log.newest_older_than(Duration::ZERO).await.expect("it is read"), None);
 }
@@ -123,5 +123,5 @@ pub async fn a_gid_of_the_future_does_not_take_the_floor_along(log: Log) {
     }
     assert_eq!(log.newest_older_than(Duration::ZERO).await.expect("it is read"), None);
     writer.write(own, &[abort(own, gid(3))]).await;
-    comes_to(Some(gid(3)), || log.newest_older_than(Duration::ZERO)).await;
+    comes_to(&log, Some(gid(3)), || log.newest_older_than(Duration::ZERO)).await;
 }

@@ -87,7 +87,7 @@ pub async fn a_forgotten_heuristic_outcome_holds_its_decision_no_longer(log: Log
     ];
     log.record_heuristics(&both).await.expect("they are kept");
     finish_through(&log, own, 2).await;
-    comes_to(gid(2), || log.raise_floor(gid(2))).await;
+    comes_to(&log, gid(2), || log.raise_floor(gid(2))).await;
     assert_eq!(log.delete_below_floor(10).await.expect("rows are deleted"), 0, "nobody has seen them");
     assert_eq!(log.forget_heuristics(gid(1)).await.expect("they are forgotten"), 2);
     assert_eq!(log.forget_heuristics(gid(1)).await.expect("it is repeatable"), 0);
