@@ -332,6 +332,12 @@ impl Coordinator {
         }
         let ended = self.memory.get(id.gid).filter(|ended| ended.id == id).map(|ended| &ended.ending);
         let outcome = match ended {
+            // A database can lose a branch after its commit (D19).
+            Some(Ending::Committed { heuristic: None, .. })
+                if matches!(outcome, BranchOutcome::Heuristic(_)) =>
+            {
+                against(Decision::Commit, outcome)
+            }
             // It ended only after all its branches had, so this is a repetition.
             Some(Ending::Committed { .. }) => return Ok(()),
             Some(Ending::Aborted { .. }) => against(Decision::Abort, outcome),

@@ -45,12 +45,33 @@ fn a_late_end_that_agrees_with_the_abort_is_not_kept_g3() {
 }
 
 #[test]
-fn what_comes_after_every_branch_of_a_commit_was_heard_is_not_kept_e9() {
+fn a_repeated_end_of_a_branch_of_a_commit_is_not_kept_e9() {
     let (id, mut core) = (own(10), Core::decided(own(10)));
     core.finished(id, &branch(1));
     core.finished(id, &branch(2));
-    for heuristic in [HeuristicOutcome::Committed, HeuristicOutcome::Aborted, HeuristicOutcome::Hazard] {
-        assert_eq!(core.feed(ended(id, branch(2), heuristic)), [], "{heuristic:?}");
+    assert_eq!(core.feed(ended(id, branch(2), HeuristicOutcome::Committed)), []);
+    // The second one answers the abort of another execution (H3).
+    for outcome in [BranchOutcome::Committed, BranchOutcome::Aborted] {
+        assert_eq!(core.feed(Event::BranchFinished { id, branch: branch(2), outcome }), []);
+    }
+
+    let (id, mut core) = (own(10), Core::decided(own(10)));
+    core.finished(id, &branch(1));
+    core.feed(ended(id, branch(2), HeuristicOutcome::Hazard));
+    assert_eq!(core.feed(ended(id, branch(2), HeuristicOutcome::Hazard)), [], "it is kept already");
+}
+
+#[test]
+fn a_branch_that_is_lost_after_its_commit_is_kept_d19() {
+    for lost in [HeuristicOutcome::Aborted, HeuristicOutcome::Hazard] {
+        let (id, mut core) = (own(10), Core::decided(own(10)));
+        core.finished(id, &branch(1));
+        assert_eq!(core.feed(ended(id, branch(1), lost)), [kept(id, branch(1), lost)], "while it is open");
+
+        let mut core = Core::decided(id);
+        core.finished(id, &branch(1));
+        core.finished(id, &branch(2));
+        assert_eq!(core.feed(ended(id, branch(2), lost)), [kept(id, branch(2), lost)], "after its end");
     }
 }
 

@@ -131,8 +131,10 @@ impl Transaction {
         }
         match &state.outcome {
             None => {}
-            // Its vote said that nothing was done here, but there is evidence that it was committed (D8).
-            Some(BranchOutcome::Aborted) if matches!(outcome, BranchOutcome::Heuristic(_)) => {}
+            // Its vote said that nothing was done here, but there is evidence that it was committed (D8). Or its database has
+            // lost it after its commit (D19).
+            Some(BranchOutcome::Aborted | BranchOutcome::Committed)
+                if matches!(outcome, BranchOutcome::Heuristic(_)) => {}
             Some(_) => return Ok(()),
         }
         if let BranchOutcome::Heuristic(heuristic) = outcome {
