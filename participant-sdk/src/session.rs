@@ -32,6 +32,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, ResourceName, TransactionId};
+use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::participant::{BranchKey, Event, SessionId};
 use pactum_proto::v1;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -67,6 +68,8 @@ pub(crate) enum Input {
     HooksEnded(Vec<Event>),
     /// A scan found branches.
     Found(Vec<Event>),
+    /// A resource has lost a branch whose commit was acknowledged.
+    Lost { id: TransactionId, branch: Branch, outcome: HeuristicOutcome },
     /// The branches that wait for locks at a resource now.
     LockWaits { resource: ResourceName, waits: Vec<LockWait> },
     /// The answer to an operator's question.

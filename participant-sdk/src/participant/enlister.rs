@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_core::id::{Branch, BranchId, Cluster, PreparedName, ResourceName, TransactionId};
+use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, PreparedName, ResourceName, TransactionId};
+use pactum_core::outcome::HeuristicOutcome;
 use pactum_guards::last_branch::LastBranches;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::status::SessionStatus;
 use crate::context::Context;
 use crate::error::Refusal;
 use crate::observe::Step;
@@ -109,6 +111,23 @@ impl Enlister {
     /// Reports that the work of a branch that was [added](Self::add) is done.
     pub(crate) fn work_done(&self, name: &PreparedName) {
         self.shared.observer.see(&Step::WorkDone { gid: name.id.gid, branch: name.branch });
+    }
+
+    /// Tells a coordinator that the resource has lost a branch whose commit was acknowledged. The message can be lost.
+    pub(crate) async fn report_lost(
+        &self,
+        resource: &ResourceName,
+        name: &PreparedName,
+        outcome: HeuristicOutcome,
+    ) {
+        let branch =
+            Branch { id: name.branch, resource: resource.clone(), instance: InstanceId::NIL, marker: false };
+        self.shared.inputs.send(Input::Lost { id: name.id, branch, outcome }).await.ok();
+    }
+
+    /// Whether any coordinator is attached.
+    pub(crate) fn is_attached(&self) -> bool {
+        self.shared.sessions.borrow().values().any(SessionStatus::is_attached)
     }
 
     /// Where branches wait to commit with their decision, if a coordinator runs in this process.

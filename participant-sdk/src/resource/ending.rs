@@ -37,6 +37,15 @@ pub(super) trait Phase2: Send + Sync {
     /// Orders the database to end what is prepared under this name.
     fn attempt(&self, name: &PreparedName, verb: Verb) -> impl Future<Output = Result<Ended, Failed>> + Send;
 
+    /// The same for the execution that a decision commits.
+    fn attempt_commit(
+        &self,
+        name: &PreparedName,
+        _decided: &Evidence,
+    ) -> impl Future<Output = Result<Ended, Failed>> + Send {
+        self.attempt(name, Verb::Commit)
+    }
+
     /// Which execution is prepared under this name.
     fn prepared(&self, name: &PreparedName) -> impl Future<Output = Result<Option<u64>, HookError>> + Send;
 
@@ -119,7 +128,7 @@ pub(super) async fn commit<D: Phase2>(
     };
     if prepared.is_some_and(|prepared| prepared.same_execution(decided)) {
         // This process prepared the execution itself, so no look-up is needed.
-        match database.attempt(&branch.name, Verb::Commit).await {
+        match database.attempt_commit(&branch.name, decided).await {
             Ok(Ended::Done) => return Ok(BranchOutcome::Committed),
             Ok(Ended::Missing) => {}
             Err(Failed::Lost(error)) => {
@@ -128,7 +137,7 @@ pub(super) async fn commit<D: Phase2>(
             Err(Failed::Refused(error)) => return Err(error),
         }
     }
-    commit_by_evidence(database, &branch.name, execution, &anchor).await
+    commit_by_evidence(database, &branch.name, decided, execution, &anchor).await
 }
 
 fn unreadable<D: Phase2>(evidence: &Evidence) -> String {
@@ -139,11 +148,12 @@ fn unreadable<D: Phase2>(evidence: &Evidence) -> String {
 async fn commit_by_evidence<D: Phase2>(
     database: &D,
     name: &PreparedName,
+    decided: &Evidence,
     execution: u64,
     anchor: &D::Anchor,
 ) -> Result<BranchOutcome, HookError> {
     let found = database.prepared(name).await?;
-    if found == Some(execution) && database.attempt(name, Verb::Commit).await? == Ended::Done {
+    if found == Some(execution) && database.attempt_commit(name, decided).await? == Ended::Done {
         return Ok(BranchOutcome::Committed);
     }
     // In a box, since this rare case needs a large future.

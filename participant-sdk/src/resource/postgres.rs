@@ -68,6 +68,7 @@ mod lease;
 mod lent;
 mod lock;
 mod lookup;
+mod lost;
 mod marker;
 mod notices;
 mod order;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::{Branch, Cluster, Incarnation, ResourceName};
-use pactum_core::outcome::Decision;
+use pactum_core::outcome::{BranchOutcome, Decision};
 use pactum_core::participant::{BranchKey, Event, Participant, SessionId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -207,6 +207,13 @@ impl Driver {
             Input::Found(events) => {
                 for event in events {
                     self.tell(event);
+                }
+            }
+            Input::Lost { id, branch, outcome } => {
+                if let Some(to) =
+                    self.peers.owner(id.incarnation).or_else(|| self.peers.other_than(id.incarnation))
+                {
+                    self.send(to, wire::finished(id, &branch, &BranchOutcome::Heuristic(outcome)));
                 }
             }
             Input::LockWaits { resource, waits } => {

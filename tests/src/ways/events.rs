@@ -39,6 +39,7 @@ pub(super) enum Event {
     TransactionPooler,
     CancelledWait,
     Switchover,
+    LossyFailover,
 }
 
 impl Event {
@@ -59,6 +60,7 @@ impl Event {
             Self::TransactionPooler => pooler(world, server, PoolMode::Transaction).await,
             Self::CancelledWait => cancelled_wait(world, server).await,
             Self::Switchover => switchover(world, server).await,
+            Self::LossyFailover => lossy_failover(world, server).await,
         }
     }
 }
@@ -205,4 +207,26 @@ async fn switchover(world: &mut World, server: &PostgresServer) -> anyhow::Resul
     ensure!(matches!(answer, Answer::Failed(_)), "{answer:?}");
     world.tap.divert(Link::Database, None);
     world.until_committed(2).await
+}
+
+/// The databases fail over to a standby that has one transfer and lacks the next. The log stays where it is.
+async fn lossy_failover(world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
+    let standby = server.standby("behind")?;
+    commit(world, &Program::transfer(1)).await?;
+    let position = server.wal_position()?;
+    eventually("the standby catching up", async || (standby.wal_position().ok()? >= position).then_some(()))
+        .await;
+    standby.detach()?;
+    ensure!(world.heuristics().await? == 0, "there are heuristic outcomes already");
+    commit(world, &Program::transfer(2)).await?;
+    standby.promote()?;
+    // It passes the position of the lost commit.
+    standby.psql("postgres", "CREATE TABLE filler AS SELECT generate_series(1, 20000)")?;
+    world.tap.divert(Link::Database, Some(standby.port()));
+    world.tap.close(Link::Database);
+    let reported =
+        eventually("a report", async || world.heuristics().await.ok().filter(|count| *count > 0)).await;
+    ensure!(reported == 1, "{reported} transactions are reported, and one is lost");
+    world.tap.divert(Link::Database, None);
+    world.restart().await
 }

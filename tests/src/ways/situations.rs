@@ -143,6 +143,8 @@ fn of_events() -> Vec<Situation> {
         of("PREPARE warns that the standby may lack it", Event::CancelledWait)
             .not_on(Way::MariaDb, no_standby),
         of("the address leads to a standby for a while", Event::Switchover).not_on(Way::MariaDb, no_standby),
+        of("a failover loses a finished commit, which is reported", Event::LossyFailover)
+            .not_on(Way::MariaDb, no_standby),
     ]
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use pactum_postgres_server::PostgresServer;
 use pactum_process::{Child, Relay};
+use sqlx::{Connection as _, PgConnection};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 use tokio::sync::mpsc;
@@ -31,6 +32,8 @@ pub(super) struct World {
     driver: Child,
     driver_log: NamedTempFile,
     coordinator: Option<Role>,
+    /// The URLs of the log's servers, without relays.
+    log: String,
     pub(super) databases: Databases,
     pub(super) tap: Tap,
     strikes: mpsc::UnboundedReceiver<Strike>,
@@ -71,7 +74,7 @@ impl World {
             }
             all.join(" ")
         };
-        let log = relayed(Link::Log, &log).await;
+        let (direct, log) = (log.clone(), relayed(Link::Log, &log).await);
         let coordinator = if way.is_embedded() { None } else { Some(process::coordinator(&log, None).await) };
         let [first, second] = &databases.urls.each_ref().map(|url| login.url(url));
         let setup = Setup {
@@ -90,6 +93,7 @@ impl World {
             driver,
             driver_log,
             coordinator,
+            log: direct,
             databases,
             tap,
             strikes,
@@ -220,6 +224,14 @@ impl World {
         let rows = self.databases.settled().await?;
         ensure!(rows == *expected, "the rows are {rows:?}, and should be {expected:?}");
         Ok(())
+    }
+
+    /// How many transactions have a heuristic outcome in the log.
+    pub(super) async fn heuristics(&self) -> anyhow::Result<i64> {
+        let mut log = PgConnection::connect(self.log.split(' ').next().unwrap_or_default()).await?;
+        Ok(sqlx::query_scalar("SELECT count(DISTINCT gid) FROM pactum.heuristics")
+            .fetch_one(&mut log)
+            .await?)
     }
 
     pub(super) fn way(&self) -> Way {

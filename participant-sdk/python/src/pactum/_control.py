@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, cast
+from weakref import WeakKeyDictionary
 
 import psycopg
 from psycopg import sql
@@ -142,6 +143,8 @@ class OwnConnections:
         self.keeps = False
         #: The `PLACE` of the newest connection.
         self.place = ""
+        #: The `PLACE` of each.
+        self.places: WeakKeyDictionary[psycopg.Connection[Any], str] = WeakKeyDictionary()
         #: The addresses that were checked for a pooler.
         self._checked: set[str] = set()
         #: The password of the pool's connections for each login, if it is not that of `conninfo`.
@@ -203,7 +206,7 @@ class OwnConnections:
         except BaseException:
             connection.close()
             raise
-        self.place = row[2]
+        self.place = self.places[connection] = row[2]
         return _Idle(connection, time.monotonic())
 
     def _take(self) -> _Idle | None:

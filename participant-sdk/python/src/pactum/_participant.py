@@ -388,6 +388,7 @@ class Participant:
                     # Another process has the young ones, unless this one was just started.
                     found = {one.name: one.evidence for one in prepared if news or one.seconds > SCAN_INTERVAL / 2}
                     self._inquire(database, self._undecided(database) | found, turn)
+                    self._report_lost(database)
                     failed = False
                 except Exception as error:
                     if not failed:
@@ -398,6 +399,13 @@ class Participant:
             with self.changed:
                 interval = ASK_INTERVAL if self._asked[database.name] else SCAN_INTERVAL
                 self.changed.wait_for(partial(self._has_news, attached), interval)
+
+    def _report_lost(self, database: Postgres) -> None:
+        """Tells a coordinator of the commits that the database has lost."""
+        for id, number in map(branch_of, database.lost()):
+            wire, outcome = types.Branch(id=number, resource=database.name), types.BRANCH_OUTCOME_HEURISTIC_HAZARD
+            for stream in self._attached(id.incarnation)[:1]:
+                stream.send(finished=p.Finished(id=id, branch=wire, outcome=outcome))
 
     def _has_news(self, attached: set[bytes]) -> bool:
         """Whether there is a stream to another coordinator than these."""

@@ -20,6 +20,7 @@ from ._branch import BranchWork
 from ._context import Context, Failure, current, required
 from ._control import ANSWER_WAIT, SYNCHRONOUS, HookError, OwnConnections, ask
 from ._exchange import exchange, literal, row_of
+from ._lost import COMMITS_MAX, Commits
 from ._session import AsyncPool, Pool, Session
 from .errors import Refused
 from .v1.types_pb2 import (
@@ -128,6 +129,10 @@ class Anchor(NamedTuple):
         high, low = position.split("/")
         return cls(system, int(timeline, 16), int(high, 16) << 32 | int(low, 16))
 
+    def is_void_at(self, now: Anchor) -> bool:
+        """Whether the same system has since been promoted, or has gone back in time."""
+        return self.timeline < now.timeline or (self.timeline == now.timeline and self.position > now.position)
+
     def __str__(self) -> str:
         return f"{self.system}/{self.timeline:08X}/{self.position >> 32:X}/{self.position & 0xFFFFFFFF:X}"
 
@@ -186,6 +191,7 @@ class Postgres:
         #: The roles whose branches its own connections can end.
         self._owners: set[str] = set()
         self._participant: Participant | None = None
+        self._commits = Commits()
 
     def __repr__(self) -> str:
         return f"<pactum.Postgres {self.name}>"
@@ -220,7 +226,7 @@ class Postgres:
 
     def forget(self) -> None:
         """Leaves everything to the parent process, after a fork."""
-        self._participant = None
+        self._participant, self._commits = None, Commits()
         self.own.forget()
 
     def close(self) -> None:
@@ -311,11 +317,11 @@ class Postgres:
     def commit(self, name: str, decided: Evidence, own: bool) -> BranchOutcome:
         """Commits this execution of a branch, or finds out how it ended. `own`: this process prepared it."""
         with self.control() as connection:
-            if own and self._end(connection, "COMMIT", name):
+            if own and self._commit(connection, name, decided):
                 return BRANCH_OUTCOME_COMMITTED
             xid, anchor = read_evidence(decided)
             found = self._find(connection, name)
-            if found and found[0].evidence.execution == decided.execution and self._end(connection, "COMMIT", name):
+            if found and found[0].evidence.execution == decided.execution and self._commit(connection, name, decided):
                 return BRANCH_OUTCOME_COMMITTED
             status = self._fate(connection, name, xid, anchor)
             if status == "elsewhere":
@@ -324,6 +330,51 @@ class Postgres:
                 self._make_durable(connection)
                 return BRANCH_OUTCOME_COMMITTED
         return BRANCH_OUTCOME_HEURISTIC_ABORTED if status == "aborted" else BRANCH_OUTCOME_HEURISTIC_HAZARD
+
+    def _commit(self, connection: psycopg.Connection[Any], name: str, decided: Evidence) -> bool:
+        if is_done := self._end(connection, "COMMIT", name):
+            self._commits.remember(self.own.places[connection], name, decided)
+        return is_done
+
+    def lost(self) -> list[str]:
+        """The branches whose commits a failover or restore has undone, as far as they are to be reported now."""
+        if commits := self._commits.not_at(self.own.place):
+            with self.control() as connection:
+                self._compare(connection, {name: read_evidence(evidence)[1] for name, evidence in commits.items()})
+        return self._commits.reports()
+
+    def _compare(self, connection: psycopg.Connection[Any], commits: dict[str, Anchor]) -> None:
+        """A commit comes after the position in its anchor. It is lost if this server's history forks before that."""
+        now = Anchor.of(*ask(connection, "SELECT " + _INSERTED)[0])
+        # A former primary knows nothing about later commits. After a mere restart, a failover can still lose them.
+        known = {name: then for name, then in commits.items() if then.system == now.system and then.is_void_at(now)}
+        fork = self._fork(connection) if any(then.timeline < now.timeline for then in known.values()) else None
+        gone = [
+            name
+            for name, then in known.items()
+            if then.position > (fork if fork and then.timeline < now.timeline else now.position)
+        ]
+        # One that is prepared again is committed again.
+        if lost := [name for name in gone if not self._find(connection, name)]:
+            log.error(
+                "%s has lost %d committed branches, in a failover or restore: `pactum heuristic list` shows them. "
+                "Only the last %d commits of this process were checked",
+                *(self.name, len(lost), COMMITS_MAX),
+            )
+        self._commits.settle(known, lost)
+
+    def _fork(self, connection: psycopg.Connection[Any]) -> int | None:
+        """Where a promoted server has left the history of its primary. It knows that until it restarts."""
+        with contextlib.suppress(psycopg.errors.InsufficientPrivilege):
+            ((position,),) = ask(connection, "SELECT (pg_last_wal_replay_lsn() - '0/0')::int8")
+            if position:
+                return int(position)
+        log.warning(
+            "%s has failed over or was restored, and does not tell from which position: without synchronous "
+            "replication, it may have lost commits",
+            self.name,
+        )
+        return None
 
     def abort(self, name: str, prepared: Evidence | None) -> BranchOutcome:
         """Rolls a branch back, if it is prepared."""
@@ -393,7 +444,7 @@ class Postgres:
         now = Anchor.of(*place)
         if then.system != now.system or then.timeline > now.timeline:
             return "elsewhere"
-        if then.timeline != now.timeline or then.position > now.position:
+        if then.is_void_at(now):
             log.error("%s: the database went back in time since the vote, so its end cannot be proved", name)
             return "unknown"
         if status == "in progress":

@@ -1,7 +1,7 @@
 //! What PostgreSQL sessions are used for, and how they are set up.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use pactum_guards::place;
@@ -26,7 +26,7 @@ pub(super) struct Purpose {
     role: OnceLock<Identifier>,
     is_superuser: AtomicBool,
     /// Where the newest connection leads (`place.rs`).
-    place: Mutex<String>,
+    place: Mutex<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl Purpose {
         self.is_superuser.load(Ordering::Relaxed)
     }
 
-    pub(super) fn place(&self) -> MutexGuard<'_, String> {
+    pub(super) fn place(&self) -> MutexGuard<'_, Arc<str>> {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -62,6 +62,7 @@ impl Purpose {
 pub(super) struct Known {
     pid: String,
     standby: bool,
+    pub(super) place: Arc<str>,
     pub(super) statements: working::Known,
 }
 
@@ -122,9 +123,9 @@ impl connections::Purpose for Purpose {
         if !standby {
             self.role.get_or_init(|| Identifier::new(&role));
             self.is_superuser.store(is_superuser, Ordering::Relaxed);
-            *self.place() = place;
+            *self.place() = Arc::clone(&place);
         }
-        Ok(Known { pid, standby, statements })
+        Ok(Known { pid, standby, place, statements })
     }
 
     fn refuse(&self, known: &Known) -> Option<HookError> {
@@ -205,7 +206,7 @@ struct Who {
     pid: String,
     standby: bool,
     role: String,
-    place: String,
+    place: Arc<str>,
     is_superuser: bool,
 }
 
@@ -217,7 +218,7 @@ async fn who(connection: &mut PgConnection) -> Result<Who, sqlx::Error> {
         pid: column(row, 0)?,
         standby: row.try_get::<String, _>(1)? == "true",
         role: column(row, 2)?,
-        place: column(row, 3)?,
+        place: column(row, 3)?.into(),
         is_superuser: column(row, 4)? == "on",
     })
 }

@@ -61,7 +61,7 @@ impl Anchor {
 }
 
 /// Parses `X/X`, two hexadecimal halves.
-fn parse_position(text: &str) -> Option<u64> {
+pub(super) fn parse_position(text: &str) -> Option<u64> {
     let (high, low) = text.split_once('/')?;
     let (high, low) = (u32::from_str_radix(high, 16).ok()?, u32::from_str_radix(low, 16).ok()?);
     Some(u64::from(high) << 32 | u64::from(low))
@@ -133,6 +133,11 @@ pub async fn look_up(
         Err(error) => return Err(error),
     };
     // Ask for the state first. If the server is replaced in between, the anchor shows it.
+    Ok((status, anchor_now(connection).await?))
+}
+
+/// The server's anchor, with the *insert* position.
+pub(super) async fn anchor_now(connection: &mut PgConnection) -> Result<Option<Anchor>, sqlx::Error> {
     let row = sqlx::query(
         "SELECT (SELECT system_identifier::text FROM pg_control_system()), \
                 substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \
@@ -140,12 +145,7 @@ pub async fn look_up(
     )
     .fetch_one(connection)
     .await?;
-    let anchor = Anchor::from_columns(
-        &row.try_get::<String, _>(0)?,
-        &row.try_get::<String, _>(1)?,
-        &row.try_get::<String, _>(2)?,
-    );
-    Ok((status, anchor))
+    Ok(Anchor::from_columns(row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
 }
 
 /// The xid of the transaction that is prepared under this name in this database. If others may end it meanwhile, use

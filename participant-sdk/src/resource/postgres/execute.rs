@@ -160,7 +160,7 @@ struct Trial {
 impl Trial {
     fn new(inner: &Inner, branch: &BranchContext) -> Option<Self> {
         let (branches, permit) = (inner.last_branches()?, inner.last_session()?);
-        let place = inner.ending().connections.purpose().place().clone();
+        let place = inner.ending().connections.purpose().place().to_string();
         Some(Self { reservation: branches.reserve(branch.name.id, &place)?, place, permit })
     }
 

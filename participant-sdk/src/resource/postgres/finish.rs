@@ -35,7 +35,15 @@ impl Phase2 for Inner {
     }
 
     async fn attempt(&self, name: &PreparedName, verb: Verb) -> Result<Ended, Failed> {
-        order::attempt(self, name, verb).await
+        Ok(order::attempt(self, name, verb).await?.0)
+    }
+
+    async fn attempt_commit(&self, name: &PreparedName, decided: &Evidence) -> Result<Ended, Failed> {
+        let (ended, place) = order::attempt(self, name, Verb::Commit).await?;
+        if ended == Ended::Done {
+            self.commits.remember(place, name, decided);
+        }
+        Ok(ended)
     }
 
     async fn prepared(&self, name: &PreparedName) -> Result<Option<u64>, HookError> {

@@ -13,7 +13,7 @@ use super::begin::LocalTransaction;
 use super::driver::Pooled;
 use super::probe::{self, Probe};
 use super::state::{Finished, Handler, Inner};
-use super::{checks, early, examine, execute, inside, last, marker, prepare, recover, waits};
+use super::{checks, early, examine, execute, inside, last, lost, marker, prepare, recover, waits};
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
@@ -151,7 +151,10 @@ impl Resource for Inner {
     }
 
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        recover::recover(self, &PreparedName::prefix_of(cluster)).await
+        let found = recover::recover(self, &PreparedName::prefix_of(cluster)).await?;
+        // In a box, since the future is large.
+        Box::pin(lost::report(self)).await;
+        Ok(found)
     }
 
     async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {

@@ -12,6 +12,7 @@
 //! An order can be repeated, because it names its branch, and a branch ends only once.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
@@ -43,8 +44,11 @@ fn order(verb: Verb, name: &PreparedName) -> Sql {
     Sql::default().splice(&text(verb)).text(" '").splice(name).text("'")
 }
 
+/// The answer to an order, and the [place](pactum_guards::place) of the session that gave it.
+type Answer = (Ended, Arc<str>);
+
 /// Sends COMMIT PREPARED or ROLLBACK PREPARED.
-pub(super) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Ended, Failed> {
+pub(super) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
     // The semaphore is never closed.
     let _turn = inner.ending().turns.acquire().await;
     // In a box, made only now: after an outage thousands of orders wait for their turn, and should need
@@ -54,7 +58,7 @@ pub(super) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> R
     Ok(ended)
 }
 
-async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Ended, Failed> {
+async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
     let mut control = inner.control().await.map_err(Failed::Refused)?;
     let result = {
         let mut answer = pin!(unwarned(control.session(), order(verb, name)));
@@ -65,8 +69,8 @@ async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<E
             }
             patience = REACH_AGAIN;
             match Box::pin(repeat(inner, name, verb)).await {
-                Ok(Some(Ended::Done)) => return Ok(Ended::Done),
-                Ok(Some(Ended::Missing)) => {
+                Ok(Some(done @ (Ended::Done, _))) => return Ok(done),
+                Ok(Some((Ended::Missing, _))) => {
                     return Err(Failed::Lost(HookError::new(format!(
                         "{} of {name} was not answered: its connection is dead",
                         text(verb)
@@ -92,7 +96,7 @@ async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<E
 }
 
 /// Repeats an order on a new connection. `None` if another session is carrying it out.
-async fn repeat(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Option<Ended>, HookError> {
+async fn repeat(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Option<Answer>, HookError> {
     let ending = inner.ending();
     let _one_at_a_time = ending.doubting.lock().await;
     let mut control = ending.connections.one_more().await?;
@@ -114,14 +118,15 @@ async fn judge(
     name: &PreparedName,
     verb: Verb,
     answer: Result<(), sqlx::Error>,
-) -> Result<Ended, Failed> {
+) -> Result<Answer, Failed> {
+    let place = Arc::clone(&control.known().place);
     let Err(error) = &answer else {
         control.answered();
-        return Ok(Ended::Done);
+        return Ok((Ended::Done, place));
     };
     if refusal(error) == Some(Refused::Missing) {
         control.answered();
-        return Ok(Ended::Missing);
+        return Ok((Ended::Missing, place));
     }
     let hint = match code(error).as_deref() {
         Some("55000") => {
@@ -129,12 +134,12 @@ async fn judge(
             control.answered();
             " (another session is ending it, or waits for a standby)"
         }
-        Some("42501") => return Box::pin(as_its_owner(control, name, verb)).await,
+        Some("42501") => return Ok((Box::pin(as_its_owner(control, name, verb)).await?, place)),
         Some("25006") => " (this server is read-only: it is a standby, or was the primary)",
         Some("0A000") => " (it belongs to another database of this server)",
         _ => "",
     };
-    control.conclude(answer, &format!("{} of {name}{hint}", text(verb))).map(|()| Ended::Done)
+    control.conclude(answer, &format!("{} of {name}{hint}", text(verb))).map(|()| (Ended::Done, place))
 }
 
 /// Only a superuser or the role that prepared a branch may end it. After a change of logins, branches of the

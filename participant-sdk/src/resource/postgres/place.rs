@@ -12,18 +12,18 @@ use crate::resource::hooks::HookError;
 /// They differ, or that could not be found out.
 pub(super) async fn check(ending: &Ending, place: &str) -> Result<(), HookError> {
     let purpose = ending.connections.purpose();
-    if *purpose.place() == place {
+    if **purpose.place() == *place {
         return Ok(());
     }
     // In a box, since this is rare and the future is large.
     Box::pin(async {
         let _one_at_a_time = ending.doubting.lock().await;
-        if *purpose.place() != place {
+        if **purpose.place() != *place {
             // The server may have restarted.
             ending.connections.one_more().await?;
         }
         let own = purpose.place();
-        if *own == place {
+        if **own == *place {
             return Ok(());
         }
         Err(HookError::new(format!(

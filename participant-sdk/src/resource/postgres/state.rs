@@ -15,6 +15,7 @@ use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
 use super::early::Early;
 use super::last::Room;
+use super::lost::Commits;
 use super::sql::Identifier;
 use super::{lookup, settings};
 use crate::participant::Enlister;
@@ -49,6 +50,7 @@ pub(super) struct Inner {
     pub(super) working: OnceLock<Connections>,
     /// Statements that wait for their vote.
     pub(super) declared: Declared,
+    pub(super) commits: Commits,
     /// Pending look-ups of prepared transactions.
     pub(super) look_ups: lookup::LookUps,
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
@@ -111,6 +113,7 @@ impl Inner {
             looking: OnceLock::new(),
             working: OnceLock::new(),
             declared: Declared::default(),
+            commits: Commits::default(),
             look_ups: lookup::LookUps::default(),
             begun: Arc::default(),
             early: Early::default(),
