@@ -24,11 +24,13 @@ fn wrong_input_is_refused_with_the_reason() {
     let taken = taken.local_addr().unwrap().to_string();
     let server = PostgresServer::start_with(&[("max_prepared_transactions", "0")]).unwrap();
     let database = server.create_database("shop").unwrap();
-    let cases: [(&[&str], &str, i32, &str); 7] = [
+    let second_host = database.replace('@', "@127.0.0.1:1,");
+    let cases: [(&[&str], &str, i32, &str); 8] = [
         (&["--rule", "no-such-rule"], "true", 2, "there is no rule no-such-rule"),
         (&["--listen", &taken], "true", 1, "cannot listen on"),
         (&["--database", "postgres://127.0.0.1:1/shop"], "true", 4, "cannot be reached"),
         (&["--database", &database], "true", 2, "max_prepared_transactions is 0"),
+        (&["--database", &second_host], "true", 2, "max_prepared_transactions is 0"),
         (&[], "/no/such/program", 2, "/no/such/program cannot be started"),
         (&[], "echo \"no database: $PACTUM_COORDINATOR\"; exit 3", 1, "no database: http://127.0.0.1:"),
         (&["--patience", "100ms"], "sleep 600", 1, "does not attach to the coordinator"),

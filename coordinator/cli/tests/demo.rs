@@ -138,7 +138,8 @@ fn every_other_step_can_be_crashed_at_too() {
 #[test]
 fn databases_made_on_a_server_that_was_given_are_dropped_again() {
     let server = pactum_postgres_server::PostgresServer::start().unwrap();
-    transfer(&["--postgres", &server.superuser_url()]);
+    // The first host is down.
+    transfer(&["--postgres", &server.superuser_url().replace('@', "@127.0.0.1:1,")]);
     let left = server
         .psql("postgres", "select count(*) from pg_database where datname like 'pactum_demo%'")
         .unwrap();

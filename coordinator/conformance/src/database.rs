@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pactum_core::id::PreparedName;
 use pactum_terminal::{Context as _, Failure};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgRow};
+use sqlx::postgres::{PgPoolOptions, PgRow};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection, PgPool, Row as _};
 use tokio::time::timeout;
 
@@ -65,13 +65,14 @@ const POSITION: &str = "SELECT (SELECT system_identifier::text FROM pg_control_s
 impl Database {
     /// Connects, and checks that the server can prepare transactions.
     pub(crate) async fn connect(url: &str) -> Result<Self, Failure> {
-        let options: PgConnectOptions = url.parse().map_err(|error: sqlx::Error| {
-            // The error may repeat a part of the URL, and with it a password.
-            drop(error);
-            Failure::usage("--database is not a URL of PostgreSQL")
-                .next("write it like postgres://user@host/database")
-        })?;
         let unreachable = "the database of --database cannot be reached";
+        let options = match pactum_guards::primary::locate(url).await {
+            Err(sqlx::Error::Configuration(_)) => {
+                let failure = Failure::usage("--database is not a URL of PostgreSQL");
+                return Err(failure.next("write it like postgres://user@host/database"));
+            }
+            found => found.cannot_connect(unreachable)?,
+        };
         // The pool would try again until the time is over.
         let connection = timeout(CONNECT_WITHIN, PgConnection::connect_with(&options)).await;
         drop(connection.cannot_connect(unreachable)?.cannot_connect(unreachable)?);

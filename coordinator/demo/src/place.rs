@@ -7,7 +7,6 @@ mod mysql;
 use std::io;
 use std::path::PathBuf;
 
-use pactum_coordinator::decision_log::postgres::connect_options;
 use pactum_core::id::{Gid, PreparedName};
 use pactum_proto::error::ErrorCode;
 use pactum_sandbox::PostgresServer;
@@ -98,8 +97,12 @@ impl Place {
         } else {
             (url.to_owned(), None)
         };
-        let administration = connect_options(&url)
-            .map_err(|error| Failure::usage("--postgres is not the URL of a database").because(&error))?;
+        let administration = match pactum_guards::primary::locate(&url).await {
+            Err(sqlx::Error::Configuration(error)) => {
+                return Err(Failure::usage("--postgres is not the URL of a database").because(&*error));
+            }
+            found => found.cannot_connect("no host of --postgres can be used")?,
+        };
         let prefix = format!("pactum_demo_{:08x}", rand::random::<u32>());
         let databases = Databases { administration, prefix, banks, connections, server, mysql: None };
         if let Err(failure) = databases.create(accounts).await {

@@ -193,6 +193,17 @@ impl Drop for Follower {
     }
 }
 
+/// The options for the host of this address that is the primary now. With one host this does not connect.
+///
+/// # Errors
+/// The address is malformed ([`sqlx::Error::Configuration`]), or none of its hosts is a primary that can be reached.
+pub async fn locate(url: &str) -> Result<PgConnectOptions, sqlx::Error> {
+    let (pool, follower) = Follower::start(PgPoolOptions::new(), url)
+        .map_err(|error| sqlx::Error::Configuration(error.into()))?;
+    follower.found().await?;
+    Ok(PgConnectOptions::clone(&pool.connect_options()))
+}
+
 /// The text of an error, without the words that sqlx puts before one of the connection.
 fn cause(error: &sqlx::Error) -> String {
     if let sqlx::Error::Io(error) = error { error.to_string() } else { error.to_string() }

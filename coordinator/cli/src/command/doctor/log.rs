@@ -9,7 +9,7 @@ use pactum_coordinator::decision_log::postgres::PostgresLogOptions;
 use pactum_coordinator::decision_log::{schema_version, schema_version_of_several, standbys_required};
 use pactum_core::majority::majority;
 use pactum_guards::{is_declared_durable, rights};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _};
 
 use super::finding::{Finding, Level};
@@ -94,9 +94,7 @@ async fn of_one(url: &LogUrl, limit: Duration, is_member: bool) -> Vec<Finding> 
         return file(path.strip_prefix("//").unwrap_or(path)).await;
     }
     let asking = async {
-        let pool = pactum::follow_primary(PgPoolOptions::new(), url.reveal()).await?;
-        let primary = PgConnectOptions::clone(&pool.connect_options());
-        pool.close().await;
+        let primary = pactum_guards::primary::locate(url.reveal()).await?;
         ask(&primary.application_name("pactum doctor").disable_statement_logging(), is_member).await
     };
     match tokio::time::timeout(limit, asking).await {
