@@ -14,6 +14,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto, FileDescriptorSet
 
 import pactum
+from pactum._client import settle
 from pactum._postgres import Anchor, full_xid
 from pactum.v1 import participants_pb2, transactions_pb2, types_pb2
 
@@ -98,6 +99,19 @@ def test_no_error_has_a_password(address: str) -> None:
             use(address)
         assert "SECRET" not in "".join(traceback.format_exception(refused.value))
         assert refused.value.__context__ is None
+
+
+def test_a_plain_equals_sign_in_a_parameter_is_explained() -> None:
+    with pytest.raises(pactum.Refused, match="%3D for ="):
+        pactum.Postgres("a", "postgresql://me@host/a?options=-cpactum.durable_storage=on")
+
+
+def test_a_hazard_is_not_blamed_on_an_operator() -> None:
+    with pytest.raises(pactum.HeuristicOutcome, match="not known") as hazard:
+        settle(types_pb2.Outcome(heuristic=types_pb2.BRANCH_OUTCOME_HEURISTIC_HAZARD))
+    assert "by hand" not in str(hazard.value)
+    with pytest.raises(pactum.HeuristicOutcome, match="by hand"):
+        settle(types_pb2.Outcome(heuristic=types_pb2.BRANCH_OUTCOME_HEURISTIC_ABORTED))
 
 
 def test_errors_can_be_sent_to_another_process() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import subprocess
@@ -15,7 +16,7 @@ import psycopg
 import pytest
 import requests
 from conftest import Shop
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg_pool import ConnectionPool
 from support import (
     PATIENCE,
@@ -36,6 +37,7 @@ from support import (
 )
 
 import pactum
+from pactum.v1.types_pb2 import BRANCH_OUTCOME_ABORTED
 
 
 @contextlib.contextmanager
@@ -50,6 +52,21 @@ def pooled(coordinator: Coordinator, own: str, of_pool: str, size: int = 1) -> I
 def commit(database: pactum.Postgres, key: str) -> None:
     with pactum.transaction(), database.begin() as connection:
         add(connection, key)
+
+
+def wait_for_the_standby(database: Database) -> None:
+    def replayed() -> bool:
+        with contextlib.suppress(psycopg.OperationalError), psycopg.connect(database.at(STANDBY)):
+            return True
+        return False
+
+    eventually(replayed)
+
+
+def hosts(database: Database, *ports: int, **more: str) -> str:
+    """An address with several hosts, which may be slow."""
+    host, port = ",".join("127.0.0.1" for _ in ports), ",".join(map(str, ports))
+    return make_conninfo(database.url, host=host, port=port, connect_timeout=PATIENCE, **more)
 
 
 def test_a_setting_does_not_reach_the_next_transaction(coordinator: Coordinator, orders: Database) -> None:
@@ -107,6 +124,19 @@ def test_a_providers_role_is_told_what_it_lacks_and_works_with_only_that(coordin
                 eventually(lambda: provider.execute("select key from ledger").fetchall() == [("a",)])
 
 
+def test_a_role_that_may_not_read_the_start_time_is_told_the_grant(logins: list[str]) -> None:
+    withheld = Database("withheld")
+    withheld.run("revoke execute on function pg_postmaster_start_time, pg_control_system from public")
+    database = pactum.Postgres("withheld", make_conninfo(withheld.url, user=logins[0], password="old"))
+    with pytest.raises(pactum.Refused, match=r"GRANT .*pg_postmaster_start_time") as refused:
+        database.check()
+    withheld.run(str(refused.value).split("in that database: ")[1])
+    try:
+        database.check()
+    finally:
+        withheld.run(f"drop owned by {logins[0]}")
+
+
 def test_a_pool_of_another_database_is_refused(coordinator: Coordinator, orders: Database, stock: Database) -> None:
     with pooled(coordinator, orders.url, stock.url) as database:
         with pytest.raises(pactum.Aborted, match="another database"):
@@ -149,12 +179,7 @@ def test_a_switchover(coordinator: Coordinator, orders: Database, monkeypatch: p
         finally:
             relay.target = orders.port
 
-    def replayed() -> bool:
-        with contextlib.suppress(psycopg.OperationalError), psycopg.connect(orders.at(STANDBY)):
-            return True
-        return False
-
-    eventually(replayed)
+    wait_for_the_standby(orders)
     with Relay(orders.port) as relay, pooled(coordinator, orders.at(relay.port), orders.at(relay.port)) as database:
         monkeypatch.setattr(database, "commit", end_on_the_standby)
         commit(database, "a")
@@ -170,6 +195,61 @@ def test_a_switchover(coordinator: Coordinator, orders: Database, monkeypatch: p
         relay.target = orders.port
         commit(database, "d")
         agree(orders, orders, ["a", "b", "d"])
+
+
+@pytest.mark.parametrize("wanted", ["any", "prefer-standby", "standby", "read-only", "primary", "read-write"])
+def test_of_several_hosts_the_primary_is_taken(wanted: str, coordinator: Coordinator, orders: Database) -> None:
+    wait_for_the_standby(orders)
+    database = pactum.Postgres("orders", hosts(orders, STANDBY, orders.port, target_session_attrs=wanted))
+    with pactum.connect(coordinator.url, databases=[database]):
+        commit(database, "a")
+        agree(orders, orders, ["a"])
+
+
+@pytest.mark.parametrize(
+    ("address", "seconds"),
+    [("host=a", "10"), ("host=a,b", "2"), ("hostaddr=127.0.0.1,::1", "2"), ("host=a,b connect_timeout=7", "7")],
+)
+def test_one_of_several_hosts_gets_little_time(address: str, seconds: str) -> None:
+    assert conninfo_to_dict(pactum.Postgres("a", address).own.conninfo())["connect_timeout"] == seconds
+
+
+@pytest.mark.parametrize("finder", ["own", "branch", "async_branch"])
+def test_the_host_that_worked_last_is_tried_first(
+    finder: str, coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So one that hangs delays only one connection."""
+
+    def own() -> int:
+        with database.own.use(new=True) as connection:
+            return connection.info.port
+
+    def branch() -> int:
+        with pytest.raises(LookupError), pactum.transaction(), database.begin() as connection:
+            port = connection.info.port
+            raise LookupError  # A commit could open one of the SDK's own connections.
+        return port
+
+    async def in_a_loop() -> int:
+        with pytest.raises(LookupError):
+            async with pactum.transaction(), database.begin() as connection:
+                port = connection.info.port
+                raise LookupError
+        return port
+
+    ways = {"own": own, "branch": branch, "async_branch": lambda: asyncio.run(in_a_loop())}
+    wait_for_the_standby(orders)
+    with Relay(orders.port) as first:
+        database = pactum.Postgres("orders", hosts(orders, first.port, orders.port))
+        # Nothing connects in the background.
+        monkeypatch.setattr(database, "prepared", lambda _: [])
+        monkeypatch.setattr(database, "abort", lambda *_: BRANCH_OUTCOME_ABORTED)
+        with pactum.connect(coordinator.url, databases=[database]):
+            assert branch() == first.port
+            first.target = STANDBY
+            assert ways[finder]() == orders.port
+            first.target = orders.port
+            assert [way() for way in ways.values()] == [orders.port] * 3
 
 
 def test_a_firewall_drops_idle_connections(coordinator: Coordinator, orders: Database) -> None:

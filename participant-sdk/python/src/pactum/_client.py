@@ -286,6 +286,11 @@ def settle(outcome: types.Outcome) -> bool:
     """Whether a commit has succeeded. Raises if it never will, and returns false if it is undecided."""
     if outcome.heuristic != types.BRANCH_OUTCOME_UNSPECIFIED:
         how = types.BranchOutcome.Name(outcome.heuristic)
+        if outcome.heuristic == types.BRANCH_OUTCOME_HEURISTIC_HAZARD:
+            raise HeuristicOutcome(
+                "it is not known how a part of the transaction ended, as after a failover of its database. The "
+                f"databases usually agree: do not run the work again before an operator has compared them: {how}"
+            )
         raise HeuristicOutcome(f"a part of the transaction was ended by hand, against the decision: {how}")
     if outcome.state == types.OUTCOME_STATE_ABORTED:
         again = outcome.reason.kind in (types.ABORT_KIND_LOCK_TIMEOUT, types.ABORT_KIND_OWNER_ENDED)

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary
 
@@ -45,6 +46,9 @@ _KEEPALIVE: dict[str, Any] = {
     "tcp_user_timeout": 30_000,
 }
 
+#: With several hosts, how long one that hangs delays the next. psycopg allows no less.
+_HOST_WAIT = 2
+
 #: Its last argument follows: whether it is for one transaction.
 SYNCHRONOUS: LiteralString = (
     "set_config('synchronous_commit', "
@@ -56,11 +60,21 @@ PLACE: LiteralString = (
     "concat(encode(convert_to(current_database(), 'UTF8'), 'hex'), ' ', extract(epoch FROM pg_postmaster_start_time()))"
 )
 
+_SERVER: LiteralString = "SELECT current_setting('server_version_num')::int, pg_is_in_recovery(), " + PLACE
+
 #: The settings of the login must not cancel a wait, or hide its warning.
 _SET_UP: LiteralString = (
     "SET statement_timeout = 0; SET lock_timeout = 0; SET idle_session_timeout = 0; "
     "SET client_min_messages = warning; SELECT " + SYNCHRONOUS + "false); SET ROLE {}"
 )
+
+# The functions that prove how a branch ended, if this role may not call them. Some are first needed after a failure.
+_WITHHELD: LiteralString = """
+SELECT string_agg(oid::regprocedure::text, ', ' ORDER BY proname), quote_ident(current_user) FROM pg_catalog.pg_proc
+ WHERE proname IN ('pg_control_system', 'pg_current_wal_flush_lsn', 'pg_current_wal_insert_lsn', 'pg_current_wal_lsn',
+                   'pg_logical_emit_message', 'pg_walfile_name', 'pg_xact_status', %s)
+   AND pronamespace = 'pg_catalog'::regnamespace AND 'bytea'::regtype::oid <> ALL (proargtypes)
+   AND NOT has_function_privilege(oid, 'EXECUTE')"""
 
 
 class HookError(Exception):
@@ -76,6 +90,38 @@ def ask(
         return cursor.fetchall() if cursor.description else []
 
 
+def refuse_withheld(connection: psycopg.Connection[Any], also: str = "") -> None:
+    """Raises if the current role may not call a function that is needed. `also` names one more."""
+    ((withheld, role),) = ask(connection, _WITHHELD, [also])
+    if withheld:
+        raise HookError(
+            "its role may not call some functions: have the provider or a superuser run this in that "
+            f"database: GRANT EXECUTE ON FUNCTION {withheld} TO {role}"
+        )
+
+
+def _host_lists(parameters: dict[str, Any]) -> dict[str, list[str]]:
+    """The parameters that have a value for each of several hosts."""
+    return {key: parameters[key].split(",") for key in ("host", "hostaddr", "port") if "," in parameters.get(key, "")}
+
+
+@cache
+def _warn_once(name: str) -> None:
+    log.warning("database %s needs the primary, so its target_session_attrs is ignored", name)
+
+
+def _for_several_hosts(name: str, given: dict[str, Any]) -> dict[str, Any]:
+    """Only the primary is of use, so the hosts are not shuffled either."""
+    wanted = given.get("target_session_attrs", "read-write")
+    if wanted not in ("read-write", "primary", "any"):
+        _warn_once(name)
+    return (
+        {"connect_timeout": _HOST_WAIT}
+        | {key: value for key, value in given.items() if key != "load_balance_hosts"}
+        | {"target_session_attrs": wanted if wanted == "read-write" else "primary"}
+    )
+
+
 def _parse(name: str, conninfo: str) -> dict[str, Any]:
     """The error has no part of the text, since it is not known which part is the password."""
     with contextlib.suppress(psycopg.Error, ValueError):
@@ -87,11 +133,11 @@ def _parse(name: str, conninfo: str) -> dict[str, Any]:
             or ("://" in conninfo and "@" in given.get("dbname", "") and "user" not in given)
         ):
             # The service's own settings come first.
-            several = {"target_session_attrs": "read-write"} if "," in given.get("host", "") else {}
-            return _KEEPALIVE | several | given
+            return _KEEPALIVE | (_for_several_hosts(name, given) if _host_lists(given) else given)
     raise Refused(
         f"database {name} needs a URL like postgresql://user:password@host/database, with nothing before it and no "
-        "driver in the scheme. In a password, write %25 for %, %40 for @, %2F for / and %20 for a space"
+        "driver in the scheme. In a password, write %25 for %, %40 for @, %2F for / and %20 for a space. In the "
+        "value of a parameter, write %3D for =, as in options=-cpactum.durable_storage%3Don"
     )
 
 
@@ -99,16 +145,16 @@ def _connect(parameters: dict[str, Any]) -> psycopg.Connection[Any]:
     return psycopg.connect(make_conninfo(**parameters), autocommit=True, prepare_threshold=None)
 
 
-def _shares_sessions(parameters: dict[str, Any]) -> bool:
+def _shares_sessions(connect: Callable[[], psycopg.Connection[Any]]) -> bool:
     """Whether a pooler gives a session to another client after each transaction. Under load this can miss one."""
 
     def process(connection: psycopg.Connection[Any]) -> list[Row]:
         return ask(connection, "SELECT pg_backend_pid()", wait=_TEST_WAIT)
 
-    with contextlib.closing(_connect(parameters)) as one:
+    with contextlib.closing(connect()) as one:
         first = process(one)
         try:
-            with contextlib.closing(_connect(parameters)) as other:
+            with contextlib.closing(connect()) as other:
                 # Without a transaction first, since a pooler in statement mode refuses them.
                 if process(other) == first:
                     return True
@@ -149,16 +195,39 @@ class OwnConnections:
         self._checked: set[str] = set()
         #: The password of the pool's connections for each login, if it is not that of `conninfo`.
         self._passwords: dict[str, str] = {}
+        #: The host that worked last.
+        self._host: dict[str, str] = {}
 
     def _parameters(self) -> dict[str, Any]:
         return _parse(self._name, self._given()) if callable(self._given) else self._given
 
+    def _in_order(self, parameters: dict[str, Any]) -> dict[str, Any]:
+        """Begins with the host that worked last, since one before it may hang."""
+        lists, last = _host_lists(parameters), self._host
+        for index, host in enumerate(zip(*lists.values(), strict=False)):
+            if host == tuple(map(last.get, lists)):
+                return parameters | {key: ",".join(each[index:] + each[:index]) for key, each in lists.items()}
+        return parameters
+
+    def note_host(self, connection: Connection) -> None:
+        """Remembers the host of a new connection that was made with `conninfo`. This method does not block."""
+        self._host = {
+            option.keyword.decode(): (option.val or b"").decode()
+            for option in connection.pgconn.info
+            if option.keyword in (b"host", b"hostaddr", b"port")
+        }
+
+    def _connect(self, parameters: dict[str, Any]) -> psycopg.Connection[Any]:
+        connection = _connect(self._in_order(parameters))
+        self.note_host(connection)
+        return connection
+
     def conninfo(self) -> str:
         """The connection string, as it is now."""
-        return make_conninfo(**self._parameters())
+        return make_conninfo(**self._in_order(self._parameters()))
 
-    def _refuse_pooler(self, which: str, parameters: dict[str, Any]) -> None:
-        if _shares_sessions(parameters):
+    def _refuse_pooler(self, which: str, connect: Callable[[], psycopg.Connection[Any]]) -> None:
+        if _shares_sessions(connect):
             raise Refused(
                 f"database {self._name} cannot take part: two connections of its {which} share one session of the "
                 "server. A pooler must run in session mode (PgBouncer: pool_mode = session), or connect to the server"
@@ -178,7 +247,7 @@ class OwnConnections:
     def check_pool(self, parameters: dict[str, Any]) -> None:
         """Raises if the connections of the service's pool share sessions."""
         try:
-            self._refuse_pooler("pool", parameters)
+            self._refuse_pooler("pool", partial(_connect, parameters))
         except psycopg.Error as error:
             log.debug("could not find out whether a pooler shares sessions: %s", error)
             self._checked.add("pool")
@@ -187,17 +256,21 @@ class OwnConnections:
         parameters = self._parameters()
         if "address" not in self._checked:
             # Before anything is set, because that would reach other clients.
-            self._refuse_pooler("address", parameters)
+            self._refuse_pooler("address", partial(self._connect, parameters))
         try:
-            connection = _connect(parameters)
+            connection = self._connect(parameters)
         except psycopg.OperationalError as error:
             # The password may have changed. If the pool has the new one, it goes on preparing branches.
             password = self._passwords.get(cast(str, parameters.get("user")))
             if not password or isinstance(error, psycopg.errors.ConnectionTimeout):
                 raise
-            connection = _connect(parameters | {"password": password})
+            connection = self._connect(parameters | {"password": password})
         try:
-            (row,) = ask(connection, "SELECT current_setting('server_version_num')::int, pg_is_in_recovery(), " + PLACE)
+            try:
+                (row,) = ask(connection, _SERVER)
+            except psycopg.errors.InsufficientPrivilege:
+                refuse_withheld(connection, also="pg_postmaster_start_time")
+                raise
             if row[0] < 140_000:
                 raise HookError(f"PostgreSQL {row[0] // 10_000} is too old: 14 or newer is needed")
             if row[1]:

@@ -142,6 +142,8 @@ class LocalWork:
                     if session.loop is not None:
                         await result_of(checking)
                     checking.result()
+            else:
+                self.database.own.note_host(session.connection)
             left = self.time_left
             # A lock timeout comes before the deadline, so that it is reported as such.
             limits = (left * 0.9, left)

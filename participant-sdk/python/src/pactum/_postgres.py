@@ -18,7 +18,7 @@ from psycopg import sql
 
 from ._branch import BranchWork
 from ._context import Context, Failure, current, required
-from ._control import ANSWER_WAIT, SYNCHRONOUS, HookError, OwnConnections, ask
+from ._control import ANSWER_WAIT, SYNCHRONOUS, HookError, OwnConnections, ask, refuse_withheld
 from ._exchange import exchange, literal, row_of
 from ._lost import COMMITS_MAX, Commits
 from ._session import AsyncPool, Pool, Session
@@ -71,14 +71,6 @@ _CHECK: LiteralString = """
 SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync'),
        current_setting('default_transaction_read_only')::bool, current_setting('server_version'),
        lower(current_setting('pactum.durable_storage', true)) IN ('on', 'true', 'yes', '1')"""
-
-# The functions that prove how a branch ended, if this role may not call them. Some are first needed after a failure.
-_WITHHELD: LiteralString = """
-SELECT string_agg(oid::regprocedure::text, ', ' ORDER BY proname), quote_ident(current_user) FROM pg_catalog.pg_proc
- WHERE proname IN ('pg_control_system', 'pg_current_wal_flush_lsn', 'pg_current_wal_insert_lsn', 'pg_current_wal_lsn',
-                   'pg_logical_emit_message', 'pg_walfile_name', 'pg_xact_status')
-   AND pronamespace = 'pg_catalog'::regnamespace AND 'bytea'::regtype::oid <> ALL (proargtypes)
-   AND NOT has_function_privilege(oid, 'EXECUTE')"""
 
 # The server lists the names first, and reads each xid only when it returns the row. If the transaction has ended in
 # between, the row shows the xid of another one. So the names are read twice.
@@ -252,12 +244,7 @@ class Postgres:
                     )
                 if read_only:
                     raise HookError("default_transaction_read_only is on: turn it off for this role or database")
-                ((withheld, role),) = ask(connection, _WITHHELD)
-                if withheld:
-                    raise HookError(
-                        "its role may not call some functions: have the provider or a superuser run this in that "
-                        f"database: GRANT EXECUTE ON FUNCTION {withheld} TO {role}"
-                    )
+                refuse_withheld(connection)
                 try:
                     ((database, system, *_),) = ask(connection, "SELECT current_database()::text, " + FLUSHED)
                 except psycopg.Error as error:

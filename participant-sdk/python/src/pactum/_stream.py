@@ -38,6 +38,10 @@ FOLLOW_MAX = 60.0
 HOLD = 0.1
 #: The most messages in a batch. It may have 1 MiB, and only an `Examined` can be large.
 _BATCH_MAX = 64
+#: The shortest and the longest pause before attaching again. These rules are those of the Rust SDK.
+_PAUSE_MIN, _PAUSE_MAX = 0.05, 2.0
+#: For so long after a stream is lost, a pause is at most so long. Open transactions abort after `participant_grace`.
+_EARLY, _PAUSE_EARLY = 5.0, 0.25
 
 _LOST = "the connection to the transaction's coordinator was lost"
 
@@ -53,6 +57,8 @@ class Stream:
         self.incarnation = b""
         #: Why it was not open, the last time.
         self.problem = ""
+        #: When the coordinator first answered on the last stream.
+        self._opened: float | None = None
         self._registered: set[str] = set()
         self._outbox: deque[p.ParticipantMessage] = deque()
         #: True to send what is in the outbox, and false to end the stream after that.
@@ -142,9 +148,10 @@ class Stream:
 
     def run(self) -> None:
         """Attaches again and again, until the participant stops."""
-        stopping, pause, attached = self.participant.stopping, 0.05, time.monotonic()
+        stopping, pause, attached = self.participant.stopping, _PAUSE_MIN, time.monotonic()
+        lost: float | None = None
         while not stopping.is_set():
-            began, superseded = time.monotonic(), False
+            self._opened, superseded = None, False
             try:
                 self._serve()
                 problem = "the stream ended"
@@ -163,8 +170,13 @@ class Stream:
             if problem != self.problem:
                 log.warning("%s: not attached to the coordinator, trying again: %s", self.target.address, problem)
                 self.problem = problem
-            pause = 0.05 if time.monotonic() - began > 5 else min(2.0, pause * 2)
-            stopping.wait(2.0 if superseded else jitter(pause))
+            now = time.monotonic()
+            # The pause goes on growing if streams end each other, or end as soon as they are open.
+            if lost is None or (self._opened is not None and now - self._opened >= _PAUSE_MAX and not superseded):
+                pause, lost = _PAUSE_MIN, now
+            longest = _PAUSE_EARLY if now - lost < _EARLY else _PAUSE_MAX
+            stopping.wait(_PAUSE_MAX if superseded else jitter(min(pause, longest)))
+            pause = min(_PAUSE_MAX, pause * 2)
             if superseded and incarnation:
                 self._wait_in_reserve(incarnation)
         with self.participant.changed:
@@ -222,6 +234,7 @@ class Stream:
         with self.target.connect() as channel:
             try:
                 for response in self.target.attach(channel, self._batches(hello, outbox, orders), p.AttachResponse):
+                    self._opened = self._opened or time.monotonic()
                     for message in response.messages:
                         self.participant.receive(self, message)
             finally:

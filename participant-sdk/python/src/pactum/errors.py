@@ -42,4 +42,7 @@ class OutcomeUnknown(PactumError):
 
 
 class HeuristicOutcome(PactumError):
-    """A part of the transaction was ended by hand, against the decision. An operator must compare the databases."""
+    """A part of the transaction was ended by hand, against the decision, or it is not known how it ended (a hazard).
+
+    An operator must compare the databases. After a hazard that a failover has caused, they usually agree.
+    """
