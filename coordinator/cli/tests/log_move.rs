@@ -89,6 +89,8 @@ impl<'a> Move<'a> {
             let refused = child.wait_with_output().unwrap();
             assert!(!refused.status.success() && stderr(&refused).contains(why), "{refused:?}");
         }
+        let doctor = run(&["doctor", "--no-coordinator", "--log", &self.from, "-o", "json"]);
+        assert!(!doctor.status.success() && stdout(&doctor).contains(why), "{doctor:?}");
     }
 
     #[track_caller]

@@ -104,6 +104,10 @@ async fn a_providers_role_is_told_what_it_lacks_and_works_with_only_that() {
     let refused = refusal(log);
     assert!(refused.contains("pg_control_system()") && refused.contains("pg_stat_replication"), "{refused}");
     grant(&server, "orders", of_log(log, "withheld")["next"].as_str().unwrap());
+    // The log does not need this view.
+    server.psql("orders", "REVOKE SELECT ON pg_stat_activity FROM PUBLIC").unwrap();
+    assert_eq!(of_log(log, "connections")["level"], "ok");
+    server.psql("orders", "GRANT SELECT ON pg_stat_activity TO PUBLIC").unwrap();
 
     let embedded = Pactum::embedded(log).await.unwrap();
     for (name, pool) in names.iter().zip(&pools) {

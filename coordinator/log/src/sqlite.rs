@@ -101,6 +101,17 @@ fn migrate_boxed(path: &Path) -> BoxFuture<'_, Result<Migrated, DecisionLogError
     })
 }
 
+/// Checks that this program could serve the log at `path`, and changes nothing. A file that is in use passes.
+///
+/// # Errors
+/// It is missing or no database, is newer than this program, or its log was moved.
+pub fn check(path: &Path) -> BoxFuture<'_, Result<(), DecisionLogError>> {
+    Box::pin(async move {
+        let Some(applied) = file::applied(path).await? else { return Ok(()) };
+        crate::schema::needed(&crate::schema::sqlite(), &applied, Access::Serve).map(drop)
+    })
+}
+
 impl SqliteLog {
     /// Opens the log. Creates the file, but not its directory, if there is none.
     ///

@@ -45,6 +45,10 @@ async fn b5_nothing_is_closed_while_its_owner_is_in_doubt_and_a_release_ends_tha
     assert!(plan.risk.contains("if the log has lost a commit"), "{}", plan.risk);
     assert_eq!(plan.command, format!("pactum quarantine release --incarnation {owner} --reason TEXT"));
     assert!(plan.risk.contains("is a copy") && plan.risk.contains("pactum log fork"), "{plan:?}");
+    assert!(
+        plan.risk.contains("shows only the branches of") && plan.risk.contains("branch list"),
+        "{plan:?}"
+    );
     let text = owner.as_uuid().simple().to_string();
     assert_eq!(plan.confirmation, text[26..]);
     let done = scene.node.perform(&plan, "the databases were compared").await.unwrap();

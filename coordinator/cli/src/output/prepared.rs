@@ -50,16 +50,18 @@ pub(crate) fn footer(prepared: &PreparedView, all: bool) -> String {
         );
     }
     match (count("orphan"), prepared.branches.len()) {
-        (0, 0) if all => "no branch is prepared in the databases that answered".to_owned(),
-        (0, 0) => {
-            "no branch is stuck in the databases that answered. Next: pactum tx list --stuck".to_owned()
-        }
+        (0, 0) if all => format!("no branch is prepared {OF_CONNECTED}"),
+        (0, 0) => format!("no branch is stuck {OF_CONNECTED}. Next: pactum tx list --stuck"),
         (0, shown) => format!("{shown} prepared, none stuck. Next: pactum tx list --in-doubt"),
         (orphans, _) => format!(
             "{orphans} orphaned: their participants roll them back at the next inquiry. Next: pactum quarantine list"
         ),
     }
 }
+
+/// An empty list must not pass for an answer of the databases whose services are down.
+const OF_CONNECTED: &str =
+    "at the connected participants that answered. For other databases: pactum branch list --database URL";
 
 fn overrule(branch: &PreparedBranchView) -> String {
     format!(

@@ -105,6 +105,9 @@ fn log(log: &LogStatusView) -> String {
         Some(replication) if replication.required == 0 => {
             ", not replicated synchronously: a failover may lose decisions".to_owned()
         }
+        Some(replication) if !replication.visible => {
+            format!(", each commit waits for {} of \"{}\"", replication.required, replication.configured)
+        }
         Some(replication) => format!(
             ", each commit waits for {} of \"{}\", {} there now",
             replication.required, replication.configured, replication.confirmed

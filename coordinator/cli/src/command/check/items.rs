@@ -222,7 +222,7 @@ fn in_doubt(waiting: &v1::GetWaitingResponse, limits: &Thresholds) -> Item {
 fn doubted(facts: &Facts) -> Item {
     let count = facts.status.log.doubted;
     let (level, text) = match count {
-        0 => (Level::Ok, "the log has not gone back in time".to_owned()),
+        0 => (Level::Ok, "no incarnation is in doubt".to_owned()),
         _ => (
             Level::Critical,
             format!(

@@ -1,12 +1,15 @@
 //! Checks the decision log's database directly. It does not change or migrate anything. It only writes messages to
 //! the write-ahead log, to measure how long a synchronous write takes.
 
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::majority::servers_together;
 use pactum_coordinator::decision_log::postgres::PostgresLogOptions;
-use pactum_coordinator::decision_log::{schema_version, schema_version_of_several, standbys_required};
+use pactum_coordinator::decision_log::{
+    schema_version, schema_version_of_several, sqlite, standbys_required,
+};
 use pactum_core::majority::majority;
 use pactum_guards::{is_declared_durable, rights};
 use sqlx::postgres::PgConnectOptions;
@@ -149,7 +152,7 @@ async fn settings(connection: &mut PgConnection) -> Result<Vec<Finding>, sqlx::E
                 current_setting('autovacuum'), \
                 (SELECT age(datfrozenxid)::int8 FROM pg_database WHERE datname = current_database()), \
                 pg_database_size(current_database()), \
-                (SELECT count(*) FROM pg_stat_activity)::int, current_setting('max_connections')::int",
+                (SELECT sum(pg_stat_get_db_numbackends(oid)) FROM pg_database)::int, current_setting('max_connections')::int",
     )
     .fetch_one(connection)
     .await?;
@@ -367,7 +370,7 @@ async fn copies(connection: &mut PgConnection, addresses: &str) -> Result<Findin
     })
 }
 
-/// Checks a log in a file. The file is not opened, because its coordinator is using it.
+/// Checks a log in a file. Its content is checked only if no coordinator is using it.
 async fn file(path: &str) -> Vec<Finding> {
     const WHAT: &str = "file";
     let size_of = async |path: &str| tokio::fs::metadata(path).await.map(|found| found.len());
@@ -380,6 +383,11 @@ async fn file(path: &str) -> Vec<Finding> {
             ];
         }
     };
+    if let Err(error) = sqlite::check(Path::new(path)).await {
+        return vec![
+            Finding::bad(ABOUT, WHAT, format!("{path}: {error}")).next("no coordinator can use this file"),
+        ];
+    }
     let ahead = size_of(&format!("{path}-wal")).await.unwrap_or_default();
     let as_size = |bytes: u64| size(i64::try_from(bytes).unwrap_or(i64::MAX));
     vec![

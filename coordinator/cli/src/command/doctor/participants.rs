@@ -32,9 +32,7 @@ fn of_participants(participants: &[ParticipantView]) -> Vec<Finding> {
             .next("start one: without participants no transaction can be prepared")
             .unless(!participants.is_empty()),
         Finding::warn("participants", "SDK versions", listed)
-            .next(
-                "use one version for all participants; the coordinator is tested with versions up to its own",
-            )
+            .next("use one version of each SDK; the coordinator is tested with versions up to its own")
             .unless(versions.len() <= 1),
     ];
     // One participant per resource is enough, because its processes use the same database.

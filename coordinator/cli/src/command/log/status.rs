@@ -150,7 +150,7 @@ impl StatusView {
             times => format!("{times} times"),
         };
         match self.absent_doubted {
-            true => format!("{times}; incarnations that are not listed are in doubt"),
+            true => format!("{times}; even incarnations that are not listed are in doubt"),
             false if self.servers.is_empty() => {
                 format!("{times}; incarnations that are not listed were released")
             }

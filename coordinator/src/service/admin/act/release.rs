@@ -14,7 +14,7 @@ use super::{End, Proposal, Refusal};
 use crate::decision_log::{DecisionLogError, LogStatus, Release, SURVIVES};
 use crate::error::ServiceError;
 
-/// The most surviving commits that a plan names.
+/// The most surviving commits, and the most resources, that a plan names.
 const NAMED_MAX: usize = 20;
 
 /// What a release would do: the state, the facts, the proposal.
@@ -61,17 +61,27 @@ pub(super) async fn propose(
         steps.push(format!("commit {} more of that kind: see `pactum tx list`", surviving.len() - NAMED_MAX));
     }
     steps.push("their transactions without a record are aborted when a participant inquires".to_owned());
-    let mut risk =
-        "if the log has lost a commit that one database has carried out already, the other branches of that \
+    let mut risk = unseen(admin)
+        + "if the log has lost a commit that one database has carried out already, the other branches of that \
                     transaction are rolled back. First compare what the participants have committed. If this log \
                     is a copy and its original still runs, do not release: that rolls back the original's branches. \
-                    Run `pactum log fork` instead"
-            .to_owned();
+                    Run `pactum log fork` instead";
     if !surviving.is_empty() {
         risk += ". A commit that survives is carried out even if a database has rolled its branch back";
     }
     let proposal = Proposal { title, steps, risk, heuristic: None, work: Ok(Work::Release(which)) };
     Ok((state, facts, proposal))
+}
+
+/// Warns that an empty quarantine may only mean that the services are down.
+fn unseen(admin: &Admin) -> String {
+    let resources: Vec<String> = admin.registry.sessions().resources().map(ToString::to_string).collect();
+    let seen = match resources.len() {
+        0 => "no participant is connected, so the quarantine shows no branch".to_owned(),
+        1..=NAMED_MAX => format!("the quarantine shows only the branches of {}", resources.join(", ")),
+        connected => format!("the quarantine shows only the branches of the {connected} connected resources"),
+    };
+    format!("{seen}: for other databases, run `pactum branch list --database URL --log URL`. And ")
 }
 
 fn facts(doubted: &[(Incarnation, String)], status: &LogStatus) -> Vec<String> {
