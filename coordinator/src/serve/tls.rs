@@ -295,6 +295,10 @@ fn server(
             },
         )
     })?;
+    #[allow(
+        deprecated,
+        reason = "newer versions of rustls deprecate ring, and the other provider needs more build tools"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()

@@ -29,6 +29,10 @@ impl Tls {
             PgSslMode::Prefer | PgSslMode::Require => None,
             PgSslMode::VerifyCa | PgSslMode::VerifyFull => Some(roots(url)?),
         };
+        #[allow(
+            deprecated,
+            reason = "newer versions of rustls deprecate ring, and the other provider needs more build tools"
+        )]
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier { roots, checks_name: matches!(mode, PgSslMode::VerifyFull), algorithms };
