@@ -105,7 +105,7 @@ impl Fixture for Shop {
 #[tokio::test]
 async fn the_contract_holds() {
     let checked = testing::contract(&Shop::open().await).await.unwrap();
-    assert_eq!(checked.len(), 23, "{checked:?}");
+    assert_eq!(checked.len(), 24, "{checked:?}");
 }
 
 #[tokio::test]

@@ -56,6 +56,7 @@ pub async fn contract<F: Fixture>(fixture: &F) -> Result<Vec<&'static str>, Cont
     suite
         .run("a second execution is rolled back once the decided one committed", c.second_execution())
         .await?;
+    suite.run("new work under a prepared branch's name leaves that branch alone", c.name_in_use()).await?;
     suite.run("what is prepared is shown as prepared, and listed", c.examine_prepared()).await?;
     suite.run("what is gone is never shown as it did not end", c.examine_gone()).await?;
     suite.run("a question without a branch of ours lists none", c.examine_other_cluster()).await?;
@@ -361,6 +362,19 @@ impl<F: Fixture> Case<'_, F> {
         require(found.is_none(), || format!("{found:?} is still prepared"))?;
         self.visible(second.key, 0).await?;
         self.visible(first.key, 1).await
+    }
+
+    async fn name_in_use(&self) -> Checked {
+        let resource = self.fixture.restart().await;
+        let first = self.prepared(&resource).await?;
+        let key = rand::random();
+        // A resource may refuse the work, or its vote.
+        if self.fixture.work(&resource, &first.branch, key).await.is_ok() {
+            drop(resource.prepare(&first.branch, None).await);
+        }
+        expect(resource.commit(&first.branch, &first.evidence, None).await, &BranchOutcome::Committed)?;
+        self.visible(first.key, 1).await?;
+        self.visible(key, 0).await
     }
 
     async fn operation(&self) -> Checked {

@@ -54,7 +54,7 @@ async fn the_contract_holds() {
     for kind in MysqlKind::under_test() {
         let checked = testing::contract(&Ledger(Bank::open(kind).await)).await;
         let checked = checked.unwrap_or_else(|broken| panic!("{kind}: {broken}"));
-        assert_eq!(checked.len(), 26, "{kind}: {checked:?}");
+        assert_eq!(checked.len(), 27, "{kind}: {checked:?}");
     }
 }
 
@@ -77,6 +77,6 @@ async fn the_contract_holds_for_a_providers_user_on_storage_that_replaces_the_do
         assert_eq!(settings["pactum.durable_storage"], "on");
 
         let checked = testing::contract(&Ledger(bank)).await;
-        assert_eq!(checked.unwrap_or_else(|broken| panic!("{kind}: {broken}")).len(), 26);
+        assert_eq!(checked.unwrap_or_else(|broken| panic!("{kind}: {broken}")).len(), 27);
     }
 }

@@ -78,7 +78,7 @@ impl Fixture for Ledger {
 async fn the_contract_holds() {
     let bank = Bank::open().await;
     let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
-    assert_eq!(checked.len(), 23, "{checked:?}");
+    assert_eq!(checked.len(), 24, "{checked:?}");
 }
 
 /// [H5]
@@ -86,17 +86,17 @@ async fn the_contract_holds() {
 async fn the_contract_holds_with_marker_tables() {
     let bank = Bank::open_with_marker().await;
     let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
-    assert_eq!(checked.len(), 26, "{checked:?}");
+    assert_eq!(checked.len(), 27, "{checked:?}");
 }
 
 #[tokio::test]
 async fn the_contract_holds_with_operations_of_statements() {
     let options = Options { statements: true, witnessed: false };
     let checked = testing::contract(&Ledger { bank: Bank::open().await, options }).await.unwrap();
-    assert_eq!(checked.len(), 23, "{checked:?}");
+    assert_eq!(checked.len(), 24, "{checked:?}");
     let options = Options { statements: true, witnessed: false };
     let checked = testing::contract(&Ledger { bank: Bank::open_with_marker().await, options }).await.unwrap();
-    assert_eq!(checked.len(), 26, "{checked:?}");
+    assert_eq!(checked.len(), 27, "{checked:?}");
 }
 
 /// `docs/managed.md`
@@ -119,5 +119,5 @@ async fn the_contract_holds_for_a_providers_role_with_only_what_the_refusals_ask
     assert_eq!(withheld, "pg_blocking_pids, pg_cancel_backend, pg_terminate_backend");
     PostgresResource::install(&pool(&bank.url, 1)).await.unwrap();
     let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
-    assert_eq!(checked.len(), 26, "{checked:?}");
+    assert_eq!(checked.len(), 27, "{checked:?}");
 }
