@@ -307,11 +307,16 @@ pub enum TransactionError {
     /// The commit failed or its outcome is unknown. See [`CommitError::certainty`].
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// A branch has ended against the decision: by an operator, or because its reservation had expired. The others follow
-    /// the decision, so do not simply repeat the transaction.
+    /// A branch has ended against the decision: by an operator, or because its reservation had expired. Or its end cannot be
+    /// proved, as after a failover. The others follow the decision, so do not simply repeat the transaction.
     #[error(
-        "transaction {id} has {}, but a branch has not: it was ended by hand, or its reservation had expired",
-        if outcome.is_committed() { "committed" } else { "aborted" }
+        "transaction {id} has {}, but {}",
+        if outcome.is_committed() { "committed" } else { "aborted" },
+        if outcome.heuristic() == Some(crate::HeuristicOutcome::Hazard) {
+            "it cannot be proved that each branch has: compare the databases"
+        } else {
+            "a branch has not: it was ended by hand, or its reservation had expired"
+        }
     )]
     Heuristic {
         /// The transaction.

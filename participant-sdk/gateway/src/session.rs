@@ -340,7 +340,8 @@ async fn or_never(future: Option<impl Future<Output = ()>>) {
 async fn decide(root: Transaction, context: &Context) -> (Ending, Result<Option<Report>, Report>) {
     match root.commit().await {
         Ok(outcome) if outcome.heuristic().is_some() => {
-            let why = "an operator has ended a branch against the decision, so the databases disagree";
+            let why =
+                "a branch has ended against the decision, or its end cannot be proved: compare the databases";
             (Ending::Unknown, Err(refusals::unknown(why, &receipt(context))))
         }
         Ok(Outcome::Committed { unfinished, .. }) => {

@@ -150,6 +150,8 @@ impl Pactum {
     /// these are the branches of the last run, which keep their locks for some seconds. Call this before migrations: an
     /// `ALTER TABLE` waits for these locks, and blocks all readers of the table meanwhile.
     ///
+    /// Only the branches of this decision log are waited for. Those of another one cause a warning.
+    ///
     /// # Errors
     /// See [`RecoveryError`]. Recovery goes on, and you can call this again.
     pub async fn recovered(&self, within: Duration) -> Result<(), RecoveryError> {

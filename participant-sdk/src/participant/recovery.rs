@@ -16,6 +16,9 @@ use crate::session::{Shared, scan};
 /// The pause between two lists of prepared branches.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
+/// The time limit for looking at the branches of other logs.
+const OTHERS_TIME_MAX: Duration = Duration::from_secs(2);
+
 /// Prepared branches may still hold their locks: they did not end in time, wait for an operator, or cannot be listed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("resource {resource} is not recovered: {problem}")]
@@ -48,7 +51,22 @@ impl Recovery {
         let mut waits_for = String::from("no coordinator is attached");
         let ended = timeout(within, self.ended(resource, &mut waits_for)).await;
         let ended = ended.unwrap_or(Err(waits_for));
+        if ended.is_ok() {
+            timeout(OTHERS_TIME_MAX, self.warn_of_others(resource)).await.ok();
+        }
         ended.map_err(|problem| RecoveryError { resource: resource.name().clone(), problem })
+    }
+
+    /// The branches of another log keep their locks too, and no coordinator of ours ends them.
+    async fn warn_of_others(&self, resource: &dyn DynResource) {
+        let Some(cluster) = self.shared.cluster() else { return };
+        let others = resource.examine_all(&cluster, 1).await.map(|found| found.others).unwrap_or_default();
+        for other in others {
+            tracing::warn!(
+                resource = %resource.name(), cluster = %other.cluster, count = other.count,
+                "branches of another decision log are prepared, and keep their locks: `pactum branch list` shows them"
+            );
+        }
     }
 
     async fn ended(&self, resource: &dyn DynResource, waits_for: &mut String) -> Result<(), String> {
@@ -61,7 +79,9 @@ impl Recovery {
             let left = left.insert(found);
             let Some(first) = left.first() else { return Ok(()) };
             if left.iter().all(|name| self.is_quarantined(name)) {
-                return Err(format!("branch {first} is in quarantine, and waits for an operator"));
+                return Err(format!(
+                    "branch {first} is in quarantine, and waits for an operator: see `pactum log status` and `pactum branch list`"
+                ));
             }
             *waits_for = format!("branch {first} is still prepared ({} in all)", left.len());
             sleep(LOOK_AGAIN).await;
