@@ -38,6 +38,9 @@ for crate in json.load(sys.stdin)["packages"]:
             print(crate["name"], feature)'
 }
 
+# Builds the programs of the workspace as the tests do. Another choice of packages would compile everything again.
+build_programs() { run cargo test --locked --workspace --all-features --no-run --quiet; }
+
 # run_tests PROGRAM ARGUMENT...: runs and counts tests of one test program. Fails if none matches.
 run_tests() {
     local log=$target/${0##*/}.tests.log passed

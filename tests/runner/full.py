@@ -12,8 +12,12 @@ import record
 import workspace
 
 CORE = ("proto/core",)
-ALL = (".", ":!*.md", ":!docs", f":!{record.RECORD}")
+#: These rules use nothing else of the core.
+MAJORITY = ("proto/core/src/majority.rs", "proto/core/checks/build.rs", "proto/core/checks/tests/majority")
 WITH_PAGES = (".", f":!{record.RECORD}")
+ALL = (*WITH_PAGES, ":!*.md", ":!docs")
+#: What is left of the code without the folder `tests`.
+SHIPPED = (*ALL, ":!tests/[!c]*", ":!tests/co*")
 
 TEST = f"cargo test {' '.join(workspace.EVERYTHING)} --test"
 LARGE = "PACTUM_SCALE=full"
@@ -28,13 +32,13 @@ class Layer:
     about: str
     #: For the shell.
     command: str
-    #: A recorded run is stale once one of these paths changes.
+    #: A recorded run is stale once one of these paths changes, other than the scripts of other layers.
     sources: Sequence[str] = ALL
 
 
 LAYERS = {
     "exhaustive": Layer("the model checker on the protocol", f"{LARGE} {TEST} exhaustive {ALOUD}", CORE),
-    "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}", CORE),
+    "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}", MAJORITY),
     "journal": Layer(
         "the model checker on the journal",
         f"{LARGE} {TEST} journal {ALOUD}",
@@ -47,7 +51,10 @@ LAYERS = {
     ),
     "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::"),
     "ways": Layer(
-        "every cut on every way of taking part", f"{LARGE} {TEST} system ways:: -- --include-ignored --test-threads 10"
+        "every cut on every way of taking part",
+        # The cuts take long, and mostly wait. So those of all ways run at once.
+        f"{LARGE} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4"
+        f" && {LARGE} {TEST} system ::cuts -- --include-ignored --test-threads 16",
     ),
     "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json"),
@@ -55,6 +62,7 @@ LAYERS = {
     "gateway_gauntlet": Layer("the same through gateways", f"{GAUNTLET} gateway -o json"),
     "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),
     "patroni": Layer("transfers while the log and a bank fail over under Patroni", "tests/checks/patroni"),
+    "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies"),
     "effects_gauntlet": Layer("the same with payments and messages", f"{LARGE} {TEST} system effects_gauntlet::"),
     "brokers": Layer("the relay with NATS and Kafka", "tests/checks/brokers"),
     "relay_speed": Layer("the relay beside the brokers' bare clients", "tests/checks/relay_speed"),
@@ -72,8 +80,8 @@ LAYERS = {
     "package": Layer("the crates, the Debian package, and the installed command", "tests/checks/package"),
     "book": Layer("the manual as a book, with all its links", "tests/checks/book", WITH_PAGES),
     "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial", WITH_PAGES),
-    "features": Layer("each crate alone, with each feature", "tests/checks/features"),
-    "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
+    "features": Layer("each crate alone, with each feature", "tests/checks/features", SHIPPED),
+    "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean", SHIPPED),
     "rustdoc": Layer(
         "the crates' documentation", f"RUSTDOCFLAGS='-D warnings' cargo doc {' '.join(workspace.EVERYTHING)} --no-deps"
     ),
@@ -81,28 +89,34 @@ LAYERS = {
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
     "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),
     "versions": Layer("released programs together with this version", "tests/checks/versions"),
-    "interface": Layer("breaking changes of the libraries", "tests/checks/interface"),
+    "interface": Layer("breaking changes of the libraries", "tests/checks/interface", SHIPPED),
 }
+
+
+def sources_of(name: str, layer: Layer) -> list[str]:
+    """The paths on which a layer's result depends."""
+    others = [other for other in LAYERS if other != name and LAYERS[other].command == f"tests/checks/{other}"]
+    return [*layer.sources, *(f":!tests/checks/{other}*" for other in others)]
 
 
 def show_record() -> None:
     """Prints the last run of each layer."""
     print(f"\nEarlier runs of tests/full, from {record.RECORD}. They count for nothing here.")
     for name, layer in LAYERS.items():
-        print(f"{name:<20} {record.describe(name, layer.sources)}")
+        print(f"{name:<20} {record.describe(name, sources_of(name, layer))}")
 
 
 def run(name: str, layer: Layer) -> bool:
     """Runs and records a layer. Returns whether it has passed."""
     print(f"\n$ {layer.command}")
-    sources, began = record.digest(layer.sources), time.monotonic()
+    sources, began = record.digest(sources_of(name, layer)), time.monotonic()
     with workspace.scratch(in_memory=False) as environment:
         status = subprocess.call(layer.command, shell=True, env=environment)
         sums = counters.executed(Path(environment["PACTUM_EVIDENCE"]).read_text(), name)
     problems = counters.judge(name, sums, full=True)
     passed, seconds = not status and not problems, time.monotonic() - began
     print(*problems, f"{name}: {'ok' if passed else 'FAILED'} after {seconds:.0f} s", sep="\n")
-    if sources and sources == record.digest(layer.sources):
+    if sources and sources == record.digest(sources_of(name, layer)):
         record.write(name, sources, passed=passed, seconds=seconds, counters=sums)
     else:
         print("The run is not recorded: its sources are not those of a commit.")

@@ -80,6 +80,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_runner", [*mypy, "--exclude", "test_", "."], directory=Path("tests/runner")),
         Job("lints/mypy_checks", [*mypy, *map(str, sorted(Path("tests/checks").glob("gateway_*.py")))]),
         Job("lints/mypy_patroni", [*mypy, *map(str, sorted(Path("tests/checks").glob("patroni_*.py")))]),
+        Job("lints/mypy_proxies", [*mypy, "tests/checks/proxies_run.py"]),
         Job("lints/mypy_django", [*mypy, "--explicit-package-bases", "."], directory=Path("examples/gateway/django")),
         Job("lints/mypy_sqlalchemy", [*mypy, "."], directory=Path("examples/gateway/sqlalchemy")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),

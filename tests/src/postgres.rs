@@ -7,7 +7,7 @@ use pactum_postgres_server::PostgresServer;
 
 /// The server that all tests of a binary share. It must not be restarted or reconfigured. Statics are not dropped, so
 /// the server's watchdog stops it when the process ends.
-static SHARED: LazyLock<PostgresServer> = LazyLock::new(|| own(&[]));
+static SHARED: LazyLock<PostgresServer> = LazyLock::new(|| own(&[("max_connections", "600")]));
 
 /// Numbers the databases of this process.
 static NEXT: AtomicU32 = AtomicU32::new(0);

@@ -4,6 +4,7 @@
 //! Afterwards the transfer is in both databases or in none, its answer is true, and no lock is left. One with a flaw is
 //! in none. A late message could still change that, so each verdict is checked again after every later transfer.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -176,8 +177,9 @@ impl Cutter {
             ensure!(Instant::now() < deadline, "half a transfer: {first:?} and {second:?}");
             sleep(Duration::from_millis(20)).await;
         };
+        let found: HashSet<&String> = rows.iter().collect();
         for (place, (flaw, run)) in self.history.iter().enumerate() {
-            let is_there = rows.contains(&format!("{} 1", place + 1));
+            let is_there = found.contains(&format!("{} 1", place + 1));
             let is_false = match run.answer {
                 Answer::Committed => !is_there,
                 Answer::Failed(_) => is_there,
