@@ -54,13 +54,13 @@ async fn answer(shop: &Shop, id: i64, item: &str) -> &'static str {
         return "sold out";
     }
     if error.certainty() == Certainty::DidNotHappen {
-        return "not ordered";
+        return "try again";
     }
     if let TransactionError::Commit(CommitError::Unknown { id, branches, .. }) = error
         && let Ok(Standing::Decided(outcome)) = shop.pactum.outcome(id, branches).await
         && outcome.heuristic().is_none()
     {
-        return if outcome.is_committed() { "ordered" } else { "not ordered" };
+        return if outcome.is_committed() { "ordered" } else { "try again" };
     }
     "not known yet"
 }
@@ -76,9 +76,9 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     let lamps = || sqlx::query_scalar::<_, i64>("SELECT pieces FROM items WHERE name = 'lamp'");
 
     faults.next_commit(Fault::Abort);
-    assert_eq!(answer(&shop, 1, "lamp").await, "not ordered");
+    assert_eq!(answer(&shop, 1, "lamp").await, "try again");
     faults.next_commit(Fault::UnknownAborted);
-    assert_eq!(answer(&shop, 1, "lamp").await, "not ordered");
+    assert_eq!(answer(&shop, 1, "lamp").await, "try again");
     assert_eq!(lamps().fetch_one(&stock).await?, 10);
 
     faults.next_commit(Fault::UnknownCommitted);
@@ -86,6 +86,8 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     assert_eq!(answer(&shop, 1, "lamp").await, "ordered"); // the same request again
     assert_eq!(lamps().fetch_one(&stock).await?, 9);
 
+    faults.next_commit(Fault::Abort);
+    assert_eq!(answer(&shop, 1, "lamp").await, "try again", "this must not deny the order");
     assert_eq!(answer(&shop, 2, "desk").await, "sold out");
     shop.pactum.shutdown().await;
     Ok(())
