@@ -335,7 +335,7 @@ def in_a_child():
         os._exit(0)
     os.wait()
 
-pactum._participant.STREAM_END_WAIT = 50
+pactum._participant.STREAM_END_WAIT = pactum._process.STOP_WAIT = 20
 pactum.connect(sys.argv[1])
 in_a_child()
 work()
@@ -348,6 +348,27 @@ in_a_child()
 def test_a_fork_of_a_connected_process_is_refused(coordinator: Coordinator, orders: Database) -> None:
     unused, closed, connected = python(FORKS, coordinator.url, orders.url).splitlines()
     assert unused == closed == "works" and "--preload" in connected
+
+
+FORKS_AT_ONCE = """
+def work():
+    with pactum.connect(sys.argv[1]), pactum.transaction():
+        pass
+
+pactum._process.STOP_WAIT = 20
+for _ in range(30):
+    work()
+    if os.fork() == 0:
+        work()
+        os._exit(0)
+    print(os.wait()[1], end="", flush=True)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere each fork waits for all of STOP_WAIT")
+def test_a_fork_right_after_close_works(coordinator: Coordinator) -> None:
+    """gRPC is still stopping then. Without a wait, the child or the parent often hangs."""
+    assert python(FORKS_AT_ONCE, coordinator.url) == "0" * 30
 
 
 def test_gevent_is_refused(coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ from ._context import BRANCHES_MAX, Context, Failure, active
 from ._coordinators import Coordinators
 from ._participant import Participant
 from ._postgres import Postgres
-from ._process import ensure_not_forked, leave_grpc, use_grpc
+from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
 from ._threads import Threads, result_of
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
@@ -358,4 +358,4 @@ def _forked() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forked)
+    os.register_at_fork(before=wait_until_grpc_has_stopped, after_in_child=_forked)

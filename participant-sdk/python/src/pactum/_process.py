@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
+import time
+from pathlib import Path
 
 from .errors import Refused
 
 #: The connections to coordinators that use gRPC, each with its process.
 _users: dict[object, int] = {}
+
+#: After its last channel is closed, gRPC stops in the background. That takes milliseconds, and at most so long.
+STOP_WAIT = 2.0
+_stopped_at = 0.0
 
 
 def ensure_not_forked() -> None:
@@ -29,8 +36,28 @@ def use_grpc(user: object) -> None:
 
 def leave_grpc(user: object) -> None:
     """Call this when all its channels are closed."""
+    global _stopped_at
     if _users.get(user) == os.getpid():
         del _users[user]
+        _stopped_at = time.monotonic() + STOP_WAIT
+
+
+def _grpc_has_threads() -> bool:
+    """Only Linux tells. Elsewhere it is assumed."""
+    threads: list[str] = []
+    names = []
+    with contextlib.suppress(OSError):
+        threads = os.listdir("/proc/self/task")
+    for thread in threads:
+        with contextlib.suppress(OSError):  # It has ended.
+            names.append(Path("/proc/self/task", thread, "comm").read_bytes())
+    return not threads or any(name.startswith((b"grpc", b"event_engine", b"lifeguard")) for name in names)
+
+
+def wait_until_grpc_has_stopped() -> None:
+    """Call this before a fork. A child would wait for ever for the locks that gRPC holds while it stops."""
+    while not _users and time.monotonic() < _stopped_at and _grpc_has_threads():
+        time.sleep(0.005)
 
 
 def ensure_real_threads() -> None:
