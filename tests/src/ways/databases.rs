@@ -231,7 +231,11 @@ impl Databases {
 impl Database {
     async fn postgres(server: &PostgresServer) -> anyhow::Result<(String, Self)> {
         let url = postgres::database(server, "way");
-        let database = Self::Postgres(PgConnection::connect(&url).await?);
+        let mut database = Self::Postgres(PgConnection::connect(&url).await?);
+        // A custom plan refuses a value that is out of range even if no row gets it, and a generic one does not. So the
+        // result of a statement would depend on how often its session has run it.
+        let set = "SET plan_cache_mode = force_custom_plan";
+        database.session().send(&format!("ALTER DATABASE {} {set}; {set}", name(&url))).await?;
         Ok((url, database))
     }
 
