@@ -51,11 +51,10 @@ LAYERS = {
     ),
     "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::"),
     "ways": Layer(
-        "every cut on every way of taking part",
-        # The cuts take long, and mostly wait. So those of all ways run at once.
-        f"{LARGE} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4"
-        f" && {LARGE} {TEST} system ::cuts -- --include-ignored --test-threads 16",
+        "all situations and random programs on every way of taking part",
+        f"{LARGE} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4",
     ),
+    "cuts": Layer("every cut on every way", f"{LARGE} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
     "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json"),
     "last_branch_gauntlet": Layer("the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json"),

@@ -175,10 +175,10 @@ fn is_full_scale() -> bool {
 }
 
 /// Adds to a counter of `tests/gate.txt`.
-fn count(counter: &str, value: usize) {
+fn count(layer: &str, counter: &str, value: usize) {
     if let Some(path) = std::env::var_os("PACTUM_EVIDENCE") {
         let mut file =
             std::fs::File::options().create(true).append(true).open(path).expect("it can be written");
-        file.write_all(format!("ways {counter} {value}\n").as_bytes()).expect("it can be written");
+        file.write_all(format!("{layer} {counter} {value}\n").as_bytes()).expect("it can be written");
     }
 }

@@ -4,10 +4,11 @@
 //! Afterwards the transfer is in both databases or in none, its answer is true, and no lock is left. One with a flaw is
 //! in none. A late message could still change that, so each verdict is checked again after every later transfer.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::Way;
@@ -26,11 +27,22 @@ const TIMEOUT_WITH_OUTAGE: Duration = OUTAGE.saturating_add(Duration::from_secs(
 /// How many pairs of cuts a full run makes on each way.
 const PAIRS: usize = 200;
 
+/// A transfer has no message with a number if so many runs in a row have not reached it.
+const MISSES: usize = 3;
+
 /// One transfer and its cuts.
 #[derive(Clone, Debug)]
 struct Case {
     flaw: Option<Flaw>,
     plan: Vec<(usize, Cut)>,
+}
+
+impl Case {
+    fn pair(flaw: Option<Flaw>, messages: usize, dice: &mut Dice) -> Self {
+        let first = dice.place(messages);
+        let places = [first, first + 1 + dice.place(messages / 2)];
+        Self { flaw, plan: places.map(|at| (at, *dice.pick(&Cut::OF_NETWORK))).into() }
+    }
 }
 
 struct Cutter {
@@ -46,52 +58,69 @@ struct Cutter {
 /// # Panics
 /// A transfer is in one database only, an answer is false, or a lock is left.
 pub async fn cuts(way: Way) {
-    let world = World::start(way).await.expect("the way starts");
-    let mut cutter = Cutter { way, world, history: Vec::new() };
-    if let Err(error) = cutter.all().await {
-        cutter.world.fail(&error);
+    let seed = std::env::var("PACTUM_SEED").map_or(0, |seed| seed.parse().expect("PACTUM_SEED is a number"));
+    let mut dice = Dice::new(seed).fork(way as u64);
+    let all = [None].into_iter().chain(Flaw::ALL.map(Some));
+    let flaws: Vec<_> = all.filter(|flaw| way.lacks(&transfer(*flaw, 0)).is_none()).collect();
+    if !super::is_full_scale() {
+        return Cutter::with(way, async |cutter| cutter.sample(&flaws, &mut dice).await).await;
     }
+    // Cuts mostly wait, so each flaw gets a world of its own.
+    let pairs = PAIRS.div_ceil(flaws.len());
+    let worlds = (0..).zip(flaws).map(|(number, flaw)| {
+        let mut dice = dice.fork(number);
+        Cutter::with(way, async move |cutter| cutter.everything(flaw, pairs, &mut dice).await)
+    });
+    join_all(worlds).await;
 }
 
 fn transfer(flaw: Option<Flaw>, id: u64) -> Program {
     flaw.map_or_else(|| Program::transfer(id), |flaw| flaw.transfer(id))
 }
 
+fn is_wanted(about: &str) -> bool {
+    std::env::var("PACTUM_CUTS").unwrap_or_default().split_whitespace().all(|word| about.contains(word))
+}
+
 impl Cutter {
-    async fn all(&mut self) -> anyhow::Result<()> {
-        let seed = std::env::var("PACTUM_SEED").map_or(Ok(0), |seed| seed.parse())?;
-        let mut dice = Dice::new(seed).fork(self.way as u64);
-        let (mut kinds, mut commands) = (Vec::new(), Vec::new());
-        for flaw in [None].into_iter().chain(Flaw::ALL.map(Some)) {
-            if self.way.lacks(&transfer(flaw, 0)).is_none() {
-                self.warm_up().await?;
-                self.world.tap.take_commands();
-                kinds.push((flaw, self.run(flaw, &[], NO_DEADLINE).await?.messages));
-                commands.extend(self.world.tap.take_commands().into_iter().map(|command| (flaw, command)));
-            }
+    /// Does the work in a new world, which must still commit afterwards.
+    async fn with(way: Way, work: impl AsyncFnOnce(&mut Self) -> anyhow::Result<()>) {
+        let world = World::start(way).await.expect("the way starts");
+        let mut cutter = Self { way, world, history: Vec::new() };
+        let result = async {
+            work(&mut cutter).await?;
+            cutter.warm_up().await
+        };
+        if let Err(error) = result.await {
+            cutter.world.fail(&error);
         }
-        let is_full = super::is_full_scale();
-        let mut cases = Vec::new();
-        for cut in Cut::QUICK.into_iter().chain(is_full.then_some(Cut::Outage)) {
-            if is_full {
-                for &(flaw, messages) in &kinds {
-                    cases.extend((0..messages).map(|at| Case { flaw, plan: vec![(at, cut)] }));
-                }
-            } else {
-                // Half of them should commit.
-                let (flaw, messages) = if dice.chance(50) { kinds[0] } else { *dice.pick(&kinds[1..]) };
-                cases.push(Case { flaw, plan: vec![(dice.place(messages), cut)] });
-            }
+    }
+
+    async fn sample(&mut self, flaws: &[Option<Flaw>], dice: &mut Dice) -> anyhow::Result<()> {
+        let mut kinds = Vec::new();
+        for &flaw in flaws {
+            kinds.push((flaw, self.uncut(flaw).await?.0));
         }
-        for _ in 0..if is_full { PAIRS } else { 2 } {
+        for cut in Cut::QUICK {
+            // Half of them should commit.
+            let (flaw, messages) = if dice.chance(50) { kinds[0] } else { *dice.pick(&kinds[1..]) };
+            self.cut_or_earlier(Case { flaw, plan: vec![(dice.place(messages), cut)] }).await?;
+        }
+        for _ in 0..2 {
             let (flaw, messages) = *dice.pick(&kinds);
-            let first = dice.place(messages);
-            let places = [first, first + 1 + dice.place(messages / 2)];
-            cases.push(Case { flaw, plan: places.map(|at| (at, *dice.pick(&Cut::OF_NETWORK))).into() });
+            self.cut_or_earlier(Case::pair(flaw, messages, dice)).await?;
         }
-        let words = std::env::var("PACTUM_CUTS").unwrap_or_default();
-        let is_wanted = |about: &str| words.split_whitespace().all(|word| about.contains(word));
-        for (flaw, command) in commands.into_iter().filter(|_| is_full) {
+        Ok(())
+    }
+
+    async fn everything(&mut self, flaw: Option<Flaw>, pairs: usize, dice: &mut Dice) -> anyhow::Result<()> {
+        for cut in Cut::QUICK.into_iter().chain([Cut::Outage]) {
+            if is_wanted(&format!("{cut:?} at each message with the flaw {flaw:?}")) {
+                self.at_each_message(flaw, cut).await?;
+            }
+        }
+        let (messages, commands) = self.uncut(flaw).await?;
+        for command in commands {
             for cut in Cut::OF_NETWORK.into_iter().chain([Cut::Outage]) {
                 let about = format!("{cut:?} aimed at {command:?} with the flaw {flaw:?}");
                 if is_wanted(&about) {
@@ -99,11 +128,30 @@ impl Cutter {
                 }
             }
         }
-        cases.retain(|case| is_wanted(&format!("{case:?}")));
-        for case in cases {
-            self.cut(&case).await.with_context(|| format!("{case:?}"))?;
+        for _ in 0..pairs {
+            self.cut_or_earlier(Case::pair(flaw, messages, dice)).await?;
         }
-        self.warm_up().await
+        Ok(())
+    }
+
+    /// The number of a transfer's messages, and its commands.
+    async fn uncut(&mut self, flaw: Option<Flaw>) -> anyhow::Result<(usize, BTreeSet<Command>)> {
+        self.warm_up().await?;
+        self.world.tap.take_commands();
+        let messages = self.run(flaw, &[], NO_DEADLINE).await?.messages;
+        Ok((messages, self.world.tap.take_commands()))
+    }
+
+    /// Scans and heartbeats are numbered too, so one run does not tell how many messages the next one has.
+    async fn at_each_message(&mut self, flaw: Option<Flaw>, cut: Cut) -> anyhow::Result<()> {
+        let (mut at, mut misses) = (0, 0);
+        while misses < MISSES {
+            match self.cut(&Case { flaw, plan: vec![(at, cut)] }).await? {
+                None => (at, misses) = (at + 1, 0),
+                Some(_) => misses += 1,
+            }
+        }
+        Ok(())
     }
 
     /// No cut is made if the command was one of a scan, and does not come again.
@@ -111,31 +159,37 @@ impl Cutter {
         self.warm_up().await?;
         self.world.tap.aim(Some((command, cut)));
         let timeout = if cut == Cut::Outage { TIMEOUT_WITH_OUTAGE } else { TIMEOUT };
-        super::count("cuts", self.run(flaw, &[], timeout).await?.cuts.len());
+        super::count("cuts", "made", self.run(flaw, &[], timeout).await?.cuts.len());
         Ok(())
     }
 
-    async fn cut(&mut self, case: &Case) -> anyhow::Result<()> {
+    /// If the transfer has too few messages this time, the plan is moved until it begins at the last one.
+    async fn cut_or_earlier(&mut self, mut case: Case) -> anyhow::Result<()> {
+        if is_wanted(&format!("{case:?}")) {
+            while let Some(messages) = self.cut(&case).await? {
+                let too_late = (case.plan[0].0 + 1).saturating_sub(messages);
+                case.plan.iter_mut().for_each(|(at, _)| *at = at.saturating_sub(too_late));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of the transfer's messages if they were too few for any cut.
+    async fn cut(&mut self, case: &Case) -> anyhow::Result<Option<usize>> {
         // A caller that is still there must not leave its locks to the deadline. With plain HTTP it is gone.
         let timeout = match case.plan[..] {
             [(_, Cut::Drop)] if self.way != Way::Http => NO_DEADLINE,
             [(_, Cut::Outage)] => TIMEOUT_WITH_OUTAGE,
             _ => TIMEOUT,
         };
-        let mut plan = case.plan.clone();
-        loop {
-            self.warm_up().await?;
-            let made = self.run(case.flaw, &plan, timeout).await?.cuts.len();
-            if made > 0 {
-                super::count("cuts", 1);
-                super::count("pairs", made - 1);
-                return Ok(());
-            }
-            // Messages were joined this time.
-            for (at, _) in &mut plan {
-                *at = at.saturating_sub(1);
-            }
+        self.warm_up().await.with_context(|| format!("before {case:?}"))?;
+        let run = self.run(case.flaw, &case.plan, timeout).await.with_context(|| format!("{case:?}"))?;
+        if run.cuts.is_empty() {
+            return Ok(Some(run.messages));
         }
+        super::count("cuts", "made", 1);
+        super::count("cuts", "pairs", run.cuts.len() - 1);
+        Ok(None)
     }
 
     /// Runs transfers until one commits. So the way has recovered, and its connections are open.

@@ -23,7 +23,7 @@ pub async fn random_programs(way: Way) {
     for seed in 0..seeds {
         match run(&mut world, way, seed).await.with_context(|| format!("seed {seed}")) {
             Ok(committed) => {
-                super::count(if committed { "programs_committed" } else { "programs_refused" }, 1);
+                super::count("ways", if committed { "programs_committed" } else { "programs_refused" }, 1);
             }
             Err(error) => world.fail(&error),
         }

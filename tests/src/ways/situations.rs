@@ -198,7 +198,7 @@ pub async fn situations(way: Way) {
         if let Err(error) = situation.run(&mut world, server).await.context(situation.title) {
             world.fail(&error);
         }
-        super::count("situations", 1);
+        super::count("ways", "situations", 1);
     }
     if way.is_embedded() {
         let had = match had_last_branch {
