@@ -12,8 +12,6 @@ import record
 import workspace
 
 CORE = ("proto/core",)
-#: These rules use nothing else of the core.
-MAJORITY = ("proto/core/src/majority.rs", "proto/core/checks/build.rs", "proto/core/checks/tests/majority")
 WITH_PAGES = (".", f":!{record.RECORD}")
 ALL = (*WITH_PAGES, ":!*.md", ":!docs")
 #: What is left of the code without the folder `tests`.
@@ -38,7 +36,7 @@ class Layer:
 
 LAYERS = {
     "exhaustive": Layer("the model checker on the protocol", f"{LARGE} {TEST} exhaustive {ALOUD}", CORE),
-    "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}", MAJORITY),
+    "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}", CORE),
     "journal": Layer(
         "the model checker on the journal",
         f"{LARGE} {TEST} journal {ALOUD}",
