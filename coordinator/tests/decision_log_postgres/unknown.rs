@@ -21,8 +21,6 @@ async fn h8_a_cancelled_wait_for_a_synchronous_standby_is_unknown() {
     let (own, writer) = fixture.started().await;
     let other = fixture.log.open_writer().await.unwrap();
     server.set("synchronous_standby_names", "nobody").unwrap();
-    // Commits wait only after the checkpointer has read the setting too.
-    server.psql("log", "CHECKPOINT").unwrap();
     let writing = write(writer, own, vec![commit(own, gid(1), 1)]);
     fixture.until("wait_event = 'SyncRep'", 1).await;
     let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";

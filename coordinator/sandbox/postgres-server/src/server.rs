@@ -179,6 +179,12 @@ impl PostgresServer {
             inner.settings = before; // or every later reload would stumble over it
             return Err(error);
         }
+        drop(inner);
+        if name == "synchronous_standby_names" && !value.is_empty() {
+            // Commits wait only once the checkpointer has read this too. It reads settings before each
+            // checkpoint, but may have been past that point for the first.
+            self.psql("postgres", "CHECKPOINT; CHECKPOINT")?;
+        }
         Ok(())
     }
 

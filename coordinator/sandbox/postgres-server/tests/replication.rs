@@ -1,5 +1,9 @@
 //! Standbys, promotion and restores, on the real binaries of this machine.
 
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
 use pactum_postgres_server::{PostgresServer, Restored, ServerError};
 
 fn count(server: &PostgresServer) -> String {
@@ -37,6 +41,31 @@ fn the_standby_that_is_furthest_ahead_has_every_acknowledged_commit_and_is_promo
     primary.restart().unwrap();
     assert_eq!(primary.timeline().unwrap(), 1);
     assert_eq!(count(&primary), "5");
+}
+
+#[test]
+fn a_commit_waits_for_a_standby_as_soon_as_one_is_set_although_the_checkpointer_is_late() {
+    let server = PostgresServer::start().unwrap();
+    let ask = |sql| server.psql("postgres", sql).unwrap();
+    let checkpointer = ask("select pid from pg_stat_activity where backend_type = 'checkpointer'");
+    let signal = |name| {
+        let kill = format!("kill -s {name} {checkpointer}");
+        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+    };
+    signal("STOP");
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            thread::sleep(Duration::from_secs(1));
+            signal("CONT");
+        });
+        server.set("synchronous_standby_names", "nobody").unwrap();
+        let commit = scope.spawn(|| ask("create table t (n int)"));
+        while ask("select count(pg_cancel_backend(pid)) from pg_stat_activity where wait_event = 'SyncRep'")
+            == "0"
+        {
+            assert!(!commit.is_finished(), "the commit did not wait");
+        }
+    });
 }
 
 #[test]

@@ -63,6 +63,24 @@ async fn nothing_is_written_or_concluded_on_a_server_process_that_is_not_ours() 
     );
 }
 
+/// Cancels each wait for a standby until `work` has ended.
+async fn with_waits_cancelled<T>(canceller: &mut Session, work: impl Future<Output = T>) -> T {
+    let is_done = AtomicBool::new(false);
+    let working = async {
+        let result = work.await;
+        is_done.store(true, Ordering::Relaxed);
+        result
+    };
+    let cancelling = async {
+        let sql = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+        while !is_done.load(Ordering::Relaxed) {
+            canceller.execute(sql).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::join!(working, cancelling).0
+}
+
 /// The server reports success, with a warning.
 #[tokio::test]
 async fn a_cancelled_wait_for_a_standby_is_unknown_whatever_another_client_left_in_the_session() {
@@ -73,21 +91,18 @@ async fn a_cancelled_wait_for_a_standby_is_unknown_whatever_another_client_left_
     let mut lone = (open_writer().await, vec![commit(own, gid(1), 1)]);
     let mut batch = (open_writer().await, vec![commit(own, gid(2), 2), commit(own, gid(3), 3)]);
     let mut session = log.server.session(Commits::Forced).await.unwrap();
+    let mut canceller = log.server.session(Commits::Forced).await.unwrap();
     server.set("synchronous_standby_names", "nobody").unwrap();
-    let cancel = async || {
-        let sql = "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-        while server.psql("postgres", sql).unwrap() == "0" {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
     let silence = "SET client_min_messages = error";
     for (writer, proposals) in [&mut lone, &mut batch] {
         writer.session.execute(silence).await.unwrap();
-        let (answers, ()) = tokio::join!(writer.write(own, proposals), cancel());
+        let answers = with_waits_cancelled(&mut canceller, writer.write(own, proposals)).await;
         assert_eq!(answers[0], ProposalResult::Unknown);
+        let problem = writer.problem().unwrap().text;
+        assert!(problem.contains("warning"), "{problem}");
     }
     session.execute(silence).await.unwrap();
-    let (forced, ()) = tokio::join!(session.barrier(), cancel());
+    let forced = with_waits_cancelled(&mut canceller, session.barrier()).await;
     assert!(matches!(forced, Err(SessionError::Warned(_))), "{forced:?}");
 }
 
