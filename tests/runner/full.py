@@ -14,8 +14,15 @@ import workspace
 CORE = ("proto/core",)
 WITH_PAGES = (".", f":!{record.RECORD}")
 ALL = (*WITH_PAGES, ":!*.md", ":!docs")
+#: Without the tests that belong to one crate. Only that crate's own test programs contain them.
+SYSTEM = (
+    *ALL,
+    *(f":!{top}/*{tests}" for top in ("coordinator", "participant-sdk") for tests in ("/tests.rs", "tests/*")),
+)
+#: Without the system tests too: what the command and the gauntlet are made of.
+PROGRAMS = (*SYSTEM, ":!tests/tests")
 #: What is left of the code without the folder `tests`.
-SHIPPED = (*ALL, ":!tests/[!c]*", ":!tests/co*")
+SHIPPED = (*SYSTEM, ":!tests/[!c]*", ":!tests/co*")
 
 TEST = f"cargo test {' '.join(workspace.EVERYTHING)} --test"
 LARGE = "PACTUM_SCALE=full"
@@ -46,30 +53,42 @@ LAYERS = {
     "full_stack": Layer(
         "SDK and coordinator in simulated time",
         f"{LARGE} cargo test --locked --release -p pactum-simulation --test full_stack {ALOUD}",
+        PROGRAMS,
     ),
-    "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::"),
+    "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::", SYSTEM),
     "ways": Layer(
         "all situations and random programs on every way of taking part",
         f"{LARGE} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4",
+        SYSTEM,
     ),
-    "cuts": Layer("every cut on every way", f"{LARGE} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
-    "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant"),
-    "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json"),
-    "last_branch_gauntlet": Layer("the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json"),
-    "gateway_gauntlet": Layer("the same through gateways", f"{GAUNTLET} gateway -o json"),
-    "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json"),
-    "patroni": Layer("transfers while the log and a bank fail over under Patroni", "tests/checks/patroni"),
-    "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies"),
-    "effects_gauntlet": Layer("the same with payments and messages", f"{LARGE} {TEST} system effects_gauntlet::"),
+    "cuts": Layer(
+        "every cut on every way", f"{LARGE} {TEST} system ::cuts -- --include-ignored --test-threads 5", SYSTEM
+    ),
+    "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant", SYSTEM),
+    "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json", PROGRAMS),
+    "last_branch_gauntlet": Layer(
+        "the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json", PROGRAMS
+    ),
+    "gateway_gauntlet": Layer("the same through gateways", f"{GAUNTLET} gateway -o json", PROGRAMS),
+    "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json", PROGRAMS),
+    "patroni": Layer("transfers while the log and a bank fail over under Patroni", "tests/checks/patroni", PROGRAMS),
+    "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies", PROGRAMS),
+    "effects_gauntlet": Layer(
+        "the same with payments and messages", f"{LARGE} {TEST} system effects_gauntlet::", SYSTEM
+    ),
     "brokers": Layer("the relay with NATS and Kafka", "tests/checks/brokers"),
     "relay_speed": Layer("the relay beside the brokers' bare clients", "tests/checks/relay_speed"),
     "gateway": Layer(
         "the gateway's scanner, pipelines, kills, memory and connections",
         f"{LARGE} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",
     ),
-    "gateway_clients": Layer("the gateway's examples in Java, Go and JavaScript", "tests/checks/gateway_clients"),
-    "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),
-    "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
+    "gateway_clients": Layer(
+        "the gateway's examples in Java, Go and JavaScript", "tests/checks/gateway_clients", PROGRAMS
+    ),
+    "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx", PROGRAMS),
+    "gateway_speed": Layer(
+        "the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed", PROGRAMS
+    ),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
@@ -82,10 +101,10 @@ LAYERS = {
     "rustdoc": Layer(
         "the crates' documentation", f"RUSTDOCFLAGS='-D warnings' cargo doc {' '.join(workspace.EVERYTHING)} --no-deps"
     ),
-    "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),
+    "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust", PROGRAMS),
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
     "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),
-    "versions": Layer("released programs together with this version", "tests/checks/versions"),
+    "versions": Layer("released programs together with this version", "tests/checks/versions", SYSTEM),
     "interface": Layer("breaking changes of the libraries", "tests/checks/interface", SHIPPED),
 }
 
