@@ -53,9 +53,7 @@ def run(selected: Sequence[jobs.Job], logs: Path, *, is_whole: bool) -> tuple[li
         problems = [f"the tests left {name} behind" for name in workspace.left_behind(environment["TMPDIR"])]
         lines = Path(environment["PACTUM_EVIDENCE"]).read_text()
     for layer in counters.minimums(full=False):
-        # A sample of the cuts runs in the job of the ways.
-        ending = "/ways" if layer == "cuts" else f"/{layer}"
-        if is_whole or any(job.name.endswith(ending) for job in selected):
+        if is_whole or any(plan.counts_for(job.name, layer) for job in selected):
             problems += counters.judge(layer, counters.executed(lines, layer), full=False)
     return results, problems
 

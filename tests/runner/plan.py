@@ -68,6 +68,12 @@ def is_selected(name: str, word: str) -> bool:
     return group(name) != "lints" if word == "tests" else word == group(name) or fnmatchcase(name, word)
 
 
+def counts_for(name: str, layer: str) -> bool:
+    """Whether a job writes the counters of a layer. A sample of the cuts runs in the job of the ways."""
+    folder, _, module = name.partition("/")
+    return folder in ("checks", "simulation", "system") and module == ("ways" if layer == "cuts" else layer)
+
+
 def checks(python: Path) -> list[Job]:
     """The jobs that need no test program. `python` is the folder with the programs of the Python environment."""
     ruff, mypy = str(python / "ruff"), [str(python / "mypy"), "--strict", "--cache-dir", str(python.parent / "mypy")]

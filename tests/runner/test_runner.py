@@ -63,6 +63,10 @@ class Runner(unittest.TestCase):
         self.assertEqual(problems, ["layer.kills is 0, and tests/gate.txt asks for 2"])
         self.assertFalse(full.run("layer", full.Layer("", "true")))
 
+    def test_a_part_of_the_run_is_judged_by_the_counters_of_its_own_layers(self):
+        for job, problems in ("checks/layer", 1), ("system/layer", 1), ("sdk/layer", 0):
+            self.assertEqual(len(ordinary.run([jobs.Job(job, ["true"])], Path(), is_whole=False)[1]), problems, job)
+
     def test_a_recorded_run_is_stale_once_its_sources_change(self):
         layer = full.Layer("", 'printf "layer kills 2\\nlayer kills 3\\n" >>"$PACTUM_EVIDENCE"', ["source"])
         Path("source").write_text("one")
