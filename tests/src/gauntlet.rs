@@ -36,6 +36,7 @@ mod stage;
 mod status;
 mod tally;
 mod targets;
+mod traps;
 mod work;
 
 use std::process::ExitCode;

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use super::link::Link;
 use super::status::Status;
 use super::tally::{Death, Tally};
+use super::traps::{Effect, Traps};
 
 /// How long a trap may wait for its step.
 const TRAP_MAX: Duration = Duration::from_secs(6);
@@ -65,6 +66,17 @@ pub(crate) enum Deed {
     End,
 }
 
+impl Deed {
+    /// The step and the effect, if the deed needs a trap.
+    fn trap(&self) -> Option<(&'static str, Effect)> {
+        match *self {
+            Self::KillAt(step) => Some((step, Effect::Kill)),
+            Self::PauseAt(step, time) => Some((step, Effect::Pause(time))),
+            _ => None,
+        }
+    }
+}
+
 /// A deed, and a channel for its end. The value says whether it was done.
 type Order = (Deed, oneshot::Sender<bool>);
 
@@ -108,7 +120,11 @@ impl Child {
         let (orders, queue) = mpsc::channel(16);
         let (health_told, health) = watch::channel(Health::Away);
         let (kind, name, directory) = (plan.kind, plan.name.clone(), plan.directory.clone());
-        let keeper = Keeper { plan, tally, health: health_told, queue, lives: 0 };
+        // `tests/checks/versions` names this program of a released version.
+        let released = std::env::var_os("PACTUM_GAUNTLET_RELEASED")
+            .filter(|_| matches!(kind, Kind::Coordinator | Kind::Bank));
+        let program = released.map_or_else(std::env::current_exe, |path| Ok(path.into()))?;
+        let keeper = Keeper { program, plan, tally, health: health_told, queue, lives: 0 };
         let keeper = tokio::spawn(keeper.run());
         Ok(Self { kind, name, directory, health, orders, keeper })
     }
@@ -148,6 +164,7 @@ impl Drop for Child {
 
 /// Supervises one process.
 struct Keeper {
+    program: PathBuf,
     plan: Plan,
     tally: Arc<Tally>,
     health: watch::Sender<Health>,
@@ -159,8 +176,11 @@ struct Keeper {
 struct Life {
     process: pactum_process::Child,
     incarnations: Vec<Incarnation>,
-    /// The step of the trap that has sprung, as the process reported it.
-    sprung: Option<String>,
+    traps: Traps,
+    /// The step at which the process has killed itself, as it reported.
+    killed_at: Option<String>,
+    /// The step at which it has stopped itself, and how long it must stay so.
+    stopped_at: Option<(String, Duration)>,
 }
 
 impl Keeper {
@@ -186,12 +206,9 @@ impl Keeper {
         }
     }
 
-    fn spawn(&mut self, trap: Option<&str>) -> anyhow::Result<Life> {
+    fn spawn(&mut self, trap: Option<&'static str>) -> anyhow::Result<Life> {
         let log = OpenOptions::new().create(true).append(true).open(log_path(&self.plan.directory))?;
-        // `tests/checks/versions` names this program of a released version.
-        let released = std::env::var_os("PACTUM_GAUNTLET_RELEASED")
-            .filter(|_| matches!(self.plan.kind, Kind::Coordinator | Kind::Bank));
-        let mut command = Command::new(released.map_or_else(std::env::current_exe, |path| Ok(path.into()))?);
+        let mut command = Command::new(&self.program);
         command
             .args((self.plan.arguments)(self.lives))
             .arg("--directory")
@@ -201,13 +218,17 @@ impl Keeper {
         let process =
             pactum_process::Child::start(&mut command).context("cannot start this program again")?;
         self.lives += 1;
-        Ok(Life { process, incarnations: Vec::new(), sprung: None })
+        let mut traps = Traps::default();
+        if let Some(step) = trap {
+            traps.add(step, Effect::Kill);
+        }
+        Ok(Life { process, incarnations: Vec::new(), traps, killed_at: None, stopped_at: None })
     }
 
     /// Runs the process once, from its start to its end.
     async fn live(&mut self, trap: Option<&'static str>) -> anyhow::Result<Next> {
         let mut life = self.spawn(trap)?;
-        let mut armed = trap.map(|_| Armed::new(Deed::Kill, None));
+        let mut armed = trap.map(|step| Armed::new(step, None));
         loop {
             let disarm_at = armed.as_ref().map(|armed| armed.until);
             tokio::select! {
@@ -217,31 +238,34 @@ impl Keeper {
                         let died = life.process.ended().await?;
                         self.buried(&life, died);
                         if let Some(armed) = armed {
-                            armed.over(life.sprung.is_some());
+                            let has_sprung = life.killed_at.as_deref() == Some(armed.step);
+                            armed.over(has_sprung);
                         }
                         return Ok(Next::Again(None));
                     };
                     self.heard(&mut life, &told);
-                    if let Some(time) = life.has_stopped(armed.as_ref()) {
-                        self.sleep(&mut life, time, true).await?;
-                        life.sprung = None;
-                        if let Some(armed) = armed.take() {
+                    if let Some((step, time)) = life.stopped_at.take() {
+                        self.sleep(&mut life, time, Some(&step)).await?;
+                        if let Some(armed) = armed.take_if(|armed| armed.step == step) {
                             armed.over(true);
                         }
                     }
                 }
                 () = passed(disarm_at), if disarm_at.is_some() => {
                     life.tell("disarm");
-                    // If it has just sprung, `buried` counts it.
+                    // If it has just sprung, its report still counts.
                     if let Some(armed) = armed.take() {
                         armed.over(false);
                     }
                 }
                 order = self.queue.recv(), if armed.is_none() => {
                     let Some((deed, done)) = order else { return Ok(Next::Over) };
-                    if let Deed::KillAt(_) | Deed::PauseAt(..) = deed {
-                        life.arm(&deed);
-                        armed = Some(Armed::new(deed, Some(done)));
+                    if let Some((step, effect)) = deed.trap() {
+                        if life.arm(step, effect) {
+                            armed = Some(Armed::new(step, Some(done)));
+                        } else {
+                            done.send(false).ok();
+                        }
                         continue;
                     }
                     let next = self.carry_out(&mut life, deed).await?;
@@ -267,7 +291,7 @@ impl Keeper {
             }
             Deed::Pause(time) => {
                 life.process.signal(Signal::STOP)?;
-                self.sleep(life, time, false).await?;
+                self.sleep(life, time, None).await?;
                 None
             }
             Deed::End => {
@@ -285,20 +309,24 @@ impl Keeper {
                 self.health.send_replace(Health::Up);
             }
             ("incarnation", id) => life.incarnations.extend(id.parse::<Incarnation>().ok()),
-            ("sprung", step) => life.sprung = Some(step.to_owned()),
+            ("sprung", step) => match life.traps.effect(step) {
+                Some(Effect::Kill) => life.killed_at = Some(step.to_owned()),
+                Some(Effect::Pause(time)) => life.stopped_at = Some((step.to_owned(), time)),
+                None => self.tally.violation(format!("{} has had no trap at {step}", self.plan.name)),
+            },
             _ => self.tally.violation(format!("{} says {told:?}", self.plan.name)),
         }
     }
 
-    /// Waits for this time while the process is stopped, and continues it.
-    async fn sleep(&self, life: &mut Life, time: Duration, by_itself: bool) -> anyhow::Result<()> {
+    /// Waits for this time while the process is stopped, and continues it. `trap` is the step where it stopped itself.
+    async fn sleep(&self, life: &mut Life, time: Duration, trap: Option<&str>) -> anyhow::Result<()> {
         self.health.send_replace(Health::Away);
         self.tally.lock().pauses += 1;
-        let step = life.sprung.as_deref().unwrap_or("random");
+        let step = trap.unwrap_or("random");
         self.tally.list(&format!("{} is stopped at {step} for {time:?}", self.plan.name));
         tokio::time::sleep(time).await;
         life.process.signal(Signal::CONT)?;
-        if by_itself {
+        if trap.is_some() {
             life.tell("go");
         }
         self.health.send_replace(Health::Up);
@@ -318,7 +346,7 @@ impl Keeper {
 
     /// The process has ended without our SIGKILL: by a trap, or by an error.
     fn buried(&self, life: &Life, status: std::process::ExitStatus) {
-        if life.sprung.is_none() {
+        if life.killed_at.is_none() {
             let tail = tail(&self.plan.directory, 20);
             self.tally.violation(format!("{} ended unexpectedly ({status}):\n{tail}", self.plan.name));
         }
@@ -330,7 +358,7 @@ impl Keeper {
         self.health.send_replace(Health::Away);
         let at = Instant::now();
         let mid_commit = Status::read(&self.plan.directory).in_flight > 0;
-        let step = life.sprung.as_deref().unwrap_or("random");
+        let step = life.killed_at.as_deref().unwrap_or("random");
         self.tally.killed(&self.plan.name, &self.plan.kind.point(step), mid_commit);
         if matches!(self.plan.kind, Kind::Coordinator | Kind::Service) {
             let (coordinator, incarnations) = (self.plan.name.clone(), life.incarnations.clone());
@@ -367,15 +395,15 @@ enum Next {
 
 /// A trap that has not sprung yet.
 struct Armed {
-    deed: Deed,
+    step: &'static str,
     /// The channel for its end. `None` if the trap was set at the start.
     done: Option<oneshot::Sender<bool>>,
     until: Instant,
 }
 
 impl Armed {
-    fn new(deed: Deed, done: Option<oneshot::Sender<bool>>) -> Self {
-        Self { deed, done, until: Instant::now() + TRAP_MAX }
+    fn new(step: &'static str, done: Option<oneshot::Sender<bool>>) -> Self {
+        Self { step, done, until: Instant::now() + TRAP_MAX }
     }
 
     /// Reports whether the trap has sprung.
@@ -393,21 +421,13 @@ async fn passed(moment: Option<Instant>) {
 }
 
 impl Life {
-    /// Sets a trap inside the process.
-    fn arm(&self, deed: &Deed) {
-        if let Deed::KillAt(step) = deed {
-            self.tell(&format!("kill {step}"));
-        } else if let Deed::PauseAt(step, _) = deed {
-            self.tell(&format!("stop {step}"));
+    /// Sets a trap inside the process, unless [`Traps`] forbids it. Returns whether it was set.
+    fn arm(&mut self, step: &'static str, effect: Effect) -> bool {
+        let fits = self.traps.add(step, effect);
+        if fits {
+            self.tell(&format!("{} {step}", if effect == Effect::Kill { "kill" } else { "stop" }));
         }
-    }
-
-    /// How long the process must stay stopped, if it has just stopped itself.
-    fn has_stopped(&self, armed: Option<&Armed>) -> Option<Duration> {
-        match armed {
-            Some(Armed { deed: Deed::PauseAt(_, time), .. }) if self.sprung.is_some() => Some(*time),
-            _ => None,
-        }
+        fits
     }
 
     /// Sends an order. Errors are ignored, because the process may have just died.
@@ -426,3 +446,6 @@ fn tail(directory: &Path, lines_max: usize) -> String {
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(lines_max)..].join("\n")
 }
+
+#[cfg(test)]
+mod tests;
