@@ -85,7 +85,11 @@ fn is_wanted(about: &str) -> bool {
 impl Cutter {
     /// Does the work in a new world, which must still commit afterwards.
     async fn with(way: Way, work: impl AsyncFnOnce(&mut Self) -> anyhow::Result<()>) {
+        // If dozens start at once on two cores, a resource's check at its start runs out of time.
+        static STARTS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(5);
+        let turn = STARTS.acquire().await;
         let world = World::start(way).await.expect("the way starts");
+        drop(turn);
         let mut cutter = Self { way, world, history: Vec::new() };
         let result = async {
             work(&mut cutter).await?;
