@@ -72,7 +72,7 @@ impl Deed {
         match *self {
             Self::KillAt(step) => Some((step, Effect::Kill)),
             Self::PauseAt(step, time) => Some((step, Effect::Pause(time))),
-            _ => None,
+            Self::Kill | Self::KillTwice(_) | Self::Pause(_) | Self::End => None,
         }
     }
 }
