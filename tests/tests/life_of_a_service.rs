@@ -14,9 +14,9 @@ use sqlx::{AssertSqlSafe, PgPool};
 use crate::embedded::{Databases, attach, transfer};
 
 /// Databases in which a killed service has left prepared branches, and the key of their transfer.
-async fn after_crash_at(step: &'static str) -> (Databases, String) {
+async fn after_crash(at: At) -> (Databases, String) {
     let (databases, key) = (Databases::create().await, fresh_key());
-    let killed = service(databases.log(), databases.urls(), Some(At::Kill(step, 1))).await;
+    let killed = service(databases.log(), databases.urls(), Some(at)).await;
     ask_service(&killed, &Entry::new(&key, "2", 7)).await.unwrap_err();
     killed.died().await;
     assert!(prepared(&databases).await > 0);
@@ -30,7 +30,7 @@ async fn prepared(databases: &Databases) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_that_ends_at_once_finishes_what_a_crash_has_left() {
-    let (databases, key) = after_crash_at("decision-durable").await;
+    let (databases, key) = after_crash(At::Kill("decision-durable", 1)).await;
     let pactum = Pactum::embedded(databases.log()).await.unwrap();
     transfer(&pactum, &attach(&pactum, &databases).await, &fresh_key()).await.unwrap();
     pactum.shutdown().await;
@@ -40,7 +40,8 @@ async fn a_program_that_ends_at_once_finishes_what_a_crash_has_left() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn migrations_can_wait_for_recovery() {
-    let (databases, key) = after_crash_at("vote-received").await;
+    // The first vote may be that of the last branch, which is never prepared.
+    let (databases, key) = after_crash(At::Kill("vote-received", 2)).await;
     let pactum = Pactum::embedded(databases.log()).await.unwrap();
     attach(&pactum, &databases).await;
     let early = pactum.recovered(Duration::ZERO).await.unwrap_err();
