@@ -1,5 +1,6 @@
 //! The sinks for NATS and Kafka, against real brokers. The same story runs on both.
 
+mod replicated;
 mod speed;
 
 use std::collections::BTreeMap;

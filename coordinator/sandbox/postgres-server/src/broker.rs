@@ -17,8 +17,10 @@ pub struct Broker {
     daemon: Daemon,
     program: PathBuf,
     arguments: Vec<String>,
-    /// That of Kafka's controller.
-    second_port: Option<Port>,
+    /// Whether it speaks first on a new connection.
+    greets: bool,
+    /// That of Kafka's controller, or of the routes of NATS.
+    _second_port: Option<Port>,
 }
 
 impl Broker {
@@ -27,6 +29,29 @@ impl Broker {
     /// # Errors
     /// It is not installed, or does not start.
     pub fn nats() -> Result<Self, ServerError> {
+        Self::nats_with(&[], None)
+    }
+
+    /// Starts a cluster of such servers. They elect a leader a moment later.
+    ///
+    /// # Errors
+    /// As [`nats`](Self::nats).
+    pub fn nats_cluster(servers: usize) -> Result<Vec<Self>, ServerError> {
+        let ports = (0..servers).map(|_| Port::reserve()).collect::<Result<Vec<_>, _>>();
+        let ports = ports.map_err(ServerError::io("cannot reserve a port"))?;
+        let route = |port: &Port| format!("nats://{}", port.address());
+        let routes = ports.iter().map(route).collect::<Vec<_>>().join(",");
+        let start = |(number, port)| {
+            let (name, own) = (format!("server-{number}"), route(&port));
+            Self::nats_with(
+                &["-n", &name, "-cluster_name", "test", "-cluster", &own, "-routes", &routes],
+                Some(port),
+            )
+        };
+        ports.into_iter().enumerate().map(start).collect()
+    }
+
+    fn nats_with(more: &[&str], routes: Option<Port>) -> Result<Self, ServerError> {
         let places = in_path().into_iter().chain(["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from));
         let program = places.map(|place| place.join("nats-server")).find(|program| program.is_file());
         let missing =
@@ -34,8 +59,9 @@ impl Broker {
         let (program, mut daemon) = (program.ok_or_else(missing)?, Daemon::prepare()?);
         daemon.stays_root_for(&program);
         let (port, directory) = (daemon.port().to_string(), daemon.directory().display().to_string());
-        let arguments = ["-js", "-a", "127.0.0.1", "-p", &port, "-sd", &directory].map(String::from).into();
-        Self { daemon, program, arguments, second_port: None }.started()
+        let arguments = ["-js", "-a", "127.0.0.1", "-p", &port, "-sd", &directory];
+        let arguments = arguments.iter().chain(more).map(ToString::to_string).collect();
+        Self { daemon, program, arguments, greets: true, _second_port: routes }.started()
     }
 
     /// Starts Kafka from a directory with its jars. Topics are made at their first use, with four partitions.
@@ -69,7 +95,8 @@ impl Broker {
         run("java", format.arg(&settings).current_dir(daemon.directory()))?;
         let arguments =
             ["-Xmx1g", "-cp", &jars, "kafka.Kafka", &settings.display().to_string()].map(String::from).into();
-        Self { daemon, program: "java".into(), arguments, second_port: Some(controller) }.started()
+        Self { daemon, program: "java".into(), arguments, greets: false, _second_port: Some(controller) }
+            .started()
     }
 
     /// `127.0.0.1:port`.
@@ -91,7 +118,7 @@ impl Broker {
     /// It does not start.
     pub fn restart(&mut self) -> Result<(), ServerError> {
         self.kill()?;
-        let (port, greets) = (self.daemon.port(), self.second_port.is_none());
+        let (port, greets) = (self.daemon.port(), self.greets);
         let mut command = Command::new(&self.program);
         command.args(&self.arguments);
         self.daemon.start(command, |_| {
