@@ -90,8 +90,9 @@ pub fn main() -> ExitCode {
         };
         // Dropping `work` ends everything that it has started.
         tokio::select! {
-            result = work => result,
+            biased;
             () = interrupted() => Err(anyhow::anyhow!("interrupted")),
+            result = work => result,
         }
     });
     // Spawned tasks hold processes too.

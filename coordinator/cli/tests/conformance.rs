@@ -67,3 +67,28 @@ fn an_interrupt_stops_the_participant_and_its_children() {
         assert!(test_kill_process(child).is_err(), "it still runs");
     }
 }
+
+/// The command stands still at its first output, since nothing reads that. The program's start comes next.
+#[cfg(target_os = "linux")]
+#[test]
+fn an_interrupt_is_handled_before_the_participant_starts() {
+    use std::io::Write as _;
+    // Futures that are awaited together are polled in a random order.
+    for _ in 0..8 {
+        let (mut full, mut reader) = std::os::unix::net::UnixStream::pair().unwrap();
+        full.set_nonblocking(true).unwrap();
+        while full.write(b".").is_ok() {}
+        full.set_nonblocking(false).unwrap();
+        let arguments = ["conformance", "--work", "true", "--", "sleep", "600"];
+        let mut command = pactum(&arguments).stderr(std::os::fd::OwnedFd::from(full)).spawn().unwrap();
+        crate::support::until("a handler of SIGTERM", || {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", command.id())).unwrap();
+            let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
+            (u64::from_str_radix(caught.trim(), 16).ok()? >> (Signal::TERM.as_raw() - 1) & 1 == 1)
+                .then_some(())
+        });
+        crate::support::send(&command, Signal::INT);
+        std::thread::spawn(move || std::io::copy(&mut reader, &mut std::io::sink()));
+        assert_eq!(command.wait().unwrap().code(), Some(130));
+    }
+}

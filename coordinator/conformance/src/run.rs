@@ -50,10 +50,12 @@ async fn stage_and_play(options: Conformance, output: &Output) -> Result<Option<
     let listen = options.listen;
     let cluster = Cluster::start(listen).await.context(format!("this command cannot listen on {listen}"))?;
     let stage = Stage::new(cluster, database, options);
+    // Before the program starts, which a signal would otherwise leave running.
+    let mut interrupted = signal(SignalKind::interrupt()).context("signals cannot be received")?;
     let mut terminated = signal(SignalKind::terminate()).context("signals cannot be received")?;
     let played = tokio::select! {
         played = play(&stage, &chosen, output) => Some(played),
-        _ = tokio::signal::ctrl_c() => None,
+        _ = interrupted.recv() => None,
         _ = terminated.recv() => None,
     };
     // Without --database, only the participant can end what an interrupted rule has left. It may also prepare once more.
