@@ -39,6 +39,7 @@ mod relay;
 mod round;
 mod sink;
 mod sinks;
+mod statement;
 
 pub use self::outbox::{Backlog, Outbox, OutboxError, Waiting};
 pub use self::progress::Progress;

@@ -6,7 +6,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
 
-use crate::queue::in_time;
+use crate::statement::{self, Statement, in_time};
 
 /// A relay's lease has this name, followed by its destination.
 pub(crate) const LEASE_PREFIX: &str = "pactum-relay:";
@@ -44,8 +44,8 @@ const FIND: &str =
 
 const RETRY: &str = "UPDATE pactum_participant.outbox SET retry_at = NULL WHERE id = ANY ($1) RETURNING id";
 
-const RETRY_ALL: &str = "UPDATE pactum_participant.outbox SET retry_at = NULL \
-     WHERE retry_at IS NOT NULL AND destination = coalesce($1, destination)";
+const RETRY_ALL: &str = "WITH retried AS (UPDATE pactum_participant.outbox SET retry_at = NULL \
+     WHERE retry_at IS NOT NULL AND destination = coalesce($1, destination) RETURNING id) SELECT count(*) FROM retried";
 
 const DROP: &str = "WITH gone AS (DELETE FROM pactum_participant.outbox WHERE id = ANY ($1) RETURNING *), \
      kept AS (INSERT INTO pactum_participant.outbox_dropped SELECT *, now(), $2 || ' as ' || session_user, $3 FROM gone) \
@@ -112,7 +112,7 @@ impl Outbox {
     /// # Errors
     /// The outbox cannot be read.
     pub async fn backlog(&self) -> Result<Vec<Backlog>, OutboxError> {
-        let read = |row: PgRow| {
+        let read = |row: &PgRow| {
             Ok(Backlog {
                 destination: row.try_get(0)?,
                 waiting: row.try_get::<i64, _>(1)?.unsigned_abs(),
@@ -121,7 +121,7 @@ impl Outbox {
                 has_relay: row.try_get(4)?,
             })
         };
-        Ok(in_time(sqlx::query(BACKLOG).bind(LEASE_PREFIX).try_map(read).fetch_all(&self.pool)).await?)
+        self.run(sqlx::query(BACKLOG).bind(LEASE_PREFIX), read).await
     }
 
     /// Up to `limit` messages: first the rejected ones, then others that were held back, then the oldest.
@@ -129,8 +129,7 @@ impl Outbox {
     /// # Errors
     /// The outbox cannot be read.
     pub async fn list(&self, destination: Option<&str>, limit: u32) -> Result<Vec<Waiting>, OutboxError> {
-        let query = sqlx::query(LIST).bind(destination).bind(i64::from(limit));
-        Ok(in_time(query.try_map(|row| waiting(&row)).fetch_all(&self.pool)).await?)
+        self.run(sqlx::query(LIST).bind(destination).bind(i64::from(limit)), waiting).await
     }
 
     /// Those of these messages that are in the outbox.
@@ -138,7 +137,7 @@ impl Outbox {
     /// # Errors
     /// The outbox cannot be read.
     pub async fn find(&self, ids: &[Uuid]) -> Result<Vec<Waiting>, OutboxError> {
-        Ok(in_time(sqlx::query(FIND).bind(ids).try_map(|row| waiting(&row)).fetch_all(&self.pool)).await?)
+        self.run(sqlx::query(FIND).bind(ids), waiting).await
     }
 
     /// Lets the relay send these messages again now. Returns those that are in the outbox.
@@ -146,7 +145,7 @@ impl Outbox {
     /// # Errors
     /// It may or may not have been done. You can repeat it.
     pub async fn retry(&self, ids: &[Uuid]) -> Result<Vec<Uuid>, OutboxError> {
-        Ok(in_time(sqlx::query_scalar(RETRY).bind(ids).fetch_all(&self.pool)).await?)
+        self.run(sqlx::query(RETRY).bind(ids), |row| row.try_get(0)).await
     }
 
     /// The same for all messages that were rejected or held back. Returns their number.
@@ -154,7 +153,8 @@ impl Outbox {
     /// # Errors
     /// As [`retry`](Self::retry).
     pub async fn retry_all(&self, destination: Option<&str>) -> Result<u64, OutboxError> {
-        Ok(in_time(sqlx::query(RETRY_ALL).bind(destination).execute(&self.pool)).await?.rows_affected())
+        let counts = self.run(sqlx::query(RETRY_ALL).bind(destination), |row| row.try_get(0)).await?;
+        Ok(counts.into_iter().map(i64::unsigned_abs).sum())
     }
 
     /// Moves these messages to the table `pactum_participant.outbox_dropped`, with who did it and why, so that their keys
@@ -168,7 +168,23 @@ impl Outbox {
         by: &str,
         reason: &str,
     ) -> Result<Vec<Uuid>, OutboxError> {
-        Ok(in_time(sqlx::query_scalar(DROP).bind(ids).bind(by).bind(reason).fetch_all(&self.pool)).await?)
+        self.run(sqlx::query(DROP).bind(ids).bind(by).bind(reason), |row| row.try_get(0)).await
+    }
+
+    async fn run<T>(
+        &self,
+        statement: Statement<'static>,
+        read: impl Fn(&PgRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>, OutboxError> {
+        let mut connection = in_time(self.pool.acquire()).await?;
+        // In a task, so that a caller who hangs up leaves no open transaction in the service's pool.
+        let running = tokio::spawn(async move {
+            statement::run(&mut connection, "BEGIN", statement)
+                .await
+                .inspect_err(|_| connection.close_on_drop())
+        });
+        let rows = running.await.unwrap_or(Err(sqlx::Error::WorkerCrashed))?;
+        Ok(rows.iter().map(read).collect::<sqlx::Result<_>>()?)
     }
 }
 

@@ -4,24 +4,24 @@ use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{Connection as _, PgConnection, Row as _};
-use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::sink::Outgoing;
+use crate::statement::{in_time, run};
 
 /// The most rows, and about the most bytes of bodies, that are read at once. They bound a relay's memory.
 const ROWS_MAX: u16 = 1000;
 const BYTES_MAX: u32 = 8 << 20;
 
-/// A longer silence means a dead connection.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
-
 /// The table is usually empty, so its statistics are wrong just when it is large. These settings leave the planner only the
-/// plans whose cost does not grow with the backlog. A lost delete causes no more than a repetition.
-const SET_UP: &str = "SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off; \
-     SET enable_hashjoin = off; SET enable_mergejoin = off; SET enable_material = off; SET jit = off; \
-     SET plan_cache_mode = force_generic_plan; SET max_parallel_workers_per_gather = 0; \
-     SET default_transaction_isolation = 'read committed'; SET statement_timeout = '25s'; SET synchronous_commit = off";
+/// plans whose cost does not grow with the backlog. A lost delete causes no more than a repetition. A relay that stands still
+/// must not keep rows locked for its successor.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; \
+     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
+     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off; SET LOCAL jit = off; \
+     SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL max_parallel_workers_per_gather = 0; \
+     SET LOCAL synchronous_commit = off; SET LOCAL idle_in_transaction_session_timeout = '5s'; \
+     SET LOCAL statement_timeout = '25s'";
 
 /// `$1` destination, `$2` rows, `$3` bytes, `$4` keys to leave out, `$5` sorted positions to leave out.
 macro_rules! read {
@@ -118,8 +118,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) async fn open(options: &PgConnectOptions, destination: &str) -> sqlx::Result<Self> {
-        let mut connection = in_time(PgConnection::connect_with(options)).await?;
-        in_time(sqlx::raw_sql(SET_UP).execute(&mut connection)).await?;
+        let connection = in_time(PgConnection::connect_with(options)).await?;
         Ok(Self { connection, destination: destination.to_owned() })
     }
 
@@ -134,7 +133,7 @@ impl Queue {
         let query =
             sqlx::query(sql).bind(&self.destination).bind(i64::from(ROWS_MAX)).bind(i64::from(BYTES_MAX));
         let query = query.bind(keys).bind(positions);
-        let rows = in_time(query.fetch_all(&mut self.connection)).await?;
+        let rows = run(&mut self.connection, BEGIN, query).await?;
         let mut all = rows.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
         if lane == Lane::New {
             all.sort_by_key(|due| due.row);
@@ -151,7 +150,7 @@ impl Queue {
         rows.sort_unstable();
         let (positions, ids): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
         let query = sqlx::query(DELETE).bind(&self.destination).bind(positions).bind(ids);
-        in_time(query.execute(&mut self.connection)).await.map(drop)
+        run(&mut self.connection, BEGIN, query).await.map(drop)
     }
 
     pub(crate) async fn hold(&mut self, mut holds: Vec<Hold>) -> sqlx::Result<()> {
@@ -166,7 +165,7 @@ impl Queue {
         let (positions, ids, whys, pauses, sent): (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
             holds.into_iter().map(column).collect();
         let query = sqlx::query(HOLD).bind(&self.destination).bind(positions).bind(ids);
-        in_time(query.bind(whys).bind(pauses).bind(sent).execute(&mut self.connection)).await.map(drop)
+        run(&mut self.connection, BEGIN, query.bind(whys).bind(pauses).bind(sent)).await.map(drop)
     }
 }
 
@@ -186,9 +185,4 @@ fn due(row: &PgRow) -> sqlx::Result<Due> {
         age: Duration::try_from_secs_f64(row.try_get(8)?).unwrap_or_default(),
         message,
     })
-}
-
-pub(crate) async fn in_time<T>(statement: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
-    let silence = || std::io::Error::new(std::io::ErrorKind::TimedOut, "the database did not answer in time");
-    timeout(ANSWER_TIME_MAX, statement).await.unwrap_or_else(|_| Err(silence().into()))
 }

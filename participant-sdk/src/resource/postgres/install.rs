@@ -1,6 +1,6 @@
 //! Creates tables in the schema `pactum_participant` of a participant's database.
 
-use sqlx::{Connection as _, PgPool};
+use sqlx::{Connection as _, Executor as _, PgPool, Row as _};
 
 use super::sql::{Sql, simple};
 use crate::resource::errors::unsettled;
@@ -18,9 +18,9 @@ pub(super) async fn install(pool: &PgPool, statements: &'static str) -> Result<(
     // Not on a pool connection, since a failure leaves the session inside the transaction.
     let installed = bounded(async {
         let mut session = pool.acquire().await?.detach();
-        let exists =
-            sqlx::query_scalar("SELECT pg_catalog.to_regnamespace('pactum_participant') IS NOT NULL");
-        let exists: bool = exists.fetch_one(&mut session).await?;
+        // As plain text, since a prepared statement would stay in a session that a pooler shares.
+        let exists = "SELECT pg_catalog.to_regnamespace('pactum_participant') IS NOT NULL";
+        let exists: bool = session.fetch_one(exists).await?.try_get(0)?;
         let sql = Sql::default()
             .text("BEGIN; SELECT pg_advisory_xact_lock(")
             .splice(&INSTALL_LOCK.unsigned_abs())

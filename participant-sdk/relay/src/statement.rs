@@ -1,0 +1,33 @@
+//! Runs statements so that nothing stays in the session. Behind a pooler in transaction mode it serves other applications too.
+
+use std::time::Duration;
+
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::query::Query;
+use sqlx::{Connection as _, PgConnection, Postgres};
+use tokio::time::timeout;
+
+/// A longer silence means a dead connection.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) type Statement<'a> = Query<'a, Postgres, PgArguments>;
+
+/// Runs the statement without a name, in a transaction of its own. `begin` may have settings, but only with `SET LOCAL`. Close
+/// the connection if this fails or is dropped.
+pub(crate) async fn run(
+    connection: &mut PgConnection,
+    begin: &'static str,
+    statement: Statement<'_>,
+) -> sqlx::Result<Vec<PgRow>> {
+    let running = async {
+        let mut transaction = connection.begin_with(begin).await?;
+        let rows = statement.persistent(false).fetch_all(&mut *transaction).await?;
+        transaction.commit().await.map(|()| rows)
+    };
+    in_time(Box::pin(running)).await
+}
+
+pub(crate) async fn in_time<T>(statement: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
+    let silence = || std::io::Error::new(std::io::ErrorKind::TimedOut, "the database did not answer in time");
+    timeout(ANSWER_TIME_MAX, statement).await.unwrap_or_else(|_| Err(silence().into()))
+}
