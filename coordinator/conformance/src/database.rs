@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use pactum_core::id::PreparedName;
+use pactum_guards::pooler::{postgres_session, shares_sessions};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::{PgPoolOptions, PgRow};
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection, PgPool, Row as _};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row as _};
 use tokio::time::timeout;
 
 /// How long to wait for a connection.
@@ -67,15 +68,18 @@ impl Database {
     pub(crate) async fn connect(url: &str) -> Result<Self, Failure> {
         let unreachable = "the database of --database cannot be reached";
         let options = match pactum_guards::primary::locate(url).await {
-            Err(sqlx::Error::Configuration(_)) => {
-                let failure = Failure::usage("--database is not a URL of PostgreSQL");
+            Err(sqlx::Error::Configuration(error)) => {
+                let failure = Failure::usage("--database is not a URL of PostgreSQL").because(&*error);
                 return Err(failure.next("write it like postgres://user@host/database"));
             }
             found => found.cannot_connect(unreachable)?,
         };
-        // The pool would try again until the time is over.
-        let connection = timeout(CONNECT_WITHIN, PgConnection::connect_with(&options)).await;
-        drop(connection.cannot_connect(unreachable)?.cannot_connect(unreachable)?);
+        // This also reports why there is no connection. The pool would try again until the time is over.
+        let shares = timeout(CONNECT_WITHIN, shares_sessions(&options, postgres_session)).await;
+        if shares.cannot_connect(unreachable)?.cannot_connect(unreachable)? {
+            return Err(Failure::usage("--database is a pooler that shares sessions")
+                .next("connect to the server itself"));
+        }
         let pool = PgPoolOptions::new().max_connections(6).acquire_timeout(CONNECT_WITHIN);
         let pool = pool.connect_lazy_with(options);
         let query = "SELECT (SELECT system_identifier::text FROM pg_control_system()), current_database()::text, \

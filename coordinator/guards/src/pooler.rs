@@ -8,21 +8,29 @@
 //! Under load the check can miss such a pooler by chance. So callers also compare the session when they use a
 //! connection again.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection, PgConnection, Row as _};
+use tokio::time::timeout;
 
-/// The time limit of the whole check. A pooler in session mode may let the second connection wait, which is no
-/// reason to refuse it.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
+/// How long a connection may wait before the check goes on without it. A pooler in session mode may let the second one wait,
+/// which is no reason to refuse it.
+const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The time limit of the whole check.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How often to compare the two sessions, since other clients may interfere.
 const ROUNDS: usize = 3;
 
 /// Sends some statements, and asks in the same message which session of the server serves the connection.
 pub type AskSession<C> = for<'a> fn(&'a mut C, &'static str) -> BoxFuture<'a, Result<String, sqlx::Error>>;
+
+/// Asks MySQL for the session. Inside an expression, since a proxy may answer the plain question itself.
+pub const MYSQL_SESSION: &str = "SELECT CONCAT('session ', CONNECTION_ID())";
 
 /// The [`AskSession`] of PostgreSQL.
 pub fn postgres_session<'a>(
@@ -35,10 +43,10 @@ pub fn postgres_session<'a>(
     })
 }
 
-/// Whether such a pooler was found. `false` also if there is no second connection, or no answer in time.
+/// Whether such a pooler was found. `false` also if the server takes no connection in time, or no second one.
 ///
 /// # Errors
-/// The first connection or a statement failed.
+/// The first connection or a statement failed, or there was [no answer in time](is_unanswered).
 pub async fn shares_sessions<C: Connection>(
     options: &C::Options,
     ask: AskSession<C>,
@@ -62,7 +70,16 @@ pub async fn shares_sessions_of<
     ask: AskSession<C>,
     close: impl Fn(C) -> Closed,
 ) -> Result<bool, sqlx::Error> {
-    tokio::time::timeout(LOOK_TIME_MAX, compare(connect, ask, close)).await.unwrap_or(Ok(false))
+    let late =
+        || std::io::Error::new(std::io::ErrorKind::TimedOut, "the check for a pooler got no answer in time");
+    timeout(CHECK_TIME_MAX, Box::pin(compare(connect, ask, close)))
+        .await
+        .unwrap_or_else(|_| Err(late().into()))
+}
+
+/// Whether the check has failed as it does behind a pooler whose sessions are all busy.
+pub fn is_unanswered(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::TimedOut)
 }
 
 async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Future<Output = ()>>(
@@ -70,12 +87,23 @@ async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Futur
     ask: AskSession<C>,
     close: impl Fn(C) -> Closed,
 ) -> Result<bool, sqlx::Error> {
-    let mut one = connect().await?;
+    // A pooler answers a login by itself, however busy its sessions are.
+    let Ok(one) = timeout(WAIT_TIME_MAX, connect()).await else { return Ok(false) };
+    let mut one = one?;
     let session = ask(&mut one, "").await?;
-    // The server may have no connection left. A later connection will report that.
-    let Ok(mut other) = connect().await else { return Ok(false) };
-    // Without a transaction first, since a pooler in statement mode refuses them.
-    let mut shares = ask(&mut other, "").await? == session;
+    let mut second = pin!(async {
+        // The server may have no connection left. A later connection will report that.
+        let Ok(mut other) = connect().await else { return Ok(None) };
+        // Without a transaction first, since a pooler in statement mode refuses them.
+        ask(&mut other, "").await.map(|found| Some((other, found == session)))
+    });
+    let second = match timeout(WAIT_TIME_MAX, &mut second).await {
+        Ok(second) => second?,
+        // The first connection overtakes the second only if it has kept its session.
+        Err(_) if ask(&mut one, "").await? != session => return Ok(true),
+        Err(_) => second.now_or_never().unwrap_or(Ok(None))?,
+    };
+    let Some((mut other, mut shares)) = second else { return Ok(false) };
     for _ in 0..ROUNDS {
         if shares {
             break;

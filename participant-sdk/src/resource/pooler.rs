@@ -7,7 +7,7 @@
 use std::future::Future;
 
 use pactum_core::id::ResourceName;
-use pactum_guards::pooler::shares_sessions;
+use pactum_guards::pooler::{is_unanswered, shares_sessions};
 use sqlx::Connection;
 
 use super::hooks::HookError;
@@ -21,7 +21,7 @@ pub(super) trait Served: Connection + Sized {
     fn session(&mut self, before: &'static str) -> impl Future<Output = Result<String, sqlx::Error>> + Send;
 }
 
-/// Looks for such a pooler. If the check fails, it is ignored: the next use of a connection reports the problem.
+/// Looks for such a pooler. If a connection fails, that is ignored: the next one reports the problem.
 pub(super) async fn check<C: Served>(resource: &ResourceName, options: &C::Options) -> Result<(), HookError> {
     match shares_sessions::<C>(options, |connection, before| Box::pin(connection.session(before))).await {
         Ok(true) => Err(HookError::new(format!(
@@ -29,6 +29,7 @@ pub(super) async fn check<C: Served>(resource: &ResourceName, options: &C::Optio
             C::CURE
         ))),
         Ok(false) => Ok(()),
+        Err(error) if is_unanswered(&error) => Err(HookError::new(format!("resource {resource}: {error}"))),
         Err(error) => {
             tracing::debug!(%resource, %error, "could not find out whether a pooler shares sessions");
             Ok(())

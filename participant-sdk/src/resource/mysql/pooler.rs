@@ -1,5 +1,6 @@
 //! What the check for poolers (`resource/pooler.rs`) needs of MySQL and MariaDB.
 
+use pactum_guards::pooler::MYSQL_SESSION;
 use sqlx::MySqlConnection;
 
 use super::sql::{Sql, column, send};
@@ -10,9 +11,7 @@ impl Served for MySqlConnection {
          connection on a session of its own: connect to the server itself, or through a TCP proxy";
 
     async fn session(&mut self, before: &'static str) -> Result<String, sqlx::Error> {
-        // Inside an expression, since a proxy may answer the plain question itself.
-        let rows = send(self, Sql::default().text(before).text("SELECT CONCAT('session ', CONNECTION_ID())"))
-            .await?;
+        let rows = send(self, Sql::default().text(before).text(MYSQL_SESSION)).await?;
         column(rows.first().ok_or(sqlx::Error::RowNotFound)?, 0)?.ok_or(sqlx::Error::RowNotFound)
     }
 }

@@ -9,6 +9,7 @@ use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
+use pactum_guards::pooler::{AskSession, shares_sessions};
 use pactum_proto::error::ErrorCode;
 
 use super::mysql::Mysql;
@@ -225,6 +226,23 @@ pub(super) fn unreachable(shown: &dyn std::fmt::Display, trouble: &Trouble) -> F
             Failure::new(Exit::Failed, format!("the database {shown} refused the statement"))
                 .cause(trouble.text())
         }
+    }
+}
+
+/// Connects once, and refuses a pooler that would pass this command's settings on to other clients.
+pub(super) async fn refuse_pooler<C: sqlx::Connection>(
+    shown: &impl std::fmt::Display,
+    options: &C::Options,
+    ask: AskSession<C>,
+    limit: Duration,
+    trouble: fn(&sqlx::Error) -> Trouble,
+) -> Result<(), Failure> {
+    match tokio::time::timeout(limit, shares_sessions(options, ask)).await {
+        Ok(Ok(false)) => Ok(()),
+        Ok(Ok(true)) => Err(Failure::new(Exit::Refused, format!("{shown} is a pooler that shares sessions"))
+            .next("connect to the server itself, or use session mode (PgBouncer: pool_mode = session)")),
+        Ok(Err(error)) => Err(unreachable(shown, &trouble(&error))),
+        Err(_elapsed) => Err(unreachable(shown, &Trouble::late(limit))),
     }
 }
 

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use pactum::resource::{BranchFinding, BranchPresence, BranchQuestion, MysqlResource, Resource as _};
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
+use pactum_guards::pooler::MYSQL_SESSION;
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
-use sqlx::{ConnectOptions as _, MySqlPool};
+use sqlx::{ConnectOptions as _, MySqlPool, Row as _};
 
-use super::database::{Ended, Trouble, unreachable};
+use super::database::{Ended, Trouble, refuse_pooler, unreachable};
 use super::hooks::Hooks;
 use super::record::{Actor, action};
 use super::scan::{Other, Prepared, Waiter};
@@ -47,6 +49,16 @@ CREATE TABLE IF NOT EXISTS pactum_overruled (
     result    TEXT
 ) ENGINE = InnoDB";
 
+fn session<'a>(
+    connection: &'a mut sqlx::MySqlConnection,
+    before: &'static str,
+) -> BoxFuture<'a, sqlx::Result<String>> {
+    let asked = sqlx::raw_sql(sqlx::AssertSqlSafe(format!("{before}{MYSQL_SESSION}")));
+    Box::pin(async {
+        asked.fetch_all(connection).await?.first().ok_or(sqlx::Error::RowNotFound)?.try_get_unchecked(0)
+    })
+}
+
 impl Mysql {
     /// Connects, and checks that Pactum has used the database.
     pub(super) async fn connect(
@@ -59,11 +71,8 @@ impl Mysql {
                 .next("write it like mysql://user@host/shop"));
         };
         let options = options.clone().disable_statement_logging();
-        // The pool would try again until its time limit.
-        let connected = tokio::time::timeout(limit, options.connect()).await;
-        let connected = connected.map_err(|_elapsed| Trouble::late(limit));
-        let connected = connected.and_then(|done| done.map_err(|error| Trouble::Lost(error.to_string())));
-        drop(connected.map_err(|trouble| unreachable(&shown, &trouble))?);
+        // This also reports why there is no connection. The pool would try again until its time limit.
+        refuse_pooler(&shown, &options, session, limit, |error| Trouble::Lost(error.to_string())).await?;
         let pool =
             MySqlPoolOptions::new().max_connections(4).acquire_timeout(limit).connect_lazy_with(options);
         let resource = MysqlResource::new("database", pool.clone()).expect("a valid name");

@@ -13,7 +13,7 @@ use pactum_core::vote::Evidence;
 use sqlx::postgres::{PgDatabaseError, PgPoolOptions, PgSeverity};
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, PgPool, Row as _};
 
-use super::database::{Ended, Trouble, fate_of, unreachable};
+use super::database::{Ended, Trouble, fate_of, refuse_pooler, unreachable};
 use super::hooks::Hooks;
 use super::scan::Prepared;
 use crate::exit::Exit;
@@ -88,6 +88,7 @@ impl Postgres {
             Err(_elapsed) => return Err(unreachable(url, &Trouble::late(limit))),
         };
         let options = (*pool.connect_options()).clone();
+        refuse_pooler(url, &options, pactum_guards::pooler::postgres_session, limit, trouble).await?;
         pool.set_connect_options(options.application_name("pactum branch").disable_statement_logging());
         let mut database = Self {
             connection: None,

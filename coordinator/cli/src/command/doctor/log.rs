@@ -11,6 +11,7 @@ use pactum_coordinator::decision_log::{
     schema_version, schema_version_of_several, sqlite, standbys_required,
 };
 use pactum_core::majority::majority;
+use pactum_guards::pooler::{postgres_session, shares_sessions};
 use pactum_guards::{is_declared_durable, rights};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _};
@@ -118,6 +119,17 @@ fn unanswered(why: &str) -> Finding {
 }
 
 async fn ask(options: &PgConnectOptions, is_member: bool) -> Result<Vec<Finding>, sqlx::Error> {
+    if shares_sessions(options, postgres_session).await? {
+        let finding = Finding::bad(
+            ABOUT,
+            "URL",
+            "it leads to a pooler that shares sessions, which coordinators refuse",
+        );
+        return Ok(vec![
+            finding
+                .next("connect to the server itself, or use session mode (PgBouncer: pool_mode = session)"),
+        ]);
+    }
     let mut connection = options.connect().await?;
     if let Some(withheld) = rights::withheld(&mut connection, rights::OF_LOG).await? {
         // The other checks need them too.
