@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use pactum_coordinator::config::{ConfigError, LogUrl, read_text};
-use sqlx::mysql::MySqlConnectOptions;
+use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 
 use crate::failure::Failure;
 use crate::typed::{at_home, unquoted};
@@ -97,6 +97,9 @@ pub(crate) fn of_database(
         // After the host, an @ would be a part of the password, which must not be shown. The parser's error could repeat it.
         "mysql" | "mariadb" if !rest[rest.find(['/', '?', '#']).unwrap_or(rest.len())..].contains('@') => {
             let options: MySqlConnectOptions = url.reveal().parse().map_err(|_secret| malformed())?;
+            let verifies = pactum_guards::tls::mysql_verifies(url.reveal())
+                .map_err(|refused| Failure::usage(format!("{place} is {refused}")).next(refused.remedy))?;
+            let options = if verifies { options.ssl_mode(MySqlSslMode::VerifyIdentity) } else { options };
             Ok(Some(DatabaseUrl::Mysql(Box::new(options))))
         }
         _ => Err(malformed()),

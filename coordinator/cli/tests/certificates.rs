@@ -10,9 +10,10 @@ use pactum_postgres_server::PostgresServer;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
 /// Writes a CA certificate, and a server certificate that expires in this year, with its key. Returns their paths.
-fn certificates(directory: &Path, year: i32) -> [String; 3] {
+pub(crate) fn certificates(directory: &Path, year: i32) -> [String; 3] {
     let mut authority = CertificateParams::new([]).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority.distinguished_name.push(rcgen::DnType::CommonName, directory.display().to_string());
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
     let mut server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     server.not_after = date_time_ymd(year, 1, 1);
@@ -25,6 +26,20 @@ fn certificates(directory: &Path, year: i32) -> [String; 3] {
             path.display().to_string()
         },
     )
+}
+
+/// Gives a server of PostgreSQL this certificate and key.
+pub(crate) fn serve_tls(server: &PostgresServer, certificate: &Path, key: &Path) {
+    for (setting, file) in [("ssl_cert_file", certificate), ("ssl_key_file", key)] {
+        let inside = server.log_path().with_file_name(file.file_name().unwrap());
+        std::fs::copy(file, &inside).unwrap();
+        // If the tests run as root, the server runs as another user.
+        let owner = std::fs::metadata(inside.parent().unwrap()).unwrap();
+        std::os::unix::fs::chown(&inside, Some(std::os::unix::fs::MetadataExt::uid(&owner)), None).unwrap();
+        std::fs::set_permissions(&inside, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+        server.set(setting, &inside.display().to_string()).unwrap();
+    }
+    server.set("ssl", "on").unwrap();
 }
 
 #[test]
@@ -116,19 +131,8 @@ fn a_log_with_a_certificate_of_postgresqls_own_recipe_is_told_what_is_wrong_with
     let server = PostgresServer::start().unwrap();
     let ca = directory.path().join("self.crt").display().to_string();
     for (name, problem) in [("self", "CA:TRUE"), ("old", "X.509 version 1")] {
-        let place = |ending: &str| {
-            let inside = server.log_path().parent().unwrap().join(format!("{name}.{ending}"));
-            std::fs::copy(directory.path().join(format!("{name}.{ending}")), &inside).unwrap();
-            // If the tests run as root, the server runs as another user.
-            let owner = std::fs::metadata(server.log_path().parent().unwrap()).unwrap();
-            std::os::unix::fs::chown(&inside, Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)
-                .unwrap();
-            std::fs::set_permissions(&inside, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
-            inside.display().to_string()
-        };
-        server.set("ssl_cert_file", &place("crt")).unwrap();
-        server.set("ssl_key_file", &place("key")).unwrap();
-        server.set("ssl", "on").unwrap();
+        let file = |ending: &str| directory.path().join(format!("{name}.{ending}"));
+        serve_tls(&server, &file("crt"), &file("key"));
         let url = format!(
             "{}?sslmode=verify-full&sslrootcert={ca}",
             server.superuser_url().replace("127.0.0.1", "localhost")

@@ -12,6 +12,7 @@ mod certificates;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 mod conformance;
+mod database_tls;
 mod demo;
 mod deployment;
 mod doctor;
@@ -26,6 +27,8 @@ mod operations;
 #[cfg(feature = "otlp-test")]
 mod otlp;
 mod plain_http;
+#[cfg(feature = "relay")]
+mod pooler;
 mod records;
 #[cfg(feature = "relay")]
 mod relay;

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::mpsc;
 
 use pactum_postgres_server::PostgresServer;
@@ -10,30 +10,11 @@ use pactum_process::wait::SOON;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{assert_exit, pactum, run, send, stderr, stdout, until, wait};
-
-/// A command that prints its addresses and keeps running. It is killed when dropped.
-struct Running(Child, Value);
-
-impl Running {
-    fn start(arguments: &[&str]) -> Self {
-        let mut child = pactum(arguments).args(["-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
-        let line = BufReader::new(child.stdout.as_mut().unwrap()).lines().next();
-        let running =
-            Self(child, line.and_then(|line| serde_json::from_str(&line.ok()?).ok()).unwrap_or_default());
-        assert!(running.1.is_object(), "it has not started");
-        running
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop((self.0.kill(), self.0.wait()));
-    }
-}
+use crate::support::running::Running;
+use crate::support::{assert_exit, run, send, stderr, stdout, until, wait};
 
 /// A webhook that passes on bodies of three bytes, and rejects `bad`.
-fn receiver() -> (String, mpsc::Receiver<String>) {
+pub(crate) fn receiver() -> (String, mpsc::Receiver<String>) {
     let (listener, (got, bodies)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
     let url = format!("http://{}/hook", listener.local_addr().unwrap());
     std::thread::spawn(move || {

@@ -298,7 +298,7 @@ impl Databases {
             let host = format!("[{}]", options.get_host());
             options = options.host(&host);
         }
-        options.to_url_lossy().to_string()
+        url_of(&options)
     }
 
     /// The bank's database, if it is in MySQL or MariaDB.
@@ -384,4 +384,9 @@ impl Databases {
         }
         connection.close().await
     }
+}
+
+/// The URL for a child. sqlx writes `file: ` before the path of a certificate, and cannot read that.
+fn url_of(options: &impl ConnectOptions) -> String {
+    options.to_url_lossy().as_str().replace("=file%3A+", "=")
 }

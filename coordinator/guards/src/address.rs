@@ -9,29 +9,38 @@ use sqlx::postgres::PgConnectOptions;
 use url::Url;
 
 use crate::parameters;
+use crate::tls::{Protection, Unsupported};
 
 /// The most hosts in one address: a primary, its standbys, and room for a move.
 pub const HOSTS_MAX: usize = 16;
 
 /// An address that cannot be used. The error text repeats nothing of the address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the database's address cannot be read: {problem}; write it like postgres://user:password@host:5432/database, with %40 for an @ in the password"
-)]
+#[error("{problem}; {remedy}")]
 pub struct AddressError {
     problem: String,
+    remedy: &'static str,
 }
 
 impl AddressError {
     pub(crate) fn new(problem: &str) -> Self {
-        Self { problem: problem.to_owned() }
+        Self {
+            problem: format!("the database's address cannot be read: {problem}"),
+            remedy: "write it like postgres://user:password@host:5432/database, with %40 for an @ in the password",
+        }
+    }
+}
+
+impl From<Unsupported> for AddressError {
+    fn from(error: Unsupported) -> Self {
+        Self { problem: format!("the database has {error}"), remedy: error.remedy }
     }
 }
 
 /// Reads `postgres://user:password@host:port/database?sslmode=…`, with one host. Does not connect.
 ///
 /// # Errors
-/// The address is malformed.
+/// The address is malformed, or asks for [protection](crate::tls) that cannot be given.
 pub fn connect_options(address: &str) -> Result<PgConnectOptions, AddressError> {
     let refused = AddressError::new;
     // These errors have fixed texts, without any part of the address.
@@ -39,12 +48,12 @@ pub fn connect_options(address: &str) -> Result<PgConnectOptions, AddressError> 
     if !matches!(url.scheme(), "postgres" | "postgresql") {
         return Err(refused("it does not begin with postgres://"));
     }
-    let (address, unknown) = parameters::known(address);
-    for parameter in unknown {
+    let protection = Protection::of(address)?;
+    for parameter in parameters::known(address).1 {
         tracing::warn!(parameter, "a parameter of a database's address is not known and is ignored");
     }
     // These errors may repeat a value from the address, so their text is dropped.
-    let options: PgConnectOptions = address
+    let options: PgConnectOptions = parameters::for_sqlx(address)
         .parse()
         .map_err(|_may_hold_a_secret: sqlx::Error| refused("a parameter after the ? is not valid"))?;
     // sqlx keeps the brackets of an IPv6 address, but they are not part of the host name.
@@ -55,7 +64,7 @@ pub fn connect_options(address: &str) -> Result<PgConnectOptions, AddressError> 
     };
     // PgBouncer refuses this startup parameter by default. Supported servers (14 or newer) print floating-point numbers
     // exactly without it.
-    Ok(options.extra_float_digits(None))
+    Ok(protection.apply(options).extra_float_digits(None))
 }
 
 /// Returns one address for each host. Hosts are listed as for libpq: `postgres://a:5432,b:5433/database`, or

@@ -7,6 +7,7 @@
 //! * [`notices`] reads the WARNINGs of a PostgreSQL server, which turn a success into an unknown result.
 //! * [`pooler`] detects a connection pooler behind which session settings do not hold.
 //! * [`rights`] finds the functions of a server that a role may not use.
+//! * [`tls`] gives connections the protection that their address asks for.
 //!
 //! This crate is a part of Pactum, and has no stable interface of its own.
 
@@ -19,3 +20,4 @@ pub mod parameters;
 pub mod pooler;
 pub mod primary;
 pub mod rights;
+pub mod tls;

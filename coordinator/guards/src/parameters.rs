@@ -3,13 +3,10 @@
 //! sqlx logs each parameter that it does not know, with its value. That may be a secret, such as libpq's `sslpassword`.
 //! So unknown parameters are removed before sqlx sees them.
 
-/// The parameters that sqlx knows (sqlx-postgres, `options/parse.rs`), besides `options[NAME]`.
-const KNOWN: [&str; 18] = [
-    "sslmode",
-    "ssl-mode",
-    "sslrootcert",
-    "ssl-root-cert",
-    "ssl-ca",
+use crate::tls;
+
+/// The parameters that sqlx reads (sqlx-postgres, `options/parse.rs`), besides `options[NAME]`.
+const KNOWN: [&str; 13] = [
     "sslcert",
     "ssl-cert",
     "sslkey",
@@ -38,11 +35,21 @@ fn name<'a>(pair: &&'a str) -> &'a str {
     pair.split_once('=').map_or("", |(name, _)| name)
 }
 
-/// Returns the address with the parameters that sqlx knows, and the names of those that Pactum does not know either. Names
+fn is_for_sqlx(pair: &&str) -> bool {
+    KNOWN.contains(&name(pair)) || name(pair).starts_with("options")
+}
+
+/// Returns the address with only the parameters that sqlx reads.
+pub(crate) fn for_sqlx(address: &str) -> String {
+    let Some((place, query)) = address.split_once('?') else { return address.to_owned() };
+    format!("{place}?{}", query.split('&').filter(is_for_sqlx).collect::<Vec<_>>().join("&"))
+}
+
+/// Returns the address with the parameters that sqlx or [`tls`] reads, and the names of those that are ignored. Names
 /// that may be part of a password are replaced: if there is an `@` after the `?`, all of them may be.
 pub fn known(address: &str) -> (String, Vec<&str>) {
     let Some((place, query)) = address.split_once('?') else { return (address.to_owned(), Vec::new()) };
-    let is_known = |pair: &&str| KNOWN.contains(&name(pair)) || name(pair).starts_with("options");
+    let is_known = |pair: &&str| is_for_sqlx(pair) || tls::demand(pair).is_some();
     let (known, unknown): (Vec<&str>, Vec<&str>) =
         query.split('&').filter(|pair| !SESSIONS.contains(pair)).partition(is_known);
     let may_be_password = query.contains('@');

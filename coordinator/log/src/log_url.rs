@@ -7,6 +7,7 @@
 use std::fmt;
 
 use pactum_guards::parameters;
+use pactum_guards::tls::Protection;
 use serde::{Deserialize, Serialize};
 
 use crate::config_error::ConfigError;
@@ -83,6 +84,13 @@ impl LogUrl {
         } else if let Some((_, rest)) = postgres(text) {
             let (_, path, end) = parts(rest);
             let is_one = !text.trim().contains(char::is_whitespace);
+            if let (true, Err(refused)) = (is_one, Protection::of(text)) {
+                return Err(ConfigError::OutOfRange {
+                    key,
+                    found: refused.to_string(),
+                    remedy: refused.remedy,
+                });
+            }
             if is_one
                 && !path.contains('@')
                 && !(end.starts_with('#') && end.contains('@'))

@@ -210,13 +210,14 @@ fn of_tls(cause: &str) -> Option<&'static str> {
         ),
         (
             "UnknownIssuer",
-            "the server's certificate was not signed by the given CA: check --tls-ca, or sslrootcert in the URL",
+            "the server's certificate was not signed by the given CA: check --tls-ca, or end a database's URL with \
+             ?sslmode=verify-full&sslrootcert=ca.pem",
         ),
         ("certificate expired", "the server's certificate has expired: renew it, and restart the server"),
         (
             "certificate not valid for name",
-            "the server's certificate is for another host: use a name from the certificate, or create one with this \
-             name in subjectAltName",
+            "the server's certificate is for another host: use a name from the certificate (for PostgreSQL: \
+             postgres://NAME/database?hostaddr=IP&sslmode=verify-full&sslrootcert=ca.pem), or create one with this name in subjectAltName",
         ),
     ];
     REMEDIES.into_iter().find(|(words, _)| cause.contains(words)).map(|(_, remedy)| remedy)

@@ -1,13 +1,14 @@
 //! One database behind the gateway, and the connections that its clients get.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pactum::Resource as _;
 use pactum::participant::StartError;
 use pactum::resource::postgres::LentResource;
-use pactum_guards::address::one_each;
+use pactum_guards::tls::Protection;
 use socket2::{SockRef, TcpKeepalive};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -36,6 +37,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 pub struct Database {
     resource: LentResource,
     tls: Option<Tls>,
+    hostaddr: Option<IpAddr>,
 }
 
 /// A database cannot be used. The text never has its URL, which may contain a password.
@@ -70,10 +72,11 @@ impl Database {
     /// Outside of a tokio runtime.
     pub fn new(name: &str, url: &str) -> Result<Self, DatabaseError> {
         let resource = LentResource::new(name, url)?;
-        let (url, mode) = (url.trim(), resource.own_pool().connect_options().get_ssl_mode());
-        let tls = Tls::new(mode, &one_each(url)[0])
+        let tls = Protection::of(url)
+            .map_err(|refused| refused.to_string())
+            .and_then(|protection| Tls::new(&protection))
             .map_err(|problem| DatabaseError::Tls { name: name.to_owned(), problem })?;
-        Ok(Self { resource, tls })
+        Ok(Self { resource, tls, hostaddr: hostaddr(url) })
     }
 
     /// Prepares all branches as this role, which must be granted to the gateway's login and to those of its clients.
@@ -94,7 +97,7 @@ impl Database {
             let only = (options.get_host().to_owned(), options.get_port(), options.get_socket().cloned());
             (hosts.ok_or(only), database.name_at_server(), std::mem::discriminant(&options.get_ssl_mode()))
         };
-        if place(&new) != place(self) {
+        if place(&new) != place(self) || new.hostaddr != self.hostaddr {
             return Err(DatabaseError::Moved(self.name().to_owned()));
         }
         let (login, now) = (PgConnectOptions::clone(&new.options()), self.options());
@@ -122,7 +125,7 @@ impl Database {
 
     /// The server that new sessions get.
     pub(crate) fn server(&self) -> Server {
-        Server { options: self.options(), tls: self.tls.clone() }
+        Server { options: self.options(), tls: self.tls.clone(), hostaddr: self.hostaddr }
     }
 
     /// Whether a session may stay on a server that has reported this parameter at its login. Of several hosts, the last
@@ -132,11 +135,19 @@ impl Database {
     }
 }
 
+/// Where connections go instead of to the host, whose name is then only that of the certificate. sqlx does not show it.
+fn hostaddr(url: &str) -> Option<IpAddr> {
+    let parameters = url::form_urlencoded::parse(url.trim().split_once('?').unwrap_or_default().1.as_bytes());
+    let given = parameters.filter(|(name, _)| name == "hostaddr").last().map(|(_, value)| value.into_owned());
+    given.or_else(|| std::env::var("PGHOSTADDR").ok())?.parse().ok()
+}
+
 /// One host of a database.
 #[derive(Clone)]
 pub(crate) struct Server {
     options: Arc<PgConnectOptions>,
     tls: Option<Tls>,
+    hostaddr: Option<IpAddr>,
 }
 
 impl Server {
@@ -153,7 +164,10 @@ impl Server {
         {
             return Ok(Box::new(UnixStream::connect(directory.join(format!(".s.PGSQL.{port}"))).await?));
         }
-        let mut socket = TcpStream::connect((host, port)).await?;
+        let mut socket = match self.hostaddr {
+            Some(address) => TcpStream::connect((address, port)).await?,
+            None => TcpStream::connect((host, port)).await?,
+        };
         socket.set_nodelay(true)?;
         SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };

@@ -1,10 +1,12 @@
-//! TLS on the connections that clients get, as `sslmode` and `sslrootcert` of the database's URL ask for it.
+//! TLS on the connections that clients get, as the database's URL asks for it.
 //!
 //! These connections never present a certificate: the server would take it for the client's.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
+use pactum_guards::tls::Protection;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
@@ -23,11 +25,11 @@ pub(crate) struct Tls(Arc<ClientConfig>);
 
 impl Tls {
     /// `None` if this mode has no TLS.
-    pub(crate) fn new(mode: PgSslMode, url: &str) -> Result<Option<Self>, String> {
-        let roots = match mode {
+    pub(crate) fn new(protection: &Protection) -> Result<Option<Self>, String> {
+        let roots = match protection.mode {
             PgSslMode::Disable | PgSslMode::Allow => return Ok(None),
             PgSslMode::Prefer | PgSslMode::Require => None,
-            PgSslMode::VerifyCa | PgSslMode::VerifyFull => Some(roots(url)?),
+            PgSslMode::VerifyCa | PgSslMode::VerifyFull => Some(roots(protection.authorities.as_deref())?),
         };
         #[allow(
             deprecated,
@@ -35,7 +37,7 @@ impl Tls {
         )]
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
-        let verifier = Verifier { roots, checks_name: matches!(mode, PgSslMode::VerifyFull), algorithms };
+        let verifier = Verifier { roots, algorithms };
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| error.to_string())?.dangerous();
         Ok(Some(Self(Arc::new(
@@ -49,19 +51,13 @@ impl Tls {
     }
 }
 
-/// The authorities in `sslrootcert`, or else the public ones.
-fn roots(url: &str) -> Result<RootCertStore, String> {
-    let url = url::Url::parse(url.trim()).map_err(|error| error.to_string())?;
-    // The names that sqlx accepts for the gateway's own connections.
-    let given = url
-        .query_pairs()
-        .filter(|(key, _)| ["sslrootcert", "ssl-root-cert", "ssl-ca"].contains(&&**key))
-        .last();
-    let Some(path) = given.map(|(_, path)| path.into_owned()).or_else(|| std::env::var("PGSSLROOTCERT").ok())
-    else {
+/// The authorities in the file, or else the public ones.
+fn roots(file: Option<&Path>) -> Result<RootCertStore, String> {
+    let Some(file) = file else {
         return Ok(webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect());
     };
-    let pem = std::fs::read(&path).map_err(|error| format!("{path} cannot be read: {error}"))?;
+    let path = file.display();
+    let pem = std::fs::read(file).map_err(|error| format!("{path} cannot be read: {error}"))?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
     if roots.is_empty() { Err(format!("{path} has no certificate in PEM")) } else { Ok(roots) }
@@ -71,7 +67,6 @@ fn roots(url: &str) -> Result<RootCertStore, String> {
 struct Verifier {
     /// `None` accepts any certificate.
     roots: Option<RootCertStore>,
-    checks_name: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -93,9 +88,7 @@ impl ServerCertVerifier for Verifier {
                 now,
                 self.algorithms.all,
             )?;
-            if self.checks_name {
-                verify_server_name(&certificate, name)?;
-            }
+            verify_server_name(&certificate, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }

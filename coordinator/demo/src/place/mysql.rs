@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use pactum::resource::{BranchContext, MysqlResource, Resource as _};
 use pactum_sandbox::{MysqlKind, MysqlServer};
 use pactum_terminal::{Context as _, Failure};
-use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
+use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, MySqlPool};
 
 use super::OPENING_BALANCE;
@@ -44,6 +44,10 @@ impl MysqlDatabase {
             Failure::usage("--mysql is not the URL of a server")
                 .next("write it like mysql://user:password@host")
         })?;
+        let verifies = pactum_guards::tls::mysql_verifies(&url)
+            .map_err(|refused| Failure::usage(format!("--mysql is {refused}")).next(refused.remedy))?;
+        let administration =
+            if verifies { administration.ssl_mode(MySqlSslMode::VerifyIdentity) } else { administration };
         let administration = administration.disable_statement_logging();
         let database = Self { administration, name, connections, server };
         if let Err(failure) = database.fill(accounts).await {
@@ -86,7 +90,7 @@ impl MysqlDatabase {
 
     /// The bank's URL. Contains the password.
     pub(super) fn url(&self) -> String {
-        self.administration.clone().database(&self.name).to_url_lossy().to_string()
+        super::url_of(&self.administration.clone().database(&self.name))
     }
 
     /// Whether the server was started for the demo.

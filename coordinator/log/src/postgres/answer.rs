@@ -89,7 +89,10 @@ impl From<SessionError> for DecisionLogError {
                 found: format!("too low to read the position in the write-ahead log ({found})"),
                 remedy: WAL_LEVEL_CURE,
             },
-            Some(_) | None => Self::Database(Box::new(error)),
+            Some(_) | None => match pactum_guards::tls::remedy(&error.to_string()) {
+                Some(remedy) => Self::Database(format!("{error}; {remedy}").into()),
+                None => Self::Database(Box::new(error)),
+            },
         }
     }
 }

@@ -146,6 +146,9 @@ impl connections::Purpose for Purpose {
     }
 
     fn no_connection(&self, error: &sqlx::Error, options: &PgConnectOptions) -> HookError {
+        if let Some(remedy) = pactum_guards::tls::remedy(&error.to_string()) {
+            return HookError::new(format!("no connection to the database: {error}; {remedy}"));
+        }
         let refused = matches!(code(error).as_deref(), Some("42501" | "22023"));
         let Task::Ending { owner: Some(owner) } = &self.task else {
             return HookError::new(format!("no connection to the database: {}", describe(error)));

@@ -74,6 +74,8 @@ async fn nats(urls: &str, credentials: Option<&str>) -> Result<AnySink, Failure>
     let servers =
         servers.ok().ok_or_else(|| unusable().next("write its URL like nats://user:password@host:4222"))?;
     let mut options = ConnectOptions::new().name("pactum-relay").retry_on_initial_connect();
+    // Also at the other servers of the cluster, whose addresses the client learns without a scheme.
+    options = options.require_tls(servers.iter().all(ServerAddr::tls_required));
     let plain = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     options = match servers.first().map(|server| (server.username(), server.password())).unwrap_or_default() {
         (Some(user), Some(password)) => options.user_and_password(plain(user), plain(password)),

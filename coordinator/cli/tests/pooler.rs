@@ -1,0 +1,110 @@
+//! No command leaves anything in a session that a pooler gives to other applications.
+
+use std::process::Command;
+
+use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
+use pactum_process::wait::SOON;
+
+use crate::relay::receiver;
+use crate::support::running::Running;
+use crate::support::{assert_exit, run, stderr, stdout, until};
+
+/// What the next client finds. PgBouncer itself sets some parameters for each client. The server resets
+/// `transaction_…` for each transaction, but not their source.
+const LEFT: &str = "SELECT name FROM pg_settings WHERE source = 'session' AND NOT starts_with(name, 'transaction_') \
+       AND name NOT IN ('application_name', 'client_encoding', 'DateStyle', 'TimeZone') \
+     UNION ALL SELECT statement FROM pg_prepared_statements";
+
+/// A pooler whose clients all get the same session.
+struct Shared {
+    server: PostgresServer,
+    url: String,
+    _pooler: PgBouncer,
+}
+
+impl Shared {
+    fn start() -> Self {
+        let server = PostgresServer::start().unwrap();
+        assert_exit(&run(&["log", "migrate", "--log", &server.create_database("orders").unwrap()]), 0);
+        let pooler = PgBouncer::start(&server, PoolMode::Transaction, &[("default_pool_size", "1")]).unwrap();
+        Self { server, url: pooler.url("orders"), _pooler: pooler }
+    }
+
+    fn psql(&self, sql: &str) -> String {
+        let output =
+            Command::new(self.server.bin().join("psql")).args([&self.url, "-XAtc", sql]).output().unwrap();
+        assert_exit(&output, 0);
+        stdout(&output)
+    }
+}
+
+#[test]
+fn the_relay_and_the_commands_of_the_outbox_work_in_a_shared_session() {
+    let (shared, (hook, bodies)) = (Shared::start(), receiver());
+    let outbox = |command: &[&str]| {
+        let output = run(&[&["outbox"], command, &["--database", &shared.url]].concat());
+        assert_exit(&output, 0);
+        stdout(&output)
+    };
+    shared
+        .server
+        .psql("orders", "ALTER DATABASE orders SET default_transaction_isolation = serializable")
+        .unwrap();
+    outbox(&["install"]);
+    shared.psql(
+        "SELECT pactum_participant.publish('events', 'orders', body) FROM unnest('{one,bad}'::text[]) body",
+    );
+    let _relay = Running::start(&[
+        "relay",
+        "--database",
+        &shared.url,
+        "--destination",
+        "events",
+        "--to",
+        &hook,
+        "--at-once",
+    ]);
+    assert_eq!(bodies.recv_timeout(SOON).unwrap(), "one");
+    assert_eq!(shared.psql(LEFT), "");
+    assert_eq!(shared.psql("SHOW transaction_isolation"), "serializable\n");
+    until("a rejection", || outbox(&["list"]).contains("status 422").then_some(()));
+    outbox(&["retry", "--all"]);
+    assert_eq!(shared.psql(LEFT), "");
+}
+
+#[test]
+fn commands_that_need_settings_refuse_a_shared_session() {
+    let shared = Shared::start();
+    assert_exit(&run(&["outbox", "install", "--database", &shared.url]), 0);
+    for command in [
+        "branch list --database URL",
+        "branch finish --all --yes --reason test --database URL --log DIRECT",
+        "log status --log URL",
+        "log migrate --log URL",
+        "doctor --no-coordinator --log URL",
+        "serve --log URL --listen ANY --admin-listen ANY",
+        "gateway --log DIRECT --database orders=URL --listen ANY --admin-listen ANY --monitor-listen ANY",
+        "relay --database DIRECT --destination events --to http://ANY --log URL",
+        "conformance --database URL --work true -- true",
+    ] {
+        let line = command.replace("ANY", "127.0.0.1:0").replace("URL", &shared.url);
+        let output =
+            run(&line.replace("DIRECT", &shared.server.url("orders")).split(' ').collect::<Vec<_>>());
+        assert_eq!(shared.psql(LEFT), "", "{command}");
+        let said = stdout(&output) + &stderr(&output);
+        assert!(!output.status.success() && said.contains("pooler"), "{command}: {said}");
+    }
+}
+
+#[test]
+fn a_pooler_that_is_slow_to_answer_is_refused_too() {
+    let shared = Shared::start();
+    std::thread::scope(|scope| {
+        scope.spawn(|| shared.psql("SELECT pg_sleep(5)"));
+        let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        until("a busy session", || (shared.server.psql("orders", sleepers).unwrap() == "1").then_some(()));
+        let output = run(&["log", "status", "--log", &shared.url]);
+        assert_eq!(shared.psql(LEFT), "");
+        assert!(stderr(&output).contains("pooler"), "{}", stderr(&output));
+    });
+}
