@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use pactum::testing::{self, Fault};
 use pactum::{
-    BoxError, Certainty, CommitError, Pactum, PostgresResource, Standing, Statement, TransactionError,
+    BoxError, Certainty, CommitError, Context, Pactum, PostgresResource, Standing, Statement,
+    TransactionError,
 };
 use pactum_postgres_server::PostgresServer;
 use sqlx::PgPool;
@@ -34,18 +35,30 @@ async fn migrate(orders: &PgPool, stock: &PgPool) -> sqlx::Result<()> {
     Ok(())
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("an earlier request with this id has committed")]
+struct Repeated;
+
+async fn add_order(shop: &Shop, tx: &Context, id: i64, item: &str) -> Result<(), BoxError> {
+    let mut order = shop.orders.begin(tx).await?;
+    let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2) ON CONFLICT (id) DO NOTHING");
+    if insert.bind(id).bind(item).execute(&mut *order).await?.rows_affected() == 0 {
+        return Err(Repeated.into()); // aborts all of this request, also its payments and messages
+    }
+    Ok(())
+}
+
 async fn order(shop: &Shop, id: i64, item: &str) -> Result<(), TransactionError> {
     let ordered = shop.pactum.begin().name("order").label("id", id).run(async |tx| {
-        let mut order = shop.orders.begin(&tx).await?;
-        let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2) ON CONFLICT (id) DO NOTHING");
-        if insert.bind(id).bind(item).execute(&mut *order).await?.rows_affected() == 0 {
-            return Ok(()); // an earlier request with this id has committed
-        }
+        add_order(shop, &tx, id, item).await?;
         let take = Statement::new("UPDATE items SET pieces = pieces - 1 WHERE name = $1").bind(item);
         shop.stock.at_commit(&tx, take.rows(1)).await?; // aborts unless one row is changed
         Ok(())
     });
-    ordered.await
+    match ordered.await {
+        Err(TransactionError::Failed(error)) if error.is::<Repeated>() => Ok(()),
+        result => result,
+    }
 }
 
 async fn answer(shop: &Shop, id: i64, item: &str) -> &'static str {
@@ -86,10 +99,39 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     assert_eq!(answer(&shop, 1, "lamp").await, "ordered"); // the same request again
     assert_eq!(lamps().fetch_one(&stock).await?, 9);
 
-    faults.next_commit(Fault::Abort);
-    assert_eq!(answer(&shop, 1, "lamp").await, "try again", "this must not deny the order");
     assert_eq!(answer(&shop, 2, "desk").await, "sold out");
+    faults.next_commit(Fault::Abort);
+    assert_eq!(answer(&shop, 1, "lamp").await, "ordered", "this must not deny the order");
     shop.pactum.shutdown().await;
+    Ok(())
+}
+
+/// Together with docs/payments.md, in the worse order: the card is held before the repetition shows.
+#[cfg(feature = "payments")]
+#[tokio::test]
+async fn a_request_that_is_sent_three_times_is_charged_once() -> Result<(), BoxError> {
+    use pactum::journal::{self, Confirmation, Journaled, Reservation};
+    let server = PostgresServer::start_with(&[("fsync", "off")])?;
+    let orders = PgPool::connect(&server.create_database("orders")?).await?;
+    let stock = PgPool::connect(&server.create_database("stock")?).await?;
+    let shop = open(testing::start().await?.0, &orders, &stock).await?;
+    journal::install(&orders).await?;
+    let payments = Journaled::builder("payments", orders.clone())
+        .reserve(|_, cents: u64| async move { Ok(Reservation::Reserved(cents)) })
+        .confirm(|_, _, _| async { Ok(Confirmation::Done) })
+        .cancel(|_, _, _| async { Ok(()) })
+        .build()?;
+    shop.pactum.attach(payments.clone()).await?;
+    let request = || {
+        shop.pactum.transaction(async |tx| {
+            payments.reserve(&tx, 4_900).await?;
+            add_order(&shop, &tx, 1, "lamp").await
+        })
+    };
+    drop((tokio::join!(request(), request()), request().await));
+    let states =
+        sqlx::query_scalar::<_, String>("SELECT state FROM pactum_participant.journal ORDER BY state");
+    assert_eq!(states.fetch_all(&orders).await?, ["cancelled", "cancelled", "confirmed"]);
     Ok(())
 }
 

@@ -24,7 +24,7 @@ fn only_the_order_that_commits_is_paid_and_no_hold_is_left() {
     let (source, page) = (include_str!("../src/payments/main.rs"), include_str!("../../docs/payments.md"));
     assert_eq!(
         run(env!("CARGO_BIN_EXE_payments"), source, page),
-        "4900 cents: ordered\n14700 cents: failed\n9800 cents: failed\n\
+        "4900 cents: ordered\n4900 cents: ordered\n14700 cents: failed\n9800 cents: failed\n\
          cents held: 0\ncents captured: 4900\norders: 1\nlamps in stock: 9\n"
     );
 }

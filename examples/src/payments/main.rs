@@ -53,16 +53,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
         })
         .build()?;
     pactum.attach(payments.clone()).await?;
+    sqlx::query("CREATE TABLE requests (id int PRIMARY KEY)").execute(&pool).await?;
     let orders = pactum.postgres("orders", pool).await?;
     let stock = pactum.postgres("stock", PgPool::connect(stock).await?).await?;
 
-    // The second is declined, and the third is not in stock.
-    for (pieces, cents) in [(1, 4_900), (3, 14_700), (20, 9_800)] {
+    // The first is sent twice, the second is declined, and the third is not in stock.
+    for (request, pieces, cents) in [(1, 1, 4_900), (1, 1, 4_900), (2, 3, 14_700), (3, 20, 9_800)] {
         let ordered = pactum.transaction(async |tx| {
-            let hold = payments.reserve(&tx, cents).await?; // first, so that no row is locked meanwhile
-            let order =
-                sqlx::query("INSERT INTO orders VALUES ($1)").bind(format!("lamp, hold {}", hold.number));
-            order.execute(&mut *orders.begin(&tx).await?).await?;
+            let mut order = orders.begin(&tx).await?;
+            let name = sqlx::query("INSERT INTO requests VALUES ($1) ON CONFLICT DO NOTHING").bind(request);
+            if name.execute(&mut *order).await?.rows_affected() == 0 {
+                return Ok(()); // an earlier request with this id has committed, and this one has done nothing
+            }
+            let hold = payments.reserve(&tx, cents).await?; // before rows that other requests need
+            let item = format!("lamp, hold {}", hold.number);
+            sqlx::query("INSERT INTO orders VALUES ($1)").bind(item).execute(&mut *order).await?;
             let take = sqlx::query("UPDATE items SET pieces = pieces - $1 WHERE name = 'lamp'").bind(pieces);
             take.execute(&mut *stock.begin(&tx).await?).await?;
             Ok(())

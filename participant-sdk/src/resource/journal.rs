@@ -98,8 +98,8 @@ where
     }
 
     /// Reserves as a part of the transaction, and returns the receipt. The reservation is confirmed if the transaction
-    /// commits, and cancelled otherwise. Each call is a branch with a new key. Reserve before you lock rows, so that the
-    /// locks are not held during the call.
+    /// commits, and cancelled otherwise. Each call is a branch with a new key. So store the id of your caller's request
+    /// first, and reserve only if it is new. Lock rows that other requests need afterwards, so that they are free during the call.
     ///
     /// # Errors
     /// See [`ReserveError`]. The transaction cannot commit then, even if you ignore the error. The same holds if you drop the
