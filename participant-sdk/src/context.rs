@@ -36,6 +36,7 @@ pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
 use self::split::Splits;
+use crate::lone_commit::Watch;
 pub(crate) use pactum_proto::headers::is_traceparent;
 use pactum_proto::headers::{self, EnlistedHeader};
 pub use pactum_proto::headers::{BRANCHES_MAX, CONTEXT_HEADER, ENLISTED_HEADER, HeaderError, TIME_LEFT_MAX};
@@ -92,6 +93,8 @@ struct Enlisted {
     /// Whether commit or abort has read the branches. Later ones would not be named.
     read: bool,
     splits: Splits,
+    /// The branches of this process that could commit alone.
+    watches: Vec<Watch>,
 }
 
 /// What commit needs to know about the branches.
@@ -251,6 +254,15 @@ impl Context {
                 (enlisted.joined > 0).then(|| "a closure that had joined it was still running".into())
             }),
         }
+    }
+
+    /// Adds a branch that could commit alone.
+    pub(crate) fn watch(&self, watch: Watch) {
+        self.lock().watches.push(watch);
+    }
+
+    pub(crate) fn take_watches(&self) -> Vec<Watch> {
+        std::mem::take(&mut self.lock().watches)
     }
 
     /// Whether commit or abort was called.

@@ -21,8 +21,7 @@ use crate::application::outcome::Outcome;
 /// Whether a failed request may have committed its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Certainty {
-    /// This request committed nothing, and it never will. That says nothing about a `COMMIT` that your
-    /// own code has sent on a branch's connection.
+    /// This request committed nothing, and it never will.
     DidNotHappen,
     /// It may have committed, or may still commit. Ask with [`Pactum::outcome`](crate::Pactum::outcome).
     MayHaveHappened,
@@ -154,7 +153,8 @@ pub enum BeginError {
 
 /// A commit or submit failed, or its outcome is not known.
 ///
-/// An *aborted* transaction is not an error. It is returned as [`Outcome::Aborted`].
+/// An *aborted* transaction is not an error. It is returned as [`Outcome::Aborted`], unless you use
+/// [`or_fail`](crate::application::Commit::or_fail).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
@@ -286,7 +286,7 @@ impl<E: AsRef<dyn Error + Send + Sync>> AsError<BoxError> for E {
     }
 }
 
-/// A [transaction](crate::Pactum::transaction) that ran as a closure did not commit as requested.
+/// A [transaction](crate::Pactum::transaction) did not commit as requested.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
@@ -307,17 +307,10 @@ pub enum TransactionError {
     /// The commit failed or its outcome is unknown. See [`CommitError::certainty`].
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// A branch has ended against the decision: by an operator, or because its reservation had expired. Or its end cannot be
-    /// proved, as after a failover. The others follow the decision, so do not simply repeat the transaction.
-    #[error(
-        "transaction {id} has {}, but {}",
-        if outcome.is_committed() { "committed" } else { "aborted" },
-        if outcome.heuristic() == Some(crate::HeuristicOutcome::Hazard) {
-            "it cannot be proved that each branch has: compare the databases"
-        } else {
-            "a branch has not: it was ended by hand, or its reservation had expired"
-        }
-    )]
+    /// A branch has ended against the decision: by an operator, by a `COMMIT` of your own code, or because its reservation had
+    /// expired. Or its end cannot be proved, as after a failover. The others follow the decision, so do not simply repeat the
+    /// transaction.
+    #[error("transaction {id} has {}, but {}", if outcome.is_committed() { "committed" } else { "aborted" }, damage(outcome))]
     Heuristic {
         /// The transaction.
         id: TransactionId,
@@ -326,7 +319,27 @@ pub enum TransactionError {
     },
 }
 
+fn damage(outcome: &Outcome) -> &str {
+    match outcome.abort_reason() {
+        Some(reason) if crate::lone_commit::is_reason(reason) => &reason.message,
+        _ if outcome.heuristic() == Some(crate::HeuristicOutcome::Hazard) => {
+            "it cannot be proved that each branch has: compare the databases"
+        }
+        Some(_) => "a branch has not: it was ended by hand, and has committed; `pactum tx show` names it",
+        None => "a branch has not: it was ended by hand, or its reservation had expired",
+    }
+}
+
 impl TransactionError {
+    /// `Ok` only for a commit that every branch follows.
+    pub(crate) fn unless_committed(id: TransactionId, outcome: Outcome) -> Result<(), Self> {
+        match outcome {
+            Outcome::Committed { heuristic: None, .. } => Ok(()),
+            Outcome::Aborted { reason, heuristic: None, .. } => Err(Self::Aborted { id, reason }),
+            Outcome::Committed { .. } | Outcome::Aborted { .. } => Err(Self::Heuristic { id, outcome }),
+        }
+    }
+
     /// Whether the transaction may have committed.
     pub fn certainty(&self) -> Certainty {
         match self {

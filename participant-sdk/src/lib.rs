@@ -88,7 +88,8 @@
 //! A function that may be called inside a transaction uses [`Pactum::join`] or [`Pactum::join_once`]. Before migrations,
 //! wait for [`Pactum::recovered`].
 //!
-//! Without a closure, [`Pactum::begin`] returns a [`Transaction`] that you commit or abort yourself.
+//! Without a closure, [`Pactum::begin`] returns a [`Transaction`] that you end yourself:
+//! `tx.commit().or_fail().await?`.
 //!
 //! # Closures
 //!
@@ -165,6 +166,7 @@ pub mod context;
 #[cfg(feature = "embedded-lean")]
 pub mod embedded;
 pub mod error;
+mod lone_commit;
 mod members;
 pub mod observe;
 pub mod participant;

@@ -16,6 +16,8 @@ mod identity;
 mod last;
 mod leases;
 mod locks;
+#[cfg(feature = "embedded")]
+mod lone_commit;
 mod lost;
 mod marker;
 mod overrule;

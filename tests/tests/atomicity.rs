@@ -138,7 +138,7 @@ async fn a_branch_with_a_failed_statement_votes_no() {
     let mut branch = b.work(tx.context(), &Entry::new(&key, "1", 1)).await.unwrap();
     sqlx::query("select 1 / 0").execute(&mut *branch).await.unwrap_err();
     branch.enlist().await.unwrap_err();
-    tx.abort().await.unwrap();
+    let _aborted = tx.abort().await.unwrap();
     nothing_happened(&[&b], &key).await;
 }
 
@@ -160,7 +160,7 @@ async fn a_nested_transaction_in_a_branch_is_a_savepoint() {
             assert!(tx.commit().await.unwrap().is_committed());
             assert!(b.books.ledger().await.unwrap().contains(&Entry::new(&key, "1", 1)));
         } else {
-            tx.abort().await.unwrap();
+            let _aborted = tx.abort().await.unwrap();
             pactum_tests::wait::until_ok("the end of the aborted branches", || async {
                 let prepared = b.books.prepared().await.unwrap();
                 if prepared.is_empty() { Ok(()) } else { Err(format!("{prepared:?}")) }
@@ -182,7 +182,7 @@ async fn a_branch_whose_local_transaction_was_ended_cannot_enlist() {
         let mut branch = b.resource.begin(tx.context()).await.unwrap();
         sqlx::raw_sql(statement).execute(&mut *branch).await.unwrap();
         branch.enlist().await.unwrap_err();
-        tx.abort().await.unwrap();
+        let _aborted = tx.abort().await.unwrap();
     }
 }
 

@@ -82,7 +82,7 @@ async fn run(server: &PostgresServer, log_url: &str, work: Work, banks: [&str; 2
             let context = tx.context().clone();
             a.apply(&context, &Entry::new(&fresh_key(), "1", 1)).await.unwrap();
             b.apply(&context, &Entry::new(&fresh_key(), "1", 1)).await.unwrap();
-            tx.abort().await.unwrap();
+            let _aborted = tx.abort().await.unwrap();
         }
     }
     drop(pactum);

@@ -282,7 +282,7 @@ impl Cast {
     async fn commit(&self, name: &'static str, account: u32, dies: &str) -> Result<Gid, Failure> {
         let tx = self.moved(name, account, ("bank-a", dies)).await?;
         let gid = tx.id().gid;
-        let told = tx.commit().await;
+        let told = tx.commit().or_fail().await;
         told.map_err(|error| Failure::failed(format!("{name} was not committed: {error}")))?;
         self.down(dies).await;
         self.until("bank-a's branch to end", gid, |seen| {

@@ -91,7 +91,7 @@ impl Shop {
         if let Err(status) = calls.await {
             // Dropping `tx` would abort it, too. This also tells operators the reason, and waits until the
             // goods are free again.
-            tx.abort().message(status.message()).await?;
+            let _aborted = tx.abort().message(status.message()).await?;
             return Ok(Placed::Refused(status.message().to_owned()));
         }
         self.commit(tx).await

@@ -5,8 +5,11 @@ use pactum_core::id::Branch;
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::vote::AbortReason;
 
+use crate::lone_commit;
+
 /// How a transaction was decided. This never changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "the transaction may have aborted: look at this, or use `or_fail()` on the commit or submit"]
 pub enum Outcome {
     /// The decision to commit is durable. Every branch has committed or will.
     Committed {
@@ -19,7 +22,7 @@ pub enum Outcome {
         /// Set if branches ended against the decision, as by an operator. The databases then disagree.
         heuristic: Option<HeuristicOutcome>,
     },
-    /// The transaction aborted and has no effect.
+    /// The transaction aborted. It has no effect unless `heuristic` is set.
     Aborted {
         /// Why it aborted.
         reason: AbortReason,
@@ -60,6 +63,13 @@ impl Outcome {
     pub(super) fn aborted(reason: AbortReason) -> Self {
         Self::Aborted { reason, unfinished: Vec::new(), heuristic: None }
     }
+
+    /// Aborted after a lone commit, with this reason.
+    pub(super) fn mixed(reason: AbortReason, known: Option<Self>) -> Self {
+        let unfinished =
+            if let Some(Self::Aborted { unfinished, .. }) = known { unfinished } else { Vec::new() };
+        Self::Aborted { reason, unfinished, heuristic: Some(HeuristicOutcome::Mixed) }
+    }
 }
 
 /// The answer of [`Pactum::outcome`](crate::Pactum::outcome).
@@ -86,6 +96,8 @@ impl From<TransactionOutcome> for Standing {
                 Self::Decided(Outcome::Committed { read_only, unfinished, heuristic })
             }
             TransactionOutcome::Aborted { reason, unfinished, heuristic } => {
+                let heuristic =
+                    heuristic.or(lone_commit::is_reason(&reason).then_some(HeuristicOutcome::Mixed));
                 Self::Decided(Outcome::Aborted { reason, unfinished, heuristic })
             }
             TransactionOutcome::Unknown => Self::Unknown,

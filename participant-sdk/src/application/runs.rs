@@ -2,7 +2,7 @@
 //!
 //! The closure runs again only if the transaction certainly *aborted*, for a reason that may have passed: a
 //! lock, a serialization failure, a coordinator that ended or was overloaded, a commit record that was not written.
-//! If the outcome is unknown it never runs again, because the work might be done twice (law 5).
+//! If the outcome is unknown or heuristic it never runs again, because the work might be done twice (law 5).
 //!
 //! A run that is aborted to end a deadlock has lost only to an older transaction. So it is repeated soon, with the age of the
 //! first run, until that run's timeout has passed. `gates.rs` keeps such deadlocks rare.
@@ -20,7 +20,6 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
-use pactum_core::vote::AbortReason;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::gates::{Place, Site, Ticket};
@@ -176,12 +175,11 @@ type Ended = (Option<TransactionError>, Option<Duration>);
 async fn commit(transaction: Transaction) -> Ended {
     let id = transaction.id();
     match transaction.commit().run().await {
-        Ok(Outcome::Committed { heuristic: None, .. }) => (None, None),
-        Ok(Outcome::Aborted { reason, heuristic: None, .. }) => {
-            let again = again_after_abort(&reason);
-            (Some(TransactionError::Aborted { id, reason }), again)
+        Ok(outcome) => {
+            let error = TransactionError::unless_committed(id, outcome).err();
+            let again = matches!(&error, Some(TransactionError::Aborted { reason, .. }) if is_worth_repeating(reason));
+            (error, again.then_some(Duration::ZERO))
         }
-        Ok(outcome) => (Some(TransactionError::Heuristic { id, outcome }), None),
         Err(error) => {
             let again = error.refusal().and_then(Refusal::retry_after);
             (Some(error.into()), again)
@@ -197,12 +195,11 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
         Ok(Outcome::Aborted { reason, heuristic: None, .. }) if reason.is_deadlock() => {
             (Some(TransactionError::Aborted { id, reason }), Some(Duration::ZERO))
         }
+        Ok(outcome) if outcome.heuristic().is_some() => {
+            (Some(TransactionError::Heuristic { id, outcome }), None)
+        }
         Ok(_) | Err(_) => (None, failure.again),
     }
-}
-
-fn again_after_abort(reason: &AbortReason) -> Option<Duration> {
-    is_worth_repeating(reason).then_some(Duration::ZERO)
 }
 
 impl Failure {

@@ -3,6 +3,7 @@
 use std::future::IntoFuture;
 use std::sync::Arc;
 
+use futures::TryFutureExt as _;
 use pactum_core::id::{ResourceName, TransactionId};
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
@@ -15,7 +16,7 @@ use super::details::{Details, details_options};
 use super::outcome::Outcome;
 use super::transaction::{BoxFuture, settle, settle_look_up};
 use crate::context::BRANCHES_MAX;
-use crate::error::{CommitError, InvalidInput, Refusal};
+use crate::error::{CommitError, InvalidInput, Refusal, TransactionError};
 
 const PAYLOAD_BYTES_MAX: usize = 65_536;
 const PAYLOADS_BYTES_MAX: usize = 262_144;
@@ -85,6 +86,18 @@ impl Submit {
         self
     }
 
+    /// Submits, and returns `Ok` only if the transaction has committed.
+    ///
+    /// # Errors
+    /// See [`TransactionError`], which says whether the work may have been committed.
+    #[must_use = "nothing is submitted unless this is awaited"]
+    pub fn or_fail(self) -> BoxFuture<Result<(), TransactionError>> {
+        Box::pin(async {
+            let (id, outcome) = self.run().await?;
+            TransactionError::unless_committed(id, outcome)
+        })
+    }
+
     fn check(&mut self) -> Result<(), InvalidInput> {
         self.details.check()?;
         let payloads: usize = self.operations.iter().map(|operation| operation.payload.len()).sum();
@@ -100,7 +113,7 @@ impl Submit {
         }
     }
 
-    async fn run(mut self) -> Result<Outcome, CommitError> {
+    async fn run(mut self) -> Result<(TransactionId, Outcome), CommitError> {
         self.check()?;
         let _running = self.shared.admit()?;
         let deadline = Instant::now() + self.details.timeout;
@@ -139,13 +152,13 @@ impl Submit {
                     // The coordinator chose the instances, so the branches are not known here. Without them
                     // the look-up changes nothing.
                     let looked = ask.run(|_| query(id, &[])).await;
-                    return settle_look_up(id, Vec::new(), looked, &refusal.to_string());
+                    return Ok((id, settle_look_up(id, Vec::new(), looked, &refusal.to_string())?));
                 }
                 other @ (Asked::Known(_)
                 | Asked::Refused { .. }
                 | Asked::GaveUp { .. }
                 | Asked::OwnerGone { .. }
-                | Asked::Malformed { .. }) => return settle(id, Vec::new(), other),
+                | Asked::Malformed { .. }) => return Ok((id, settle(id, Vec::new(), other)?)),
             }
         }
     }
@@ -165,6 +178,6 @@ impl IntoFuture for Submit {
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
+        Box::pin(self.run().map_ok(|(_, outcome)| outcome))
     }
 }

@@ -17,7 +17,8 @@ use super::ask::{Ask, Asked, Whom, query, wire_branches};
 use super::details::{Details, details_options};
 use super::outcome::{Outcome, Standing};
 use crate::context::{BranchSet, Context};
-use crate::error::{AbortError, BeginError, Certainty, CommitError};
+use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
+use crate::lone_commit;
 
 /// How long to try to tell the coordinator of an abort, which happens at the deadline anyway.
 const ABORT_WAIT: Duration = Duration::from_secs(5);
@@ -122,6 +123,8 @@ impl Transaction {
 
     /// Commits the transaction when awaited, with the branches that calls reported.
     ///
+    /// Write `tx.commit().or_fail().await?` to get an error if it aborts. Otherwise an abort is `Ok(Outcome::Aborted)`.
+    ///
     /// `Ok(Outcome::Committed)` means that the decision is durable in the decision log, or for a single
     /// branch in that branch's database. If a failed call enlisted a branch that was not reported, the
     /// coordinator notices the difference and aborts. A transaction without any branch commits without a
@@ -143,6 +146,16 @@ impl Transaction {
     /// The coordinator did not confirm it. The transaction still aborts, at its deadline at the latest.
     pub fn abort(self) -> Abort {
         Abort { transaction: self, message: String::from("the application aborted it") }
+    }
+
+    /// Ends a transaction that has not committed, and corrects its result if a branch has.
+    async fn rolled_back<E>(self, result: Result<Outcome, E>) -> Result<Outcome, E> {
+        let watches = self.context.take_watches();
+        drop(self);
+        match Box::pin(lone_commit::find(watches)).await {
+            Some(reason) => Ok(Outcome::mixed(reason, result.ok())),
+            None => result,
+        }
     }
 
     /// Ends a commit that named no branch although a call's answer was lost. Only the owner knows whether
@@ -225,11 +238,40 @@ impl Commit {
         self
     }
 
+    /// Commits, and returns `Ok` only if the transaction has committed.
+    ///
+    /// ```no_run
+    /// # #![deny(unused_must_use)]
+    /// # async fn example(tx: pactum::Transaction) -> Result<(), pactum::TransactionError> {
+    /// tx.commit().or_fail().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Without it, the compiler warns unless you look at the outcome:
+    ///
+    /// ```compile_fail
+    /// # #![deny(unused_must_use)]
+    /// # async fn example(tx: pactum::Transaction) -> Result<(), pactum::TransactionError> {
+    /// tx.commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// See [`TransactionError`], which says whether the work may have been committed.
+    pub async fn or_fail(self) -> Result<(), TransactionError> {
+        TransactionError::unless_committed(self.transaction.id(), self.await?)
+    }
+
     pub(super) async fn run(mut self) -> Result<Outcome, CommitError> {
         let result = self.ask().await;
         // If the request was not carried out, the branches must not wait for the deadline.
         self.transaction.ended =
             !result.as_ref().is_err_and(|error| error.certainty() == Certainty::DidNotHappen);
+        if !self.transaction.ended || matches!(result, Ok(Outcome::Aborted { .. })) {
+            return self.transaction.rolled_back(result).await;
+        }
         result
     }
 
@@ -351,6 +393,11 @@ impl Abort {
     }
 
     async fn run(mut self) -> Result<Outcome, AbortError> {
+        let result = self.ask().await;
+        self.transaction.rolled_back(result).await
+    }
+
+    async fn ask(&mut self) -> Result<Outcome, AbortError> {
         let transaction = &mut self.transaction;
         let id = transaction.id();
         let set = transaction.context.branch_set();

@@ -22,6 +22,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 
+use crate::lone_commit::Watch;
+
 /// The branches that were begun at one resource. `L` is an open local transaction.
 pub(crate) struct BegunBranches<L> {
     all: Mutex<BTreeMap<PreparedName, Entry<L>>>,
@@ -31,6 +33,7 @@ struct Entry<L> {
     work: Work<L>,
     /// Whether later work of its transaction would expect to see its changes.
     is_shared_writer: bool,
+    watch: Option<Watch>,
 }
 
 impl<L> Entry<L> {
@@ -86,7 +89,7 @@ impl<L> BegunBranches<L> {
     /// Adds a branch that has no work yet. Call this before the coordinator knows of the branch.
     pub(crate) fn begin(self: &Arc<Self>, name: PreparedName, is_shared_writer: bool) -> InProgress<L> {
         let work = Work::Unfinished(Unfinished::InProgress);
-        let earlier = self.lock().insert(name.clone(), Entry { work, is_shared_writer });
+        let earlier = self.lock().insert(name.clone(), Entry { work, is_shared_writer, watch: None });
         debug_assert!(earlier.is_none(), "branch ids are drawn at random");
         InProgress { begun: Arc::clone(self), name, dropped: Some(Unfinished::Left) }
     }
@@ -143,6 +146,11 @@ impl<L> BegunBranches<L> {
         drop(dropped);
     }
 
+    /// `None` unless the branch could commit alone.
+    pub(crate) fn watch(&self, name: &PreparedName) -> Option<Watch> {
+        self.lock().get(name)?.watch.clone()
+    }
+
     /// Takes a branch. If its work is not finished, its service can no longer finish it.
     pub(crate) fn take(&self, name: &PreparedName) -> Option<Work<L>> {
         self.lock().remove(name).map(|entry| entry.work)
@@ -178,6 +186,13 @@ impl<L> InProgress<L> {
     /// Call this before the service starts to work. If this is dropped afterwards, the transaction cannot commit.
     pub(crate) fn may_lose_work(&mut self) {
         self.dropped = Some(Unfinished::Lost);
+    }
+
+    /// Notes that the branch could commit alone.
+    pub(crate) fn watch(&self, watch: Watch) {
+        if let Some(entry) = self.begun.lock().get_mut(&self.name) {
+            entry.watch = Some(watch);
+        }
     }
 
     /// The work is done and now belongs to the transaction.

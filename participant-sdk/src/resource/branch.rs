@@ -12,11 +12,12 @@ use pactum_core::id::{Branch as Identity, BranchId, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begun::InProgress;
-use super::database::{Database, Finished, Local as _};
+use super::database::{Database, Finished, Local as _, refuse};
 use super::errors::BranchError;
 use super::hooks::BranchContext;
 use super::options::BeginOptions;
 use crate::context::{Context, WithTransaction as _};
+use crate::lone_commit::State;
 use crate::participant::{EnlistError, Enlister};
 
 /// A branch that its service works on. It derefs to the connection.
@@ -59,6 +60,7 @@ impl<D: Database> Branch<D> {
         };
         let global = Some((context.clone(), enlister.clone()));
         if let Some(work) = Work::resume(database, context, &enlister, draw(), options).await? {
+            work.local.report(State::InUse);
             return Ok(Self { work: Some(work), database: Arc::clone(database), global });
         }
         let name = draw();
@@ -114,7 +116,16 @@ impl<D: Database> Branch<D> {
         database: Arc<D>,
         global: Option<(Context, Enlister)>,
     ) -> Self {
+        if let Some(reporter) = local.reporter() {
+            place.watch(reporter.watch());
+            global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
+        }
         Self { work: Some(Work::new(local, place, None)), database, global }
+    }
+
+    /// Takes the work from the service.
+    fn take_work(&mut self) -> Option<Work<D>> {
+        self.work.take().inspect(|work| work.local.report(State::Unchecked))
     }
 
     /// The open local transaction.
@@ -124,7 +135,7 @@ impl<D: Database> Branch<D> {
 
     /// Adds the finished work to the global transaction.
     pub(super) async fn enlist(mut self) -> Result<(), BranchError> {
-        let Some(work) = self.work.take() else { return Ok(()) };
+        let Some(work) = self.take_work() else { return Ok(()) };
         let enlister = self.global.as_ref().map(|(_, enlister)| enlister.clone());
         // A task, so that a caller who hangs up leaves no session in the middle of a message.
         match tokio::spawn(work.hand_over(Arc::clone(&self.database), enlister)).await {
@@ -135,7 +146,7 @@ impl<D: Database> Branch<D> {
 
     /// Rolls the work back and takes it out of the global transaction.
     pub(super) async fn leave(mut self) {
-        let Some(mut work) = self.work.take() else { return };
+        let Some(mut work) = self.take_work() else { return };
         if work.part.is_none() {
             work.place.leave();
             return work.local.roll_back().await;
@@ -158,14 +169,14 @@ impl<D: Database> Branch<D> {
 
     /// Enlists the work at once. It is checked at its vote.
     pub(super) fn keep(mut self) {
-        if let Some(work) = self.work.take() {
+        if let Some(work) = self.take_work() {
             work.keep();
         }
     }
 
     /// Enlists the work without checking it.
     pub(super) fn hold_unseen(mut self, checked: D::Checked) {
-        if let Some(Work { local, place, .. }) = self.work.take() {
+        if let Some(Work { local, place, .. }) = self.take_work() {
             // The branch is asked to vote only after this.
             drop(place.finish(Finished { local, checked: Some(checked) }));
         }
@@ -253,8 +264,7 @@ impl<D: Database> Work<D> {
     /// Rolls back. The branch votes no.
     async fn fail(self, reason: AbortReason) -> BranchError {
         self.place.fail(reason.clone());
-        self.local.roll_back().await;
-        BranchError::Ended(reason)
+        BranchError::Ended(refuse(self.local, reason).await)
     }
 
     async fn hand_over(mut self, database: Arc<D>, enlister: Option<Enlister>) -> Result<(), BranchError> {
@@ -275,7 +285,7 @@ impl<D: Database> Work<D> {
 
 impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {
-        let Some(mut work) = self.work.take() else { return };
+        let Some(mut work) = self.take_work() else { return };
         match &self.global {
             // A part that only reads has nothing to lose, and the earlier work stays.
             Some(_) if work.part.is_some_and(|part| part.read_only) => work.keep(),

@@ -20,6 +20,7 @@ use super::errors::BranchError;
 use super::hooks::BranchContext;
 use super::operation::{self, Handler};
 use super::options::BeginOptions;
+use crate::lone_commit::{self, Reporter, State};
 use crate::participant::Enlister;
 
 /// One database, with what this process knows of its branches.
@@ -84,6 +85,15 @@ pub(super) trait Local: Send + 'static {
         false
     }
 
+    /// `None` if its database refuses a `COMMIT` of the service.
+    fn reporter(&self) -> Option<&Reporter> {
+        None
+    }
+
+    fn report(&self, state: State) {
+        self.reporter().inspect(|reporter| reporter.set(state));
+    }
+
     /// Asks for the name of its isolation level.
     fn isolation(&mut self) -> impl Future<Output = Result<String, AbortReason>> + Send;
 
@@ -144,6 +154,7 @@ pub(super) async fn ready<D: Database>(
     branch: &BranchContext,
     operation: Option<&Operation>,
 ) -> Result<Ready<D>, AbortReason> {
+    let watch = database.begun().watch(&branch.name);
     let local = match operation {
         Some(operation) => operation::execute(database, branch, operation).await?,
         None => match database.begun().take(&branch.name) {
@@ -151,7 +162,10 @@ pub(super) async fn ready<D: Database>(
                 return Ok(Ready::Open(Open { local, checked }));
             }
             Some(Work::Finished(Finished { local, checked: None })) => local,
-            Some(Work::Unfinished(how)) => return how.reason(database.name()).map_or(Ok(Ready::Left), Err),
+            Some(Work::Unfinished(how)) => {
+                let Some(reason) = how.reason(database.name()) else { return Ok(Ready::Left) };
+                return Err(lone_commit::find(watch).await.unwrap_or(reason));
+            }
             None => return Ok(Ready::Nothing),
         },
     };
@@ -162,11 +176,15 @@ pub(super) async fn ready<D: Database>(
 pub(super) async fn checked<D: Database>(database: &D, mut local: D::Local) -> Result<Open<D>, AbortReason> {
     match database.check(&mut local).await {
         Ok(checked) => Ok(Open { local, checked }),
-        Err(reason) => {
-            local.roll_back().await;
-            Err(reason)
-        }
+        Err(reason) => Err(refuse(local, reason).await),
     }
+}
+
+/// Rolls work back, and returns the reason of its no vote: this one, unless it has committed alone.
+pub(super) async fn refuse(local: impl Local, reason: AbortReason) -> AbortReason {
+    let watch = local.reporter().map(Reporter::watch);
+    local.roll_back().await;
+    lone_commit::find(watch).await.unwrap_or(reason)
 }
 
 /// Ends the branch without effect if it has not been asked to vote. Returns false if it is not known here.

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::database::{Database, Local as _};
+use super::database::{Database, Local as _, refuse};
 use super::errors::{BranchError, abort_reason};
 use super::hooks::BranchContext;
 use super::options::BeginOptions;
@@ -87,10 +87,7 @@ pub(super) async fn execute<D: Database>(
     let work = AssertUnwindSafe(async { handler(local.connection(), payload).await }).catch_unwind();
     let reason = match tokio::time::timeout_at(branch.deadline.into(), work).await {
         Ok(Ok(Ok(()))) => return Ok(local),
-        Ok(Ok(Err(NoVote(reason)))) => {
-            local.roll_back().await;
-            return Err(reason);
-        }
+        Ok(Ok(Err(NoVote(reason)))) => return Err(refuse(local, reason).await),
         Ok(Err(panic)) => AbortReason::new(
             AbortKind::VotedNo,
             &format!("operation {name:?} panicked: {}", panic_text(&*panic)),

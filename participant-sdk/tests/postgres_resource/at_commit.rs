@@ -89,7 +89,7 @@ async fn a_transaction_that_does_not_commit_returns_its_connection() {
         resource.at_commit(tx.context(), insert(key)).await.unwrap();
         tx
     };
-    begin(1).await.abort().await.unwrap();
+    let _aborted = begin(1).await.abort().await.unwrap();
     drop(begin(2).await);
     assert!(begin(3).await.commit().await.unwrap().is_committed());
     pactum.shutdown().await;

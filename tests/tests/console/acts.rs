@@ -200,7 +200,7 @@ async fn an_open_page_updates_itself_and_can_be_paused() {
     assert_eq!(active.attr("id").await.unwrap().as_deref(), Some("filter"));
     // An update does not replace what the operator is typing.
     browser.fill("#filter", "name=tr").await;
-    first.abort().await.unwrap();
+    let _aborted = first.abort().await.unwrap();
     eventually("the note that the page is outdated", || async {
         let live = browser.client.find(Locator::Css("#live")).await.ok()?.text().await.ok()?;
         live.contains("Changed since").then_some(())
@@ -209,7 +209,7 @@ async fn an_open_page_updates_itself_and_can_be_paused() {
     let typed = browser.find("#filter").await.prop("value").await.unwrap();
     assert_eq!(typed.as_deref(), Some("name=tr"));
     assert_eq!(browser.problems().await, Vec::<String>::new());
-    second.abort().await.unwrap();
+    let _aborted = second.abort().await.unwrap();
     browser.close().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }

@@ -12,12 +12,13 @@ use pactum_core::vote::AbortReason;
 
 use super::connections::Connections;
 use super::driver::{Pooled, ServicePool, Session};
-use super::guard::{Guard, TAKES_WRITES};
+use super::guard::{AFTER_ROLLBACK, Guard};
 use super::settings::{self, Before, Limits, Usual, milliseconds, shorter};
 use super::sql::{Sql, abort_reason, one_row, run};
 use super::state::Inner;
 use super::statement::Statement;
 use super::waits::cancel_abandoned;
+use crate::lone_commit::Reporter;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
@@ -205,6 +206,10 @@ impl Local for LocalTransaction {
         self.is_placeholder
     }
 
+    fn reporter(&self) -> Option<&Reporter> {
+        self.session.how.reporter.as_ref()
+    }
+
     async fn isolation(&mut self) -> Result<String, AbortReason> {
         let asked = async { one_row(self.session(), "SHOW transaction_isolation", &[]).await?.get(0) };
         bounded(asked).await.map_err(|error| abort_reason("the earlier work cannot be continued", &error))
@@ -276,6 +281,7 @@ pub(super) async fn begin_on(
                 name: name.clone(),
                 cancelling: Arc::clone(&inner.cancelling),
                 guard,
+                reporter: guard.may_commit_alone.then(|| Reporter::new(inner.name.clone())),
                 is_spoiled: false,
             };
             let (session, age) = (InTransaction::new(beginning, how), inner.ages.begin(&name));
@@ -326,6 +332,7 @@ struct PlainRollback {
     name: PreparedName,
     cancelling: Arc<Cancelling>,
     guard: Guard,
+    reporter: Option<Reporter>,
     /// The session is not used again.
     is_spoiled: bool,
 }
@@ -339,9 +346,18 @@ impl RollBack for PlainRollback {
         self.cancelling.over().await;
         let session = &mut **ending.session();
         let mut rolled_back = Box::pin(async {
-            session.roll_back().await?;
+            let rolled_back = session.roll_back().await;
+            if rolled_back.is_err() {
+                // It may be the error of an interrupted statement. The session is closed, but is asked first.
+                session.execute("ROLLBACK").await?;
+            }
             let after_rollback = self.guard.after_rollback.to_string();
-            one_row(session, TAKES_WRITES, &[Some(&after_rollback)]).await?.get(0)
+            let row = one_row(session, AFTER_ROLLBACK, &[Some(&after_rollback), self.guard.mark()]).await?;
+            if let (Some(reporter), Some(true)) = (&self.reporter, row.optional(0)?) {
+                reporter.found_commit(&self.name);
+            }
+            rolled_back?;
+            row.get(1)
         });
         let mut is_spoiled = self.is_spoiled;
         let answer = if let Ok(answer) = tokio::time::timeout(ROLLBACK_PATIENCE, &mut rolled_back).await {

@@ -72,7 +72,8 @@ impl<D: Driver> PostgresResource<D> {
 /// error after a timeout.
 ///
 /// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no. After a `ROLLBACK`, writes fail. A `COMMIT`
-/// fails if the resource is [guarded](PostgresResource::guarded); otherwise what you committed may stay. For a
+/// fails if the resource is [guarded](PostgresResource::guarded); otherwise what you committed stays, and the outcome is
+/// [heuristic](crate::TransactionError::Heuristic). For a
 /// savepoint, use a nested transaction of sqlx, SeaORM or Diesel, but not of tokio-postgres, which would commit.
 /// If the future of a nested begin is dropped half-way,
 /// sqlx 0.9 rolls back the whole local transaction. Drop the branch in that case; it votes no.

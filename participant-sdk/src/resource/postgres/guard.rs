@@ -8,6 +8,8 @@
 //! * **After a rollback**, each statement would commit by itself. So the session is made read-only before the branch,
 //!   and the branch's first statement takes that back. A commit or PREPARE keeps this statement's effect, and a rollback
 //!   undoes it. This takes no snapshot.
+//! * **A COMMIT that could not be refused** shows in the same setting, which is then off after the rollback. A session that
+//!   cannot be made read-only in this way gets a setting that serves only for this.
 
 use super::sql::Sql;
 use crate::resource::options::BeginOptions;
@@ -35,9 +37,11 @@ macro_rules! forbid_commit {
 }
 pub(super) use forbid_commit;
 
-/// Asks after a rollback whether the server takes writes: it may be a standby after a failover, or read-only. Makes the
-/// session as it was if `$1`, which is [`Guard::after_rollback`].
-pub(super) const TAKES_WRITES: &str = "SELECT (NOT (CASE WHEN $1::text::bool \
+/// Asks after a rollback whether the transaction had committed before, by the [`Guard::mark`] in `$2`. Then asks whether the
+/// server takes writes: it may be a standby after a failover, or read-only. Makes the session as it was if `$1`, which is
+/// [`Guard::after_rollback`].
+pub(super) const AFTER_ROLLBACK: &str = "SELECT (current_setting($2::text, true) <> 'on')::text, \
+     (NOT (CASE WHEN $1::text::bool \
      THEN set_config('default_transaction_read_only', NULL, false) \
      ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery()))::text";
 
@@ -48,6 +52,8 @@ pub(super) struct Guard {
     pub(super) commit: bool,
     /// Writes after a rollback.
     pub(super) after_rollback: bool,
+    /// Whether it writes, and a COMMIT is not refused.
+    pub(super) may_commit_alone: bool,
 }
 
 impl Guard {
@@ -56,16 +62,24 @@ impl Guard {
         // The service has chosen its level, and at this one each statement has a new snapshot.
         let is_harmless = options.isolation == Some(Isolation::ReadCommitted);
         let writes = !options.read_only;
-        Self { commit: writes && (asked || is_harmless), after_rollback: writes && writes_by_default }
+        let commit = writes && (asked || is_harmless);
+        Self { commit, after_rollback: writes && writes_by_default, may_commit_alone: writes && !commit }
+    }
+
+    /// The setting that is on after a rollback, and not after a commit.
+    pub(super) fn mark(self) -> Option<&'static str> {
+        if self.after_rollback {
+            Some("default_transaction_read_only")
+        } else {
+            self.may_commit_alone.then_some("pactum.rolled_back")
+        }
     }
 
     /// The statements that follow BEGIN.
     pub(super) fn set(self, mut sql: Sql) -> Sql {
-        if self.after_rollback {
+        if let Some(mark) = self.mark() {
             // The chained transaction has the options of the BEGIN.
-            sql = sql.text(
-                "; SET default_transaction_read_only = on; COMMIT AND CHAIN; RESET default_transaction_read_only",
-            );
+            sql = sql.text("; SET ").text(mark).text(" = on; COMMIT AND CHAIN; RESET ").text(mark);
         }
         if self.commit {
             sql = sql.text("; ").text(forbid_commit!("do not commit here"));

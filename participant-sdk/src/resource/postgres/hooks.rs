@@ -6,7 +6,7 @@ use std::time::Instant;
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
-use pactum_core::outcome::BranchOutcome;
+use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::{AbortReason, Evidence};
 
 use super::begin::LocalTransaction;
@@ -14,10 +14,11 @@ use super::driver::Pooled;
 use super::probe::{self, Probe};
 use super::state::{Finished, Handler, Inner};
 use super::{checks, early, examine, execute, inside, last, lost, marker, prepare, recover, waits};
+use crate::lone_commit::{self, State};
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
-use crate::resource::database::{Database, Ready, give_up, nothing_open, ready};
+use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
 use crate::resource::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
 use crate::resource::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
@@ -66,7 +67,7 @@ impl Database for Inner {
             // In a box, since the future is large.
             Box::pin(inside::run_declared(local)).await?;
         }
-        probe::probe(self, local).await
+        probe::probe(self, local).await.inspect(|_| local.report(State::Intact))
     }
 
     async fn stop_waiting(&self, name: &PreparedName) {
@@ -143,9 +144,13 @@ impl Resource for Inner {
                 Some(Ok(Prepared::ReadOnly)) | None => Ok(BranchOutcome::Aborted),
             };
         }
+        let watch = self.begun.watch(&branch.name);
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
-            return Ok(BranchOutcome::Aborted);
+            return Ok(match lone_commit::find(watch).await {
+                Some(_) => BranchOutcome::Heuristic(HeuristicOutcome::Committed),
+                None => BranchOutcome::Aborted,
+            });
         }
         ending::abort(self, branch, prepared).await
     }

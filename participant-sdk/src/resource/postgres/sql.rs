@@ -221,8 +221,7 @@ pub(super) fn guarded_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
 }
 
 fn ended_by_hand(doing: &str) -> AbortReason {
-    let why = "the branch's transaction was ended by its user, with COMMIT or ROLLBACK (unless the branch was guarded, \
-               what was committed stays)";
+    let why = "the branch's transaction was ended by its user, with COMMIT or ROLLBACK";
     AbortReason::new(AbortKind::LocalFailure, &format!("{doing}: {why}"))
 }
 

@@ -1,0 +1,86 @@
+//! *Lone commits*: a program has sent `COMMIT` in a branch whose database could not refuse it (`resource/postgres/guard.rs`).
+//!
+//! That work stays although the transaction aborts. So it must not run again, and its caller must not hear that nothing has
+//! happened. The rollback of the branch finds it out. An application learns it from a [`Watch`] if the branch is in its own
+//! process, and otherwise from the branch's no vote or heuristic outcome.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use pactum_core::id::{PreparedName, ResourceName};
+use pactum_core::vote::{AbortKind, AbortReason};
+use tokio::sync::watch;
+
+/// A little longer than a rollback may take.
+const FINDING_TIME_MAX: Duration = Duration::from_secs(6);
+
+/// How the reason of a lone commit ends. One that quotes a server ends with an SQLSTATE, so no value can be taken for this.
+const ENDING: &str = "has committed alone: the local transaction was ended by its user, with COMMIT";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// The program has the connection, and may keep it for any time.
+    InUse,
+    /// The program has given it back. A check or a rollback follows.
+    Unchecked,
+    /// The check has found the branch's own transaction. What ends that afterwards is sent by Pactum.
+    Intact,
+    Committed,
+}
+
+/// Kept with a local transaction until that has ended.
+#[derive(Clone, Debug)]
+pub(crate) struct Reporter {
+    resource: ResourceName,
+    state: watch::Sender<State>,
+}
+
+impl Reporter {
+    pub(crate) fn new(resource: ResourceName) -> Self {
+        Self { resource, state: watch::Sender::new(State::InUse) }
+    }
+
+    pub(crate) fn set(&self, state: State) {
+        self.state.send_replace(state);
+    }
+
+    /// The rollback came after a commit.
+    pub(crate) fn found_commit(&self, branch: &PreparedName) {
+        if *self.state.borrow() != State::Intact {
+            tracing::error!(%branch, "{}", reason(&self.resource));
+            self.set(State::Committed);
+        }
+    }
+
+    pub(crate) fn watch(&self) -> Watch {
+        Watch { resource: self.resource.clone(), state: self.state.subscribe() }
+    }
+}
+
+/// Shows whether one branch has committed alone.
+#[derive(Clone, Debug)]
+pub(crate) struct Watch {
+    resource: ResourceName,
+    state: watch::Receiver<State>,
+}
+
+/// Waits for the checks and rollbacks that are due. If branches have committed alone, returns a reason that names them.
+pub(crate) async fn find(watches: impl IntoIterator<Item = Watch>) -> Option<AbortReason> {
+    let (mut resources, until) = (Vec::new(), tokio::time::Instant::now() + FINDING_TIME_MAX);
+    for Watch { resource, mut state } in watches {
+        drop(tokio::time::timeout_at(until, state.wait_for(|state| *state != State::Unchecked)).await);
+        if *state.borrow() == State::Committed {
+            resources.push(resource.to_string());
+        }
+    }
+    (!resources.is_empty()).then(|| reason(&resources.join(" and ")))
+}
+
+fn reason(resources: &dyn Display) -> AbortReason {
+    AbortReason::new(AbortKind::LocalFailure, &format!("work in {resources} {ENDING}"))
+}
+
+/// Whether this is the reason of a lone commit.
+pub(crate) fn is_reason(reason: &AbortReason) -> bool {
+    reason.kind == AbortKind::LocalFailure && reason.message.ends_with(ENDING)
+}
