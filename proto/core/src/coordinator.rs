@@ -21,8 +21,6 @@ mod memory;
 mod probe;
 mod questions;
 mod requests;
-#[cfg(test)]
-mod tests;
 mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -30,8 +30,6 @@ mod config;
 mod event;
 #[cfg(pactum_mutants)]
 mod probe;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

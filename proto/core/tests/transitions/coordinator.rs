@@ -18,10 +18,11 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::*;
-use crate::id::{BranchId, InstanceId, ResourceName};
-use crate::outcome::{BranchOutcome, DecidedBranch, Decision, Details, ProposalResult};
-use crate::vote::{AbortKind, AbortReason, Evidence};
+use pactum_core::coordinator::*;
+use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
+use pactum_core::outcome::{BranchOutcome, DecidedBranch, Decision, DecisionRecord, Details, ProposalResult};
+use pactum_core::time::Timestamp;
+use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
 
 const NOW: Timestamp = Timestamp::ORIGIN;
 const TIMEOUT: Duration = Duration::from_secs(30);

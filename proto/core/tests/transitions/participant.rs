@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::*;
-use crate::coordinator::{InquiryAnswer, Operation, RegisterAnswer};
-use crate::id::{self, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
-use crate::outcome::{BranchOutcome, HeuristicOutcome};
-use crate::vote::{AbortKind, AbortReason, Evidence, Vote};
+use pactum_core::coordinator::{InquiryAnswer, Operation, RegisterAnswer};
+use pactum_core::id::{self, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
+use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
+use pactum_core::participant::*;
+use pactum_core::time::Timestamp;
+use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
 
 const NOW: Timestamp = Timestamp::ORIGIN;
 const A: SessionId = SessionId(1);

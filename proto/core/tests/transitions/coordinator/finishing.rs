@@ -1,7 +1,7 @@
 //! Phase 2: branches end after the decision.
 
 use super::*;
-use crate::outcome::HeuristicOutcome;
+use pactum_core::outcome::HeuristicOutcome;
 
 #[test]
 fn a_commit_is_finished_only_when_the_last_branch_has_acknowledged_i2() {

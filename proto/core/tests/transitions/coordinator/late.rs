@@ -1,7 +1,7 @@
 //! Branches that end after their transaction was over here. An end by hand is still recorded (D8, law 11).
 
 use super::*;
-use crate::outcome::HeuristicOutcome;
+use pactum_core::outcome::HeuristicOutcome;
 
 /// An aborted transaction that was closed after the time limit, although branch 2 was unfinished.
 fn let_go(id: TransactionId) -> Core {

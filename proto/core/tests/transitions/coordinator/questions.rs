@@ -1,7 +1,7 @@
 //! Questions about transactions that are not open here.
 
 use super::*;
-use crate::outcome::{HeuristicOutcome, LookUpResult};
+use pactum_core::outcome::{HeuristicOutcome, LookUpResult};
 
 fn inquiry(id: TransactionId, n: u64, request: u64) -> Event {
     Event::InquiryReceived { id, branch: branch(n), evidence: evidence(n), request: RequestId(request) }
