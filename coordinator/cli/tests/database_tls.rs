@@ -86,6 +86,7 @@ fn no_demand_for_tls_ends_in_plain_text() {
         assert!(!site.libpq_connects(case), "{case}");
         site.assert_refused(case, "does not support TLS");
     }
+    site.assert_refused("connect_timeout=5?sslmode=require", "& before each other");
     // libpq has these from version 16 on.
     for case in ["sslrootcert=system", " PGSSLROOTCERT=system"] {
         site.assert_refused(case, "does not support TLS");
@@ -130,6 +131,7 @@ fn a_certificate_is_verified_whenever_libpq_would_notice_another_server() {
         "require_auth=scram-sha-256",
         "sslaccept=strict",
         "service=orders",
+        "service=orders&sslmode=require",
         " PGSSLMODE=required",
     ] {
         site.assert_refused(case, CURE);

@@ -8,13 +8,14 @@
 //! Under load the check can miss such a pooler by chance. So callers also compare the session when they use a
 //! connection again.
 
+use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection, PgConnection, Row as _};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long a connection may wait before the check goes on without it. A pooler in session mode may let the second one wait,
 /// which is no reason to refuse it.
@@ -23,8 +24,10 @@ const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
 /// The time limit of the whole check.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How often to compare the two sessions, since other clients may interfere.
-const ROUNDS: usize = 3;
+/// How often to compare the two sessions. A busy pooler passes about one round in four by chance. A distant server gets as
+/// many rounds as fit into the time.
+const ROUNDS: RangeInclusive<usize> = 3..=16;
+const ROUNDS_TIME: Duration = Duration::from_secs(2);
 
 /// Sends some statements, and asks in the same message which session of the server serves the connection.
 pub type AskSession<C> = for<'a> fn(&'a mut C, &'static str) -> BoxFuture<'a, Result<String, sqlx::Error>>;
@@ -104,8 +107,9 @@ async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Futur
         Err(_) => second.now_or_never().unwrap_or(Ok(None))?,
     };
     let Some((mut other, mut shares)) = second else { return Ok(false) };
-    for _ in 0..ROUNDS {
-        if shares {
+    let began = Instant::now();
+    for round in 0..*ROUNDS.end() {
+        if shares || round >= *ROUNDS.start() && began.elapsed() > ROUNDS_TIME {
             break;
         }
         shares = ask(&mut other, "BEGIN; ").await? == session || ask(&mut one, "").await? != session;

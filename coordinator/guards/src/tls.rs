@@ -85,8 +85,17 @@ fn is_read(name: &str) -> bool {
 }
 
 /// As for libpq, a `#` does not end the parameters.
-fn demands(address: &str) -> impl Iterator<Item = (String, String)> {
-    address.trim().split_once('?').unwrap_or_default().1.split('&').filter_map(demand)
+///
+/// # Errors
+/// A demand has become a part of another parameter's value.
+fn pairs(address: &str) -> Result<impl Iterator<Item = &str>, Unsupported> {
+    let pairs = address.trim().split_once('?').unwrap_or_default().1.split('&');
+    let mut inside = pairs.clone().flat_map(|pair| pair.split(['?', ';', ',', '#']).skip(1));
+    if inside.any(|piece| piece.contains('=') && demand(piece).is_some()) {
+        let remedy = "write ? before the first parameter, and & before each other one";
+        return Err(Unsupported { demand: "a parameter for TLS inside another one", remedy });
+    }
+    Ok(pairs)
 }
 
 fn is_off(value: &str) -> bool {
@@ -96,7 +105,7 @@ fn is_off(value: &str) -> bool {
 /// What an address and the environment ask for, by the names in [`PARAMETERS`].
 fn asked(address: &str) -> Result<BTreeMap<String, String>, Unsupported> {
     let (mut asked, mut requires) = (BTreeMap::new(), false);
-    for (name, value) in demands(address) {
+    for (name, value) in pairs(address)?.filter_map(demand) {
         match (&*name, &*value) {
             ("ssl" | "requiressl", "1" | "true" | "require") => requires = true,
             ("ssl" | "requiressl", value) if is_off(value) => {}
@@ -112,8 +121,10 @@ fn asked(address: &str) -> Result<BTreeMap<String, String>, Unsupported> {
         }
     }
     asked.retain(|name, value| !value.is_empty() || name == "sslmode" && has_mode);
-    if asked.contains_key("service") && !has_mode {
-        return Err(Unsupported::postgres("the sslmode of a service file"));
+    let is_complete = has_mode
+        && asked.get("sslmode").is_some_and(|mode| mode == "disable" || asked.contains_key("sslrootcert"));
+    if asked.contains_key("service") && !is_complete {
+        return Err(Unsupported::postgres("the TLS settings of a service file"));
     }
     requires |=
         !asked.contains_key("sslmode") && std::env::var("PGREQUIRESSL").is_ok_and(|on| on.starts_with('1'));
@@ -181,7 +192,8 @@ impl Protection {
         // libpq would verify nothing then, and say nothing.
         let is_missing = |file: &PathBuf| !file.exists() && !root.is_some_and(is_pem);
         if matches!(mode, PgSslMode::Require) && own.as_ref().is_some_and(is_missing) {
-            return Err(refused("an sslrootcert whose file is missing"));
+            let remedy = "correct its path, which is relative to the working directory";
+            return Err(Unsupported { demand: "an sslrootcert whose file is missing", remedy });
         }
         if own.is_some() && default_file("root.crl").is_some() {
             return Err(refused("the revocation list ~/.postgresql/root.crl"));
@@ -223,7 +235,7 @@ pub fn remedy(error: &str) -> Option<&'static str> {
 /// It has a parameter for TLS that sqlx would ignore.
 pub fn mysql_verifies(address: &str) -> Result<bool, Unsupported> {
     let (mut verifies, mut has_authority) = (None, false);
-    for pair in address.split_once('?').unwrap_or_default().1.split('&') {
+    for pair in pairs(address)? {
         let Some((_, value)) = demand(pair) else { continue };
         match pair.split_once('=').unwrap_or_default().0 {
             "sslmode" | "ssl-mode" => verifies = Some(plain(&value).starts_with("verify")),

@@ -210,8 +210,8 @@ fn of_tls(cause: &str) -> Option<&'static str> {
         ),
         (
             "UnknownIssuer",
-            "the server's certificate was not signed by the given CA: check --tls-ca, or end a database's URL with \
-             ?sslmode=verify-full&sslrootcert=ca.pem",
+            "the server's certificate was not signed by a trusted CA: for a coordinator check --tls-ca, and give a \
+             database's URL the parameters sslmode=verify-full&sslrootcert=ca.pem",
         ),
         ("certificate expired", "the server's certificate has expired: renew it, and restart the server"),
         (
