@@ -321,11 +321,13 @@ pub enum TransactionError {
 
 fn damage(outcome: &Outcome) -> &str {
     match outcome.abort_reason() {
-        Some(reason) if crate::lone_commit::is_reason(reason) => &reason.message,
+        Some(reason) if crate::lone_commit::outcome(reason).is_some() => &reason.message,
         _ if outcome.heuristic() == Some(crate::HeuristicOutcome::Hazard) => {
             "it cannot be proved that each branch has: compare the databases"
         }
-        Some(_) => "a branch has not: it was ended by hand, and has committed; `pactum tx show` names it",
+        Some(_) => {
+            "a branch has not: it was ended by hand, and has committed; `pactum heuristic list` names it"
+        }
         None => "a branch has not: it was ended by hand, or its reservation had expired",
     }
 }

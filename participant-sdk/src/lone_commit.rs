@@ -8,14 +8,16 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use pactum_core::id::{PreparedName, ResourceName};
+use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::vote::{AbortKind, AbortReason};
 use tokio::sync::watch;
 
 /// A little longer than a rollback may take.
-const FINDING_TIME_MAX: Duration = Duration::from_secs(6);
+pub(crate) const FINDING_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// How the reason of a lone commit ends. One that quotes a server ends with an SQLSTATE, so no value can be taken for this.
-const ENDING: &str = "has committed alone: the local transaction was ended by its user, with COMMIT";
+const ENDING: &str = "committed alone: the local transaction was ended by its user, with COMMIT";
+const MAY_HAVE: &str = " may have ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
@@ -25,6 +27,8 @@ pub(crate) enum State {
     Unchecked,
     /// The check has found the branch's own transaction. What ends that afterwards is sent by Pactum.
     Intact,
+    /// The session has left the transaction, and is too busy to tell how.
+    Suspected,
     Committed,
 }
 
@@ -44,11 +48,11 @@ impl Reporter {
         self.state.send_replace(state);
     }
 
-    /// The rollback came after a commit.
-    pub(crate) fn found_commit(&self, branch: &PreparedName) {
+    /// What the rollback has found: `Committed` or `Suspected`.
+    pub(crate) fn found(&self, state: State, branch: &PreparedName) {
         if *self.state.borrow() != State::Intact {
-            tracing::error!(%branch, "{}", reason(&self.resource));
-            self.set(State::Committed);
+            tracing::error!(%branch, "{}", reason(&self.resource, state == State::Committed));
+            self.set(state);
         }
     }
 
@@ -64,23 +68,34 @@ pub(crate) struct Watch {
     state: watch::Receiver<State>,
 }
 
+impl Watch {
+    /// Waits until the program gives the connection back. Returns false if it has not in this time.
+    pub(crate) async fn is_returned_within(&mut self, time: Duration) -> bool {
+        tokio::time::timeout(time, self.state.wait_for(|state| *state != State::InUse)).await.is_ok()
+    }
+}
+
 /// Waits for the checks and rollbacks that are due. If branches have committed alone, returns a reason that names them.
 pub(crate) async fn find(watches: impl IntoIterator<Item = Watch>) -> Option<AbortReason> {
-    let (mut resources, until) = (Vec::new(), tokio::time::Instant::now() + FINDING_TIME_MAX);
+    let (mut resources, mut is_certain) = (Vec::new(), true);
+    let until = tokio::time::Instant::now() + FINDING_TIME_MAX;
     for Watch { resource, mut state } in watches {
         drop(tokio::time::timeout_at(until, state.wait_for(|state| *state != State::Unchecked)).await);
-        if *state.borrow() == State::Committed {
+        if let found @ (State::Committed | State::Suspected) = *state.borrow() {
             resources.push(resource.to_string());
+            is_certain &= found == State::Committed;
         }
     }
-    (!resources.is_empty()).then(|| reason(&resources.join(" and ")))
+    (!resources.is_empty()).then(|| reason(&resources.join(" and "), is_certain))
 }
 
-fn reason(resources: &dyn Display) -> AbortReason {
-    AbortReason::new(AbortKind::LocalFailure, &format!("work in {resources} {ENDING}"))
+fn reason(resources: &dyn Display, is_certain: bool) -> AbortReason {
+    let has = if is_certain { " has " } else { MAY_HAVE };
+    AbortReason::new(AbortKind::LocalFailure, &format!("work in {resources}{has}{ENDING}"))
 }
 
-/// Whether this is the reason of a lone commit.
-pub(crate) fn is_reason(reason: &AbortReason) -> bool {
-    reason.kind == AbortKind::LocalFailure && reason.message.ends_with(ENDING)
+/// How the branches have ended, if this is the reason of a lone commit.
+pub(crate) fn outcome(reason: &AbortReason) -> Option<HeuristicOutcome> {
+    let start = reason.message.strip_suffix(ENDING).filter(|_| reason.kind == AbortKind::LocalFailure)?;
+    Some(if start.ends_with(MAY_HAVE) { HeuristicOutcome::Hazard } else { HeuristicOutcome::Mixed })
 }

@@ -65,10 +65,10 @@ impl Outcome {
     }
 
     /// Aborted after a lone commit, with this reason.
-    pub(super) fn mixed(reason: AbortReason, known: Option<Self>) -> Self {
+    pub(super) fn of_lone_commit(reason: AbortReason, known: Option<Self>) -> Self {
         let unfinished =
             if let Some(Self::Aborted { unfinished, .. }) = known { unfinished } else { Vec::new() };
-        Self::Aborted { reason, unfinished, heuristic: Some(HeuristicOutcome::Mixed) }
+        Self::Aborted { heuristic: lone_commit::outcome(&reason), reason, unfinished }
     }
 }
 
@@ -96,8 +96,7 @@ impl From<TransactionOutcome> for Standing {
                 Self::Decided(Outcome::Committed { read_only, unfinished, heuristic })
             }
             TransactionOutcome::Aborted { reason, unfinished, heuristic } => {
-                let heuristic =
-                    heuristic.or(lone_commit::is_reason(&reason).then_some(HeuristicOutcome::Mixed));
+                let heuristic = heuristic.or(lone_commit::outcome(&reason));
                 Self::Decided(Outcome::Aborted { reason, unfinished, heuristic })
             }
             TransactionOutcome::Unknown => Self::Unknown,

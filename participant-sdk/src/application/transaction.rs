@@ -153,7 +153,7 @@ impl Transaction {
         let watches = self.context.take_watches();
         drop(self);
         match Box::pin(lone_commit::find(watches)).await {
-            Some(reason) => Ok(Outcome::mixed(reason, result.ok())),
+            Some(reason) => Ok(Outcome::of_lone_commit(reason, result.ok())),
             None => result,
         }
     }

@@ -43,6 +43,7 @@
 mod at_commit;
 mod begin;
 mod branch;
+mod by_hand;
 mod checks;
 mod connections;
 mod control;

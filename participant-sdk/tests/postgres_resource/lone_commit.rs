@@ -125,6 +125,32 @@ async fn the_caller_of_a_service_is_told_too() {
 }
 
 #[tokio::test]
+async fn a_service_that_answers_after_the_deadline_is_waited_for() {
+    let shop = Shop::open().await;
+    let result = shop.pactum.begin().timeout(Duration::from_secs(3)).run(async |tx| {
+        let mut work = shop.payer.begin(&Context::new(tx.id(), tx.time_left())).await?;
+        // Counts as a call.
+        tx.header_value();
+        work.execute(SCRIPT).await?;
+        tokio::time::sleep(tx.time_left() + Duration::from_millis(500)).await;
+        Ok(work.enlist().await?)
+    });
+    shop.assert_told(result.await, "has committed", "late").await;
+}
+
+#[tokio::test]
+async fn a_session_that_is_busy_after_its_commit_is_not_taken_for_rolled_back() {
+    let shop = Shop::open().await;
+    let result = shop.pactum.transaction(async |tx| {
+        let mut work = shop.payer.begin(&tx).await?;
+        work.execute(SCRIPT).await?;
+        drop(tokio::time::timeout(Duration::from_millis(10), work.execute("SELECT pg_sleep(20)")).await);
+        shop.lock_timeout(&tx).await
+    });
+    shop.assert_told(result.await, "work in payer may have committed alone", "busy").await;
+}
+
+#[tokio::test]
 async fn only_a_commit_stops_the_retries_also_in_sessions_that_are_read_only_by_default() {
     for default in ["off", "on"] {
         let shop = Shop::with(async |url| {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 
+use super::by_hand::is_busy_outside;
 use super::connections::Connections;
 use super::driver::{Pooled, ServicePool, Session};
 use super::guard::{AFTER_ROLLBACK, Guard};
@@ -18,7 +19,7 @@ use super::sql::{Sql, abort_reason, one_row, run};
 use super::state::Inner;
 use super::statement::Statement;
 use super::waits::cancel_abandoned;
-use crate::lone_commit::Reporter;
+use crate::lone_commit::{Reporter, State};
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
@@ -33,6 +34,10 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 
 /// If a rollback takes longer, it probably waits behind a statement whose future the service has dropped.
 const ROLLBACK_PATIENCE: Duration = Duration::from_millis(250);
+
+/// If it still waits so long after the cancel, the cancel may have missed a session that was no longer in its branch. A
+/// coordinator waits longer for the end of a branch.
+const CANCEL_PATIENCE: Duration = Duration::from_secs(2);
 
 /// How long a rollback may take before the session is closed instead. The server then rolls back by itself.
 const ROLLBACK_TIME_MAX: Duration = Duration::from_secs(5);
@@ -337,6 +342,18 @@ struct PlainRollback {
     is_spoiled: bool,
 }
 
+impl PlainRollback {
+    async fn suspects_commit(&self) -> bool {
+        let Some(reporter) = &self.reporter else { return false };
+        tokio::time::sleep(CANCEL_PATIENCE).await;
+        let is_suspected = is_busy_outside(&self.looking, &self.name).await;
+        if is_suspected {
+            reporter.found(State::Suspected, &self.name);
+        }
+        is_suspected
+    }
+}
+
 impl RollBack for PlainRollback {
     type Connection = Box<dyn Pooled>;
 
@@ -345,6 +362,7 @@ impl RollBack for PlainRollback {
     async fn roll_back(self, mut ending: Doubtful<Box<dyn Pooled>>) -> bool {
         self.cancelling.over().await;
         let session = &mut **ending.session();
+        let was_interrupted = session.is_interrupted();
         let mut rolled_back = Box::pin(async {
             let rolled_back = session.roll_back().await;
             if rolled_back.is_err() {
@@ -354,7 +372,7 @@ impl RollBack for PlainRollback {
             let after_rollback = self.guard.after_rollback.to_string();
             let row = one_row(session, AFTER_ROLLBACK, &[Some(&after_rollback), self.guard.mark()]).await?;
             if let (Some(reporter), Some(true)) = (&self.reporter, row.optional(0)?) {
-                reporter.found_commit(&self.name);
+                reporter.found(State::Committed, &self.name);
             }
             rolled_back?;
             row.get(1)
@@ -365,7 +383,10 @@ impl RollBack for PlainRollback {
             answer
         } else {
             is_spoiled |= Box::pin(cancel_abandoned(&self.looking, &self.name)).await;
-            limited(ROLLBACK_TIME_MAX, rolled_back).await
+            tokio::select! {
+                answer = limited(ROLLBACK_TIME_MAX, rolled_back) => answer,
+                true = Box::pin(self.suspects_commit()), if was_interrupted => return false,
+            }
         };
         let takes_writes = answer.ok();
         if takes_writes == Some(true) && !is_spoiled {

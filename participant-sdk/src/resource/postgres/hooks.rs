@@ -6,15 +6,15 @@ use std::time::Instant;
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
-use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
+use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
 use super::begin::LocalTransaction;
 use super::driver::Pooled;
 use super::probe::{self, Probe};
 use super::state::{Finished, Handler, Inner};
-use super::{checks, early, examine, execute, inside, last, lost, marker, prepare, recover, waits};
-use crate::lone_commit::{self, State};
+use super::{by_hand, checks, early, examine, execute, inside, last, lost, marker, prepare, recover, waits};
+use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
@@ -147,10 +147,7 @@ impl Resource for Inner {
         let watch = self.begun.watch(&branch.name);
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
-            return Ok(match lone_commit::find(watch).await {
-                Some(_) => BranchOutcome::Heuristic(HeuristicOutcome::Committed),
-                None => BranchOutcome::Aborted,
-            });
+            return Ok(Box::pin(by_hand::outcome(self.looking(), &branch.name, watch)).await);
         }
         ending::abort(self, branch, prepared).await
     }

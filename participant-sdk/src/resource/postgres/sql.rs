@@ -221,7 +221,8 @@ pub(super) fn guarded_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
 }
 
 fn ended_by_hand(doing: &str) -> AbortReason {
-    let why = "the branch's transaction was ended by its user, with COMMIT or ROLLBACK";
+    let why =
+        "the branch's transaction was ended by its user, with COMMIT or ROLLBACK, or its settings were reset";
     AbortReason::new(AbortKind::LocalFailure, &format!("{doing}: {why}"))
 }
 

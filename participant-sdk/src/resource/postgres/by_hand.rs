@@ -1,0 +1,53 @@
+//! Looks from outside whether a service has ended its branch by hand, while the session cannot be asked (`lone_commit.rs`).
+//!
+//! A session has its branch's name until its transaction ends or fails.
+
+use std::time::{Duration, Instant};
+
+use pactum_core::id::PreparedName;
+use pactum_core::outcome::BranchOutcome;
+
+use super::connections::Connections;
+use crate::lone_commit::{self, FINDING_TIME_MAX, Watch};
+use crate::resource::limits::prompt;
+use crate::resource::waits::SessionName;
+
+/// A service usually notices an abort within this time, and no query is needed.
+const RETURN_TIME: Duration = Duration::from_millis(100);
+
+/// How long to wait for a connection on which to look.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// With `$2`, a session of the same login must also have run one statement outside of a branch for a second.
+const HAS_LEFT: &str = "SELECT NOT bool_or(application_name = $1) AND (NOT $2 OR bool_or(state = 'active' \
+            AND usename = session_user AND NOT starts_with(application_name, 'pactum') AND query_start < now() - interval '1 s')) \
+       FROM pg_catalog.pg_stat_activity WHERE datname = current_database()";
+
+/// Whether no session has the branch's name, and one may be busy in its place. False if the server does not tell.
+pub(super) async fn is_busy_outside(looking: &Connections, name: &PreparedName) -> bool {
+    has_left(looking, name, true).await
+}
+
+async fn has_left(looking: &Connections, name: &PreparedName, must_be_busy: bool) -> bool {
+    let Ok(mut control) = looking.acquire_by(Instant::now() + QUEUE_TIME_MAX).await else { return false };
+    let ask = sqlx::query_scalar(HAS_LEFT).bind(SessionName::new(name).to_string()).bind(must_be_busy);
+    let answer = prompt(ask.fetch_one(control.session())).await;
+    matches!(control.conclude(answer, "looking for a session"), Ok(Some(true)))
+}
+
+/// How a branch has ended that was given up before its vote. If the service has left the local transaction and keeps the
+/// connection, this waits for it, so that the application's answer waits too.
+pub(super) async fn outcome(
+    looking: &Connections,
+    name: &PreparedName,
+    mut watch: Option<Watch>,
+) -> BranchOutcome {
+    if let Some(watch) = &mut watch
+        && !watch.is_returned_within(RETURN_TIME).await
+        && has_left(looking, name, false).await
+    {
+        watch.is_returned_within(FINDING_TIME_MAX).await;
+    }
+    let found = lone_commit::find(watch).await;
+    found.as_ref().and_then(lone_commit::outcome).map_or(BranchOutcome::Aborted, BranchOutcome::Heuristic)
+}
