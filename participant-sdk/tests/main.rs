@@ -9,9 +9,9 @@ mod application_submit;
 mod context_layer;
 #[cfg(all(feature = "embedded-lean", feature = "journal"))]
 mod journal;
-#[cfg(any(feature = "embedded", feature = "mysql"))]
+#[cfg(any(feature = "embedded", feature = "all-tests"))]
 mod logged;
-#[cfg(feature = "mysql")]
+#[cfg(feature = "all-tests")]
 mod mysql_resource;
 mod network;
 mod participant;

@@ -1,6 +1,6 @@
 //! A proxy that can cut connections, drop their data, or lead to another server.
 
-#![cfg_attr(not(feature = "mysql"), allow(dead_code, reason = "a part is for MariaDB"))]
+#![cfg_attr(not(feature = "all-tests"), allow(dead_code, reason = "a part is for MariaDB"))]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};

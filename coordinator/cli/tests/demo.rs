@@ -73,6 +73,7 @@ fn money_is_moved_between_postgresql_databases() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
 fn money_is_moved_between_postgresql_and_mariadb() {
     let summary = transfer(&["--mysql"]);
     assert_eq!(summary["database"], "postgres+mysql");
@@ -88,6 +89,7 @@ fn money_is_moved_between_postgresql_and_mariadb() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
 fn the_database_made_on_a_mysql_server_that_was_given_is_dropped_again() {
     use pactum_postgres_server::{MysqlKind, MysqlServer};
     for kind in MysqlKind::under_test() {

@@ -233,6 +233,7 @@ fn certificates_made_as_the_manual_says_are_taken_by_both_sides() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs the examples: tests/run all")]
 fn mutual_tls_between_three_processes_is_as_the_manual_says() {
     crate::support::build_example("publisher");
     let part = part(SECURITY, "secure");

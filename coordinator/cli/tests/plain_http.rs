@@ -73,6 +73,7 @@ fn play(page: &str) -> Played {
 
 /// The two commands that install the Python SDK are left to the next test.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs the Python SDK: tests/run all")]
 fn curl_moves_money_between_two_services_as_the_manual_says() {
     let (before, rest) = PAGE.split_once("python3 -m venv target/venv\ntarget/venv/bin/pip install").unwrap();
     let (_, after) = rest.split_once('\n').unwrap();

@@ -39,6 +39,7 @@ impl Shared {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 fn the_relay_and_the_commands_of_the_outbox_work_in_a_shared_session() {
     let (shared, (hook, bodies)) = (Shared::start(), receiver());
     let outbox = |command: &[&str]| {
@@ -73,6 +74,7 @@ fn the_relay_and_the_commands_of_the_outbox_work_in_a_shared_session() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 fn commands_that_need_settings_refuse_a_shared_session() {
     let shared = Shared::start();
     assert_exit(&run(&["outbox", "install", "--database", &shared.url]), 0);
@@ -97,6 +99,7 @@ fn commands_that_need_settings_refuse_a_shared_session() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 fn a_pooler_that_is_slow_to_answer_is_refused_too() {
     let shared = Shared::start();
     std::thread::scope(|scope| {
@@ -107,4 +110,19 @@ fn a_pooler_that_is_slow_to_answer_is_refused_too() {
         assert_eq!(shared.psql(LEFT), "");
         assert!(stderr(&output).contains("pooler"), "{}", stderr(&output));
     });
+}
+
+#[tokio::test]
+async fn a_pooler_that_gives_the_same_session_ten_times_by_chance_is_found() {
+    let connections = std::cell::Cell::new(0);
+    let connect = || std::future::ready(Ok((connections.replace(1), 0)));
+    let found = pactum_guards::pooler::shares_sessions_of(
+        connect,
+        |(connection, questions): &mut (u32, u32), _| {
+            *questions += 1;
+            Box::pin(std::future::ready(Ok(format!("{connection} {}", *questions > 10))))
+        },
+        async |_| {},
+    );
+    assert!(found.await.unwrap());
 }

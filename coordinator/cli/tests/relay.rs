@@ -92,6 +92,7 @@ fn a_client_of_the_gateway_publishes_and_an_operator_frees_its_key() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs NATS: tests/run all")]
 fn mistakes_are_refused_at_the_start_and_show_no_secret() {
     let server = PostgresServer::start().unwrap();
     let url = server.create_database("orders").unwrap();
@@ -128,6 +129,7 @@ fn relays_to(to: &str, credentials: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs NATS: tests/run all")]
 async fn it_sends_to_nats() {
     use pactum_relay::async_nats::{connect, jetstream};
     let broker = pactum_postgres_server::Broker::nats().unwrap();

@@ -22,6 +22,7 @@ const BUILT_ALREADY: &str = r#"
 const SLEEP: &str = r#"slept=0; sleep() { slept=$((slept + $1)); [ $slept -le 120 ]; command sleep "$1"; }"#;
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs the examples: tests/run all")]
 fn its_commands_print_what_it_shows() {
     crate::support::build_example("tutorial");
     follow(BUILT_ALREADY);

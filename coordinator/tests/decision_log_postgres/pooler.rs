@@ -16,6 +16,7 @@ fn through(pooler: &PgBouncer, url: &str) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn the_log_works_behind_pgbouncer_in_session_mode() {
     let url = new_database();
     let pooler = PgBouncer::start(server(), PoolMode::Session, &[]).unwrap();
@@ -29,6 +30,7 @@ async fn the_log_works_behind_pgbouncer_in_session_mode() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn a_pooler_in_transaction_mode_is_refused_and_named() {
     let url = new_database();
     for mode in [PoolMode::Transaction, PoolMode::Statement] {

@@ -235,6 +235,7 @@ async fn a_single_branch_commits_in_a_database_with_marker_tables() {
 
 /// In both directions: the gateway's client is the root, and then the Rust service.
 #[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
 async fn one_transaction_spans_a_client_and_a_rust_service_on_mariadb() {
     let (stand, server) = (Stand::start().await, MysqlServer::start(MysqlKind::MariaDb).unwrap());
     let pool = sqlx::MySqlPool::connect(&server.url("bank_a")).await.unwrap();

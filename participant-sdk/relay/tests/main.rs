@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod bad_days;
+#[cfg(feature = "all-tests")]
 mod brokers;
 mod publishing;
 mod stand;
 mod waiting;
+#[cfg(feature = "webhook")]
 mod webhook;

@@ -155,6 +155,7 @@ async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn a_pool_behind_a_pooler_in_transaction_mode_is_refused_although_the_url_is_direct() {
     let bank = Bank::open().await;
     let pooler = PgBouncer::start(server(), PoolMode::Transaction, &[]).unwrap();

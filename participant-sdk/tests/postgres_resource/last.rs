@@ -108,7 +108,6 @@ async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
     eventually("the finish mark", finished).await;
 }
 
-#[cfg(feature = "tokio-postgres")]
 /// As in the README. This program has neither a subscriber of `tracing` nor a logger of `log`.
 #[tokio::test]
 async fn a_program_that_logs_nothing_does_not_ask_for_standbys_after_a_commit() {
@@ -121,6 +120,7 @@ async fn a_program_that_logs_nothing_does_not_ask_for_standbys_after_a_commit() 
     assert!(!last.iter().any(asks), "{last:?}");
 }
 
+#[cfg(feature = "tokio-postgres")]
 #[tokio::test]
 async fn a_service_may_deallocate_the_statement_of_the_record() {
     let bank = Bank::open().await;

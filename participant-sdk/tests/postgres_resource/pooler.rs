@@ -22,6 +22,7 @@ fn resource(pooler: &PgBouncer, bank: &Bank) -> PostgresResource {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn behind_pgbouncer_in_session_mode_branches_are_prepared_and_ended() {
     let bank = Bank::open().await;
     let pooler = PgBouncer::start(server(), PoolMode::Session, &[]).unwrap();
@@ -38,6 +39,7 @@ async fn behind_pgbouncer_in_session_mode_branches_are_prepared_and_ended() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn behind_pgbouncer_in_transaction_mode_the_start_asks_for_session_mode() {
     let bank = Bank::open().await;
     for mode in [PoolMode::Transaction, PoolMode::Statement] {

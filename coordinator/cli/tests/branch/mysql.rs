@@ -44,6 +44,7 @@ fn execute(scene: &Scene, url: &str, sql: &'static str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
 fn branches_are_listed_and_ended_as_the_log_says() {
     for kind in MysqlKind::under_test() {
         let scene = Scene::new();

@@ -31,6 +31,7 @@ fn buy(framework: &str, gateway: &Gateway, item: &str) -> Command {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
 fn django_and_sqlalchemy_commit_in_both_databases_or_in_none() {
     for framework in ["django", "sqlalchemy"] {
         let shop = Shop::open();
@@ -91,6 +92,7 @@ impl Trap {
 
 /// `tests/full gateway` kills at each message, and this at every fifth.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
 fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
     let (shop, trap, runtime) =
         (Shop::open(), Arc::<Trap>::default(), tokio::runtime::Runtime::new().unwrap());

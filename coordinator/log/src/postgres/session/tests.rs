@@ -108,6 +108,7 @@ async fn a_cancelled_wait_for_a_standby_is_unknown_whatever_another_client_left_
 
 /// The other host does not answer, which says nothing about this one.
 #[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn a_pooler_that_was_noticed_is_looked_for_at_the_host_that_is_used() {
     let server = PostgresServer::start().unwrap();
     let url = server.create_database("log").unwrap();
