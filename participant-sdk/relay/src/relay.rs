@@ -1,5 +1,6 @@
 //! The task of a relay: takes the destination's lease, and sends round after round.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum::{BoxError, Lease, ResourceName};
@@ -152,11 +153,11 @@ impl<S: Sink> Task<S> {
 
     /// Both lanes share the connection.
     async fn send(&self, queue: Queue) -> sqlx::Result<()> {
-        let queue = Mutex::new(queue);
+        let queue = Arc::new(Mutex::new(queue));
         tokio::try_join!(self.lane(Lane::New, &queue), self.lane(Lane::Held, &queue)).map(drop)
     }
 
-    async fn lane(&self, lane: Lane, queue: &Mutex<Queue>) -> sqlx::Result<()> {
+    async fn lane(&self, lane: Lane, queue: &Arc<Mutex<Queue>>) -> sqlx::Result<()> {
         let (mut failed_rounds, mut except, mut look_behind_at) = (0, Vec::new(), Instant::now());
         while !self.stop.is_cancelled() {
             let began = Instant::now();
@@ -191,7 +192,7 @@ impl<S: Sink> Task<S> {
         &self,
         mut read: Read,
         reads_ahead: bool,
-        queue: &Mutex<Queue>,
+        queue: &Arc<Mutex<Queue>>,
     ) -> sqlx::Result<(Round, bool)> {
         let mut delivered = Vec::new();
         loop {
@@ -199,13 +200,15 @@ impl<S: Sink> Task<S> {
             let positions: Vec<i64> = due.iter().map(|due| due.row.0).collect();
             // The first round shows whether it is worth it.
             let is_streaming = !delivered.is_empty() && is_full;
-            let meanwhile = async {
-                let mut queue = queue.lock().await;
+            let (shared, sending) = (Arc::clone(queue), positions.clone());
+            // In a task, since each of its round trips would otherwise wait until the sink pauses.
+            let meanwhile = AbortOnDropHandle::new(tokio::spawn(async move {
+                let mut queue = shared.lock().await;
                 queue.delete(delivered).await?;
-                if is_streaming { queue.read(Lane::New, &[], &positions).await.map(Some) } else { Ok(None) }
-            };
-            let (next, round) =
-                tokio::join!(meanwhile, Round::run(due, &self.sink, self.progress.as_deref()));
+                if is_streaming { queue.read(Lane::New, &[], &sending).await.map(Some) } else { Ok(None) }
+            }));
+            let round = Round::run(due, &self.sink, self.progress.as_deref()).await;
+            let next = meanwhile.await.unwrap_or(Err(sqlx::Error::WorkerCrashed));
             // Otherwise the next read may have messages that must wait behind one of this round.
             let is_whole = round.delivered.len() == positions.len();
             if !(reads_ahead && is_full && is_whole) || self.stop.is_cancelled() {
