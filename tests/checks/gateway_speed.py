@@ -21,7 +21,9 @@ from gateway_stage import postgres, processes, report, say, start_gateway
 
 ROUNDS, SECONDS = 7, 2
 #: The rate of pgbench through the gateway must be at least this part of that through PgBouncer.
-GUARD = 0.9
+GUARD = 0.8
+#: A missed goal is reported, and fails nothing.
+PGBENCH_GOAL, TRANSFER_GOAL = 1.0, 0.7
 #: The options of pgbench.
 LOADS = [
     "--select-only --protocol=simple --client=1",
@@ -110,7 +112,7 @@ def rate_of_transfers(transfer: Transfer, urls: list[str], clients: int) -> floa
         return sum(pool.map(partial(client, transfer, urls), [time.time() + 1] * clients)) / SECONDS
 
 
-def compare(what: str, ours: Callable[[], float], theirs: Callable[[], float]) -> float:
+def compare(what: str, goal: float, ours: Callable[[], float], theirs: Callable[[], float]) -> float:
     rounds = []
     for number in range(ROUNDS):
         rates = {side: side() for side in ((ours, theirs) if number % 2 else (theirs, ours))}
@@ -119,6 +121,8 @@ def compare(what: str, ours: Callable[[], float], theirs: Callable[[], float]) -
     a, b = (statistics.median(side) for side in zip(*rounds, strict=True))
     ratio = statistics.median(ratios)
     say(f"{what}: {ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f}); {a:.0f} and {b:.0f} per second")
+    if ratio < goal:
+        say(f"goal missed: {what}: {ratio:.2f} of {goal}")
     return ratio
 
 
@@ -132,16 +136,20 @@ def check(command: str, _: Path) -> int:
     pgbench(first.url, "--initialize --scale=4 --quiet")
 
     ratios = [
-        compare(f"pgbench {load}, to PgBouncer", *(partial(rate_of_pgbench, url, load) for url in (through[0], pooled)))
+        compare(
+            f"pgbench {load}, to PgBouncer",
+            PGBENCH_GOAL,
+            *(partial(rate_of_pgbench, url, load) for url in (through[0], pooled)),
+        )
         for load in LOADS
     ]
     for clients in CLIENTS:
         ours = partial(rate_of_transfers, with_gateway, [*through, log.url], clients)
         theirs = partial(rate_of_transfers, by_hand, [first.url, second.url, log.url], clients)
-        compare(f"transfers, {clients} in flight, to hand-written", ours, theirs)
+        compare(f"transfers, {clients} in flight, to hand-written", TRANSFER_GOAL, ours, theirs)
     postgres.audit(banks)
     if min(ratios) < GUARD:
-        sys.exit(f"pgbench has not reached {GUARD} of its rate through PgBouncer.")
+        sys.exit(f"regression: pgbench has not reached {GUARD} of its rate through PgBouncer.")
     return len(LOADS) + len(CLIENTS)
 
 

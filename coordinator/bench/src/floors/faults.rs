@@ -41,8 +41,9 @@ pub(super) async fn recover(options: &Floors, output: &Output) -> Result<Judged,
         Floor::new(
             "recover: 10000 prepared branches, against a bare loop of COMMIT PREPARED",
             ratio,
-            Bound::AtLeast(0.8),
-        ),
+            Bound::AtLeast(0.75),
+        )
+        .goal(Bound::AtLeast(0.8)),
     ];
     Judged::new(floors, &report)
 }

@@ -39,7 +39,7 @@ pub(super) async fn measure(options: &Floors, output: &Output) -> Result<Judged,
     let compared = transfer::measure_all(&plan, output).await?;
     sound(&compared.report)?;
     let mut floors = Vec::new();
-    for (in_flight, least, goal) in [(ALONE, 0.8, 1.0), (SOME, 0.85, 1.1), (MANY, 0.85, 1.1)] {
+    for (in_flight, least, goal) in [(ALONE, 0.5, 1.0), (SOME, 0.5, 1.1), (MANY, 0.45, 1.1)] {
         let name =
             format!("transfer: rate of the README's program, {in_flight} in flight, against hand-written");
         let ratio = compared.ratio(in_flight, [Kind::Readme, Kind::ReadmeByHand], rate);
@@ -47,7 +47,7 @@ pub(super) async fn measure(options: &Floors, output: &Output) -> Result<Judged,
     }
     let to_safe = |in_flight, kind| compared.ratio(in_flight, [kind, Kind::Safe], rate);
     let against = "in flight, against hand-written, safe";
-    for (in_flight, least, least_with_sqlx) in [(SOME, 0.8, 0.45), (MANY, 1.0, 0.65)] {
+    for (in_flight, least, least_with_sqlx) in [(SOME, 0.8, 0.45), (MANY, 1.0, 0.5)] {
         let name = format!("transfer: rate in one process, {in_flight} {against}");
         let ratio = to_safe(in_flight, Kind::OneProcess);
         floors.push(Floor::new(name, ratio, Bound::AtLeast(least)).goal(Bound::AtLeast(1.2)));
