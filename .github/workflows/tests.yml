@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: tests/run
+      - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
@@ -47,5 +47,5 @@ jobs:
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: record
-          path: tests/record.json
+          name: report
+          path: target/tests-full

@@ -1,31 +1,24 @@
-"""Runs the long checks: some hours on two cores. Each layer's run is written to tests/record.json."""
+"""Runs the long checks with new seeds: ten hours or more on two cores. The report is in target/tests-full."""
 
 import argparse
+import datetime
+import json
+import random
 import subprocess
 import time
-from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 import counters
-import record
 import workspace
 
-CORE = ("proto/core",)
-WITH_PAGES = (".", f":!{record.RECORD}")
-ALL = (*WITH_PAGES, ":!*.md", ":!docs")
-#: Without the tests that belong to one crate. Only that crate's own test programs contain them.
-SYSTEM = (
-    *ALL,
-    *(f":!{top}/*{tests}" for top in ("coordinator", "participant-sdk") for tests in ("/tests.rs", "tests/*")),
-)
-#: Without the system tests too: what the command and the gauntlet are made of.
-PROGRAMS = (*SYSTEM, ":!tests/tests")
-#: What is left of the code without the folder `tests`.
-SHIPPED = (*SYSTEM, ":!tests/[!c]*", ":!tests/co*")
+#: A layer begins a line with this to report a figure. Only a regression makes it fail.
+GOAL_MISSED = "goal missed: "
 
 TEST = f"cargo test {' '.join(workspace.EVERYTHING)} --test"
 LARGE = "PACTUM_SCALE=full"
+SEEDED = f"{LARGE} PACTUM_SEED=$SEED"
+FROM_SEED = f"{LARGE} PACTUM_SEED_BASE=$SEED"
 ALOUD = "-- --nocapture --test-threads 1"
 GAUNTLET = f"{LARGE} cargo run --locked --release -p pactum-tests --bin gauntlet --"
 
@@ -35,129 +28,122 @@ class Layer:
     """A long check."""
 
     about: str
-    #: For the shell.
+    #: For the shell. `$SEED` is the seed of this run.
     command: str
-    #: A recorded run is stale once one of these paths changes, other than the scripts of other layers.
-    sources: Sequence[str] = ALL
 
 
 LAYERS = {
-    "exhaustive": Layer("the model checker on the protocol", f"{LARGE} {TEST} exhaustive {ALOUD}", CORE),
-    "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}", CORE),
+    "exhaustive": Layer("the model checker on the protocol", f"{LARGE} {TEST} exhaustive {ALOUD}"),
+    "majority": Layer("the model checker on a log on several servers", f"{LARGE} {TEST} majority {ALOUD}"),
     "journal": Layer(
         "the model checker on the journal",
         f"{LARGE} {TEST} journal {ALOUD}",
-        ("proto/core/checks/tests/journal", "participant-sdk/src/resource/journal/rules.rs"),
     ),
-    "simulation": Layer("the simulator on the protocol", f"{LARGE} {TEST} simulation {ALOUD}", CORE),
+    "simulation": Layer("the simulator on the protocol", f"{FROM_SEED} {TEST} simulation {ALOUD}"),
     "full_stack": Layer(
         "SDK and coordinator in simulated time",
-        f"{LARGE} cargo test --locked --release -p pactum-simulation --test full_stack {ALOUD}",
-        PROGRAMS,
+        f"{FROM_SEED} cargo test --locked --release -p pactum-simulation --test full_stack {ALOUD}",
     ),
-    "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::", SYSTEM),
+    "sql_mutants": Layer("faulty variants of SQL statements", f"{LARGE} {TEST} system sql_mutants::"),
     "ways": Layer(
         "all situations and random programs on every way of taking part",
-        f"{LARGE} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4",
-        SYSTEM,
+        f"{FROM_SEED} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4",
     ),
-    "cuts": Layer(
-        "every cut on every way", f"{LARGE} {TEST} system ::cuts -- --include-ignored --test-threads 5", SYSTEM
-    ),
-    "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant", SYSTEM),
-    "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} -o json", PROGRAMS),
+    "cuts": Layer("every cut on every way", f"{SEEDED} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
+    "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant"),
+    "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} --seed $SEED -o json"),
     "last_branch_gauntlet": Layer(
-        "the same with the log in a bank's database", f"{GAUNTLET} last-branch -o json", PROGRAMS
+        "the same with the log in a bank's database", f"{GAUNTLET} last-branch --seed $SEED -o json"
     ),
-    "gateway_gauntlet": Layer("the same through gateways", f"{GAUNTLET} gateway -o json", PROGRAMS),
-    "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority -o json", PROGRAMS),
-    "patroni": Layer("transfers while the log and a bank fail over under Patroni", "tests/checks/patroni", PROGRAMS),
-    "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies", PROGRAMS),
-    "effects_gauntlet": Layer(
-        "the same with payments and messages", f"{LARGE} {TEST} system effects_gauntlet::", SYSTEM
-    ),
-    "brokers": Layer("the relay with NATS and Kafka", "tests/checks/brokers"),
+    "gateway_gauntlet": Layer("the same through gateways", f"{GAUNTLET} gateway --seed $SEED -o json"),
+    "majority_gauntlet": Layer("the same with a log on three servers", f"{GAUNTLET} majority --seed $SEED -o json"),
+    "patroni": Layer("transfers while the log and a bank fail over under Patroni", "tests/checks/patroni"),
+    "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies"),
+    "effects_gauntlet": Layer("the same with payments and messages", f"{SEEDED} {TEST} system effects_gauntlet::"),
+    "brokers": Layer("the relay with replicated NATS 2.10, and with Kafka", "tests/checks/brokers"),
     "relay_speed": Layer("the relay beside the brokers' bare clients", "tests/checks/relay_speed"),
     "gateway": Layer(
         "the gateway's scanner, pipelines, kills, memory and connections",
-        f"{LARGE} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",
+        f"{FROM_SEED} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",
     ),
-    "gateway_clients": Layer(
-        "the gateway's examples in Java, Go and JavaScript", "tests/checks/gateway_clients", PROGRAMS
-    ),
-    "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx", PROGRAMS),
-    "gateway_speed": Layer(
-        "the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed", PROGRAMS
-    ),
+    "gateway_clients": Layer("the gateway's examples in Java, Go and JavaScript", "tests/checks/gateway_clients"),
+    "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),
+    "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
     "checkout": Layer("a clone with the line ends and links of Windows", "tests/checks/checkout"),
     "package": Layer("the crates, the Debian package, and the installed command", "tests/checks/package"),
-    "book": Layer("the manual as a book, with all its links", "tests/checks/book", WITH_PAGES),
-    "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial", WITH_PAGES),
-    "features": Layer("each crate alone, with each feature", "tests/checks/features", SHIPPED),
-    "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean", SHIPPED),
+    "book": Layer("the manual as a book, with all its links", "tests/checks/book"),
+    "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial"),
+    "features": Layer("each crate alone, with each feature", "tests/checks/features"),
+    "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
     "rustdoc": Layer(
         "the crates' documentation", f"RUSTDOCFLAGS='-D warnings' cargo doc {' '.join(workspace.EVERYTHING)} --no-deps"
     ),
-    "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust", PROGRAMS),
+    "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
     "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),
-    "versions": Layer("released programs together with this version", "tests/checks/versions", SYSTEM),
-    "interface": Layer("breaking changes of the libraries", "tests/checks/interface", SHIPPED),
+    "versions": Layer("released programs together with this version", "tests/checks/versions"),
+    "interface": Layer("breaking changes of the libraries", "tests/checks/interface"),
 }
 
 
-def sources_of(name: str, layer: Layer) -> list[str]:
-    """The paths on which a layer's result depends."""
-    others = [other for other in LAYERS if other != name and LAYERS[other].command == f"tests/checks/{other}"]
-    return [*layer.sources, *(f":!tests/checks/{other}*" for other in others)]
-
-
-def show_record() -> None:
-    """Prints the last run of each layer."""
-    print(f"\nEarlier runs of tests/full, from {record.RECORD}. They count for nothing here.")
-    for name, layer in LAYERS.items():
-        print(f"{name:<20} {record.describe(name, sources_of(name, layer))}")
-
-
-def run(name: str, layer: Layer) -> bool:
-    """Runs and records a layer. Returns whether it has passed."""
-    print(f"\n$ {layer.command}")
-    sources, began = record.digest(sources_of(name, layer)), time.monotonic()
+def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[str]]:
+    """Runs a layer, and writes its output and report. Returns whether it has passed, and the goals that it missed."""
+    command, report = layer.command.replace("$SEED", str(seed)), reports / f"{name}.json"
+    print(f"\n$ {command}")
+    report.unlink(missing_ok=True)
+    log, began = report.with_suffix(".log"), time.monotonic()
+    outside_git, commit = subprocess.getstatusoutput("git describe --always --dirty")
     with workspace.scratch(in_memory=False) as environment:
-        status = subprocess.call(layer.command, shell=True, env=environment)
+        status = subprocess.call(["bash", "-o", "pipefail", "-c", f'({command}) 2>&1 | tee "$0"', log], env=environment)
         sums = counters.executed(Path(environment["PACTUM_EVIDENCE"]).read_text(), name)
     problems = counters.judge(name, sums, full=True)
-    passed, seconds = not status and not problems, time.monotonic() - began
-    print(*problems, f"{name}: {'ok' if passed else 'FAILED'} after {seconds:.0f} s", sep="\n")
-    if sources and sources == record.digest(sources_of(name, layer)):
-        record.write(name, sources, passed=passed, seconds=seconds, counters=sums)
-    else:
-        print("The run is not recorded: its sources are not those of a commit.")
-    return passed
+    passed, seconds = not status and not problems, round(time.monotonic() - began)
+    print(*problems, f"{name}: {'ok' if passed else 'FAILED'} after {seconds} s", sep="\n")
+    lines = log.read_text(errors="replace").splitlines()
+    missed = [line.removeprefix(GOAL_MISSED) for line in lines if line.startswith(GOAL_MISSED)]
+    facts = {
+        "date": datetime.date.today().isoformat(),
+        "commit": None if outside_git else commit,
+        "command": command,
+        "passed": passed,
+        "goals_missed": missed,
+        "seconds": seconds,
+        "counters": sums,
+    }
+    report.write_text(json.dumps(facts, indent=2) + "\n")
+    return passed, missed
 
 
 def main() -> int:
     """Returns the exit status."""
-    layers = "layers:\n" + "\n".join(f"  {name:<20}{layer.about}" for name, layer in LAYERS.items())
+    layers = "layers:\n" + "\n".join(f"  {name:<22}{layer.about}" for name, layer in LAYERS.items())
     parser = argparse.ArgumentParser(
         "tests/full", description=__doc__, epilog=layers, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("layers", nargs="*", metavar="LAYER", help="default: all")
-    parser.add_argument("--status", action="store_true", help="only show the recorded runs, and which are stale")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 48), help="that of an earlier run")
     arguments = parser.parse_args()
     names = arguments.layers or list(LAYERS)
     if unknown := [name for name in names if name not in LAYERS]:
         parser.error(f"there is no layer {unknown[0]}\n\n{layers}")
-    if arguments.status:
-        show_record()
-        return 0
+    if not 0 <= arguments.seed < 1 << 63:
+        parser.error("a seed is a number from 0 to 2^63 - 1")
     if subprocess.call("tests/install"):
         return 1
-    failed = [name for name in names if not run(name, LAYERS[name])]
-    print("", *(f"FAILED: {name}" for name in failed), sep="\n")
+    reports = workspace.target_directory() / "tests-full"
+    reports.mkdir(exist_ok=True)
+    print(f"The seed of this run is {arguments.seed}.")
+    results = {name: run(name, LAYERS[name], arguments.seed, reports) for name in names}
+    print(f"\nThe output and the report of each layer are in {reports}")
+    for name, (_, missed) in results.items():
+        for goal in missed:
+            print(f"{name}: {GOAL_MISSED}{goal}")
+    if failed := [name for name, (passed, _) in results.items() if not passed]:
+        print(f"To repeat what FAILED:  tests/full --seed {arguments.seed}", *failed)
+        print("A seed that has found a fault becomes a test: see CONTRIBUTING.md.")
     print(f"{len(names) - len(failed)} passed, {len(failed)} failed")
     return 1 if failed else 0
 

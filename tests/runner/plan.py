@@ -5,7 +5,7 @@ a process of its own, so that its tests share servers only with each other.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
@@ -50,7 +50,7 @@ COMPUTES = ["checks/*", "simulation/full_stack"]
 LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover", "system/guest", *THREADS]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
-FIRST = ["system/python_sdk", "cli/branch", "cli/demo", "cli/gateway"]
+FIRST = ["system/python_sdk", "cli/branch", "cli/demo", "cli/gateway", "system/log_full", "system/crash_points"]
 
 
 def matches(name: str, patterns: Iterable[str]) -> bool:
@@ -65,6 +65,8 @@ def group(name: str) -> str:
 
 def is_selected(name: str, word: str) -> bool:
     """Whether a word of the command line asks for this job."""
+    if word in ("all", "quick", "rest"):
+        return True
     return group(name) != "lints" if word == "tests" else word == group(name) or fnmatchcase(name, word)
 
 
@@ -98,12 +100,14 @@ def checks(python: Path) -> list[Job]:
     ]
 
 
-def tests(program: Program) -> Iterator[Job]:
-    """The jobs that together run each test of the program once."""
+def tests(program: Program, choose: Callable[[str, Sequence[str]], list[str]] | None = None) -> Iterator[Job]:
+    """The jobs that together run each test of the program once, or those that are chosen for each job."""
     parts = defaultdict(list)
     for test in program.tests():
         parts[f"{program.name}/{test.split('::')[0]}" if "/" not in program.name else program.name].append(test)
-    for name, names in parts.items():
+    for name, every in parts.items():
+        if not (names := choose(name, every) if choose else every):
+            continue
         lane = Lane.COMPUTES if matches(name, COMPUTES) else Lane.LOADS if matches(name, LOADS) else Lane.WAITS
         threads = THREADS.get(name, 3 if lane is Lane.WAITS else 1)
         command = [program.path, f"--test-threads={threads}", "--exact", *names]

@@ -1,7 +1,7 @@
 """The runner must fail when something is wrong."""
 
+import json
 import os
-import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -12,7 +12,7 @@ import counters
 import full
 import jobs
 import ordinary
-import record
+import quick
 import references
 import shipped
 
@@ -20,11 +20,6 @@ import shipped
 def ended(passed, ignored=0, before="", status=0):
     output = f"{before}\ntest result: ok. {passed} passed; 0 failed; {ignored} ignored; 0 measured; 7 filtered out\n"
     return jobs.Result(jobs.Job("a/b", [], tests=12), status, output)
-
-
-def commit():
-    settings = "-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
-    subprocess.check_call(f"git init -q && git add . && git {settings} commit -q -m test", shell=True)
 
 
 class Runner(unittest.TestCase):
@@ -57,31 +52,32 @@ class Runner(unittest.TestCase):
             self.assertTrue(jobs.fit([loads, waits]))
             self.assertFalse(jobs.fit([loads, loads]))
 
-    def test_a_layer_that_counted_nothing_fails_whatever_is_on_record(self):
-        record.write("layer", "", passed=True, seconds=1, counters={"kills": 9})
-        _, problems = ordinary.run([], Path(), is_whole=True)
-        self.assertEqual(problems, ["layer.kills is 0, and tests/gate.txt asks for 2"])
-        self.assertFalse(full.run("layer", full.Layer("", "true")))
+    def test_a_layer_that_counted_nothing_fails(self):
+        for group in "all", "tests", "rest":
+            self.assertEqual(ordinary.run([], Path(), [group])[1], ["layer.kills is 0, and tests/gate.txt asks for 2"])
+        with mock.patch("quick.LAYERS", ["layer"]):
+            self.assertEqual([len(ordinary.run([], Path(), [group])[1]) for group in ("quick", "rest")], [1, 0])
+        self.assertFalse(full.run("layer", full.Layer("", "true"), 7, Path())[0])
+
+    def test_each_test_is_in_quick_or_in_rest(self):
+        for job, tests, in_quick, in_rest in [
+            ("gateway/commits", ["a", "on_mariadb"], ["a"], ["on_mariadb"]),
+            ("gateway/new", ["a"], [], ["a"]),
+            ("checks/journal", ["a"], ["a"], []),
+            ("checks/majority", ["a", "scopes::two_b"], ["scopes::two_b"], ["a", "scopes::two_b"]),
+        ]:
+            self.assertEqual((quick.quick(job, tests), quick.rest(job, tests)), (in_quick, in_rest))
 
     def test_a_part_of_the_run_is_judged_by_the_counters_of_its_own_layers(self):
         for job, problems in ("checks/layer", 1), ("system/layer", 1), ("sdk/layer", 0):
-            self.assertEqual(len(ordinary.run([jobs.Job(job, ["true"])], Path(), is_whole=False)[1]), problems, job)
+            self.assertEqual(len(ordinary.run([jobs.Job(job, ["true"])], Path(), [job])[1]), problems, job)
 
-    def test_a_recorded_run_is_stale_once_its_sources_change(self):
-        layer = full.Layer("", 'printf "layer kills 2\\nlayer kills 3\\n" >>"$PACTUM_EVIDENCE"', ["source"])
-        Path("source").write_text("one")
-        self.assertTrue(full.run("layer", layer))
-        self.assertEqual(record.describe("layer", layer.sources), "no run", "nothing was committed")
-        commit()
-        self.assertTrue(full.run("layer", layer))
-        commit()
-        self.assertIn("current", record.describe("layer", layer.sources))
-        Path("source").write_text("two")
-        self.assertIn("STALE", record.describe("layer", layer.sources))
-        commit()
-        self.assertIn("STALE", record.describe("layer", layer.sources))
-        self.assertFalse(full.run("layer", full.Layer("", f"{layer.command}; false", layer.sources)))
-        self.assertIn("FAILED", record.describe("layer", layer.sources))
+    def test_a_long_run_gets_its_seed_and_reports_a_missed_goal_without_failing(self):
+        command = 'echo layer kills $SEED >>"$PACTUM_EVIDENCE"; echo "goal missed: rate"'
+        for ending, passed in ("", True), ("; false", False):
+            self.assertEqual(full.run("layer", full.Layer("", command + ending), 7, Path()), (passed, ["rate"]))
+            report = json.loads(Path("layer.json").read_text())
+            self.assertEqual((report["passed"], report["counters"]), (passed, {"kills": 7}))
 
     def test_forgotten_files_and_renamed_tests_are_found(self):
         Path("Cargo.toml").write_text('[[test]]\nname = "apart"\n')

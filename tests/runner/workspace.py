@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -41,9 +41,10 @@ def target_directory() -> Path:
     return Path(json.loads(metadata)["target_directory"])
 
 
-def build() -> list[Program]:
-    """Builds all test programs, and the programs that they start."""
+def build(only: Sequence[str] = ()) -> list[Program]:
+    """Builds these test programs or all, and the programs that they start."""
     command = ["cargo", "test", *EVERYTHING, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
+    command += [f"--test={name}" for name in only]
     programs = []
     for message in map(json.loads, subprocess.check_output(command).splitlines()):
         if message.get("executable") and message["profile"]["test"]:

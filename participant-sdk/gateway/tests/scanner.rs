@@ -74,10 +74,10 @@ async fn the_server_reads_each_recognised_text_in_the_same_way() {
         .psql("scanner", &format!("CREATE SCHEMA pactum; GRANT USAGE ON SCHEMA pactum TO app; {functions}"))
         .unwrap();
     let mut client = Client::log_in(server().port(), "app", "scanner").await.unwrap();
-    let seeds =
-        if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 3_000_000 } else { 30_000 };
     let (mut commits, mut calls) = (0, 0);
-    for seed in 0..seeds {
+    let all = crate::seeds(30_000, 3_000_000);
+    let seeds = all.end - all.start;
+    for seed in all {
         let text = text(&mut StdRng::seed_from_u64(seed));
         match scan(text.as_bytes()) {
             None => {}

@@ -13,14 +13,18 @@ const ROUND: u64 = 10;
 
 const COLUMNS: [&str; 6] = ["large", "price", "moment", "ratio", "note", "data"];
 
-/// Runs random programs on the way, and compares their rows with those of local transactions.
+/// Runs random programs on the way, and compares their rows with those of local transactions. `PACTUM_SEED_BASE` is the first
+/// seed.
 ///
 /// # Panics
 /// The rows or the answer differ.
 pub async fn random_programs(way: Way) {
     let seeds = if super::is_full_scale() { 1000 } else { 40 };
     let mut world = World::start(way).await.expect("the way starts");
-    for seed in 0..seeds {
+    let base: u64 = std::env::var("PACTUM_SEED_BASE").map_or(0, |base| base.parse().expect("it is a number"));
+    // The schema repeats after two rounds.
+    let first = base - base % (2 * ROUND);
+    for seed in first..first + seeds {
         match run(&mut world, way, seed).await.with_context(|| format!("seed {seed}")) {
             Ok(committed) => {
                 super::count("ways", if committed { "programs_committed" } else { "programs_refused" }, 1);

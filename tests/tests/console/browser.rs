@@ -91,7 +91,7 @@ async fn start_driver(directory: &Path) -> (Child, u16) {
         .env("TMPDIR", directory)
         .kill_on_drop(true)
         .spawn()
-        .expect("chromedriver is installed (Debian: chromium-driver); tests/run does that");
+        .expect("chromedriver is installed (Debian: chromium-driver); tests/install does that");
     let mut lines = BufReader::new(driver.stdout.take().unwrap()).lines();
     let mut last = String::new();
     while !last.contains("started successfully") {
