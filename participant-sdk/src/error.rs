@@ -21,7 +21,8 @@ use crate::application::outcome::Outcome;
 /// Whether a failed request may have committed its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Certainty {
-    /// This request committed nothing, and it never will.
+    /// This request committed nothing, and it never will. A `COMMIT` of your own in a branch that is not
+    /// [guarded](crate::PostgresResource::guarded) can go unnoticed, as when its connection is lost.
     DidNotHappen,
     /// It may have committed, or may still commit. Ask with [`Pactum::outcome`](crate::Pactum::outcome).
     MayHaveHappened,

@@ -49,7 +49,7 @@ pub(crate) fn for_sqlx(address: &str) -> String {
 /// that may be part of a password are replaced: if there is an `@` after the `?`, all of them may be.
 pub fn known(address: &str) -> (String, Vec<&str>) {
     let Some((place, query)) = address.split_once('?') else { return (address.to_owned(), Vec::new()) };
-    let is_known = |pair: &&str| is_for_sqlx(pair) || tls::demand(pair).is_some();
+    let is_known = |pair: &&str| is_for_sqlx(pair) || tls::matters(pair);
     let (known, unknown): (Vec<&str>, Vec<&str>) =
         query.split('&').filter(|pair| !SESSIONS.contains(pair)).partition(is_known);
     let may_be_password = query.contains('@');

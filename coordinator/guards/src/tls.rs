@@ -1,8 +1,8 @@
-//! How much protection an address asks for. Connections get no less than libpq would give, or the address is refused.
+//! How much protection an address asks for. Connections get it, or the address is refused.
 //!
 //! sqlx knows only a few of libpq's parameters, has no channel binding, and trusts the public authorities beside those in
 //! `sslrootcert`. Anybody can get a public certificate for a name of their own. So a certificate that is checked at all is
-//! always checked together with the host's name.
+//! always checked together with the host's name. Unlike with libpq, a public certificate for that name still passes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -72,12 +72,22 @@ fn plain(name: &str) -> String {
 }
 
 /// The [`plain`] name and the value of `name=value`, if it may ask for protection.
-pub(crate) fn demand(pair: &str) -> Option<(String, String)> {
+fn demand(pair: &str) -> Option<(String, String)> {
     let (name, value) = url::form_urlencoded::parse(pair.as_bytes()).next()?;
     let is_of_server = name.starts_with("options");
     let name = plain(&name);
     let is_about_tls = (name.contains("ssl") || name.starts_with("tls")) && !HARMLESS.contains(&&*name);
     (is_about_tls && !is_of_server || is_read(&name)).then(|| (name, value.into_owned()))
+}
+
+/// Whether a demand has become a part of this parameter's value, as after a second `?`.
+fn hides_demand(pair: &str) -> bool {
+    pair.split(['?', ';', ',', '#']).skip(1).any(|piece| piece.contains('=') && demand(piece).is_some())
+}
+
+/// Whether an address without this parameter could get less protection, or escape a refusal.
+pub(crate) fn matters(pair: &str) -> bool {
+    demand(pair).is_some() || hides_demand(pair)
 }
 
 fn is_read(name: &str) -> bool {
@@ -90,8 +100,7 @@ fn is_read(name: &str) -> bool {
 /// A demand has become a part of another parameter's value.
 fn pairs(address: &str) -> Result<impl Iterator<Item = &str>, Unsupported> {
     let pairs = address.trim().split_once('?').unwrap_or_default().1.split('&');
-    let mut inside = pairs.clone().flat_map(|pair| pair.split(['?', ';', ',', '#']).skip(1));
-    if inside.any(|piece| piece.contains('=') && demand(piece).is_some()) {
+    if pairs.clone().any(hides_demand) {
         let remedy = "write ? before the first parameter, and & before each other one";
         return Err(Unsupported { demand: "a parameter for TLS inside another one", remedy });
     }

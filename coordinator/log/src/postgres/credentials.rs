@@ -97,6 +97,7 @@ mod tests {
             (None, "second"),
             (Some("postgres://thi"), "second"),
             (Some("postgres://other@b/another"), "second"),
+            (Some("postgres://plain@b/log?connect_timeout=5?sslmode=require"), "second"),
             (Some("postgres://third@b/log"), "third"),
         ] {
             *text.lock().unwrap() = now;
