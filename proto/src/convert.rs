@@ -4,6 +4,7 @@
 //! that no enum is `*_UNSPECIFIED`. An error names the field, for `INVALID_ARGUMENT`. Whole requests are converted
 //! by the services that take them.
 
+use pactum_core::commit_order::CommitOrder;
 use pactum_core::coordinator::{RegisterAnswer, TransactionOutcome, Wait};
 use pactum_core::id::{
     Branch, BranchId, Gid, Incarnation, InstanceId, NameError, ResourceName, TransactionId,
@@ -372,11 +373,17 @@ impl TryFrom<v1::Outcome> for TransactionOutcome {
 
 // ---- the rest ---------------------------------------------------------------------------------
 
+/// Without the label of the commit order, which is not for people.
 impl From<Details> for v1::Details {
     fn from(details: Details) -> Self {
         Self {
             name: details.name.into(),
-            labels: details.labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            labels: details
+                .labels
+                .iter()
+                .filter(|(key, _)| *key != CommitOrder::LABEL)
+                .map(|(key, value)| (key.to_string(), value.to_string()))
+                .collect(),
             traceparent: details.traceparent.into(),
         }
     }
@@ -389,7 +396,7 @@ impl TryFrom<v1::Details> for Details {
     fn try_from(details: v1::Details) -> Result<Self, ConvertError> {
         text("details.name", &details.name, limits::NAME_BYTES_MAX)?;
         text("details.traceparent", &details.traceparent, limits::TRACEPARENT_BYTES_MAX)?;
-        if details.labels.len() > limits::LABELS_MAX {
+        if details.labels.keys().filter(|key| *key != CommitOrder::LABEL).count() > limits::LABELS_MAX {
             let problem = format!("at most {} are allowed", limits::LABELS_MAX);
             return Err(ConvertError::new("details.labels", problem));
         }

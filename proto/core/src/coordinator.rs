@@ -73,6 +73,8 @@ pub struct Coordinator {
     /// See [`Self::order_operations`].
     ordered: BTreeSet<ResourceName>,
     commands: VecDeque<Command>,
+    /// See [`Self::poll_overtaken`].
+    overtaken: VecDeque<(TransactionId, Branch)>,
     /// Shared by all transactions without details.
     nothing_said: Arc<Details>,
 }
@@ -92,6 +94,7 @@ impl Coordinator {
             questions: Questions::default(),
             ordered: BTreeSet::new(),
             commands: VecDeque::new(),
+            overtaken: VecDeque::new(),
             nothing_said: Arc::default(),
         }
     }
@@ -152,8 +155,8 @@ impl Coordinator {
             }
             Event::BranchFinished { id, branch, outcome } => return self.finished(id, &branch, outcome, now),
             Event::BranchFailed { id, branch, error } => {
-                self.with_same(id, now, |transaction, _| {
-                    transaction.branch_failed(&branch, error);
+                self.with_same(id, now, |transaction, step| {
+                    transaction.branch_failed(&branch, error, step);
                 });
             }
             Event::PrepareNotSent { id, branch } => {
@@ -172,7 +175,7 @@ impl Coordinator {
                     .unwrap_or(Err(IllegalEvent { id, event: "answer to a proposal", state: "not open" }));
             }
             Event::LookedUp { id, request, result, heuristics } => {
-                return self.looked_up(id, request, result, &heuristics);
+                return self.looked_up(id, request, result, &heuristics, now);
             }
             Event::CommitRecovered { record } => self.recover(&record, now),
             Event::InstanceAttached { resource, instance } => {
@@ -217,6 +220,16 @@ impl Coordinator {
     /// The next order, until there is none.
     pub fn poll_command(&mut self) -> Option<Command> {
         self.commands.pop_front()
+    }
+
+    /// The next transaction that has given up its [commit order](crate::commit_order), and the branch that it has waited for.
+    pub fn poll_overtaken(&mut self) -> Option<(TransactionId, Branch)> {
+        self.overtaken.pop_front()
+    }
+
+    /// Whether a branch that is asked to vote may commit before all others. Only such a one may be the last branch.
+    pub fn commits_first(&self, gid: Gid, branch: BranchId) -> bool {
+        self.open.get(&gid).is_some_and(|transaction| transaction.commits_first(branch))
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout) next.
@@ -394,7 +407,8 @@ impl Coordinator {
     /// Runs the first step of a new transaction and adds it to the table.
     fn start(&mut self, now: Timestamp, make: impl FnOnce(&mut Step<'_>) -> Transaction) {
         let first_order = self.commands.len();
-        let mut step = Step { commands: &mut self.commands, config: &self.config, now };
+        let mut step =
+            Step { commands: &mut self.commands, overtaken: &mut self.overtaken, config: &self.config, now };
         let mut transaction = Box::new(make(&mut step));
         note_wake(&mut self.wakes, &self.config, &mut transaction);
         if transaction.is_over() {
@@ -414,7 +428,8 @@ impl Coordinator {
         act: impl FnOnce(&mut Transaction, &mut Step<'_>) -> R,
     ) -> Option<R> {
         let transaction = self.open.get_mut(&gid)?;
-        let mut step = Step { commands: &mut self.commands, config: &self.config, now };
+        let mut step =
+            Step { commands: &mut self.commands, overtaken: &mut self.overtaken, config: &self.config, now };
         let result = act(transaction, &mut step);
         note_wake(&mut self.wakes, &self.config, transaction);
         if transaction.is_over()

@@ -166,6 +166,9 @@ impl BranchId {
     /// The first three bytes of an id that is made by [`Self::working_at_vote`].
     const AT_VOTE: u64 = 0xa7c0_1700_0000_0000;
     const DRAWN: u64 = (1 << 40) - 1;
+    /// The first five bytes of a [remote](Self::remote) id. So many, because a random id must not have them.
+    const REMOTE: u64 = 0x7e40_7eca_1100_0000;
+    const REMOTE_DRAWN: u64 = (1 << 24) - 1;
 
     /// Wraps a number that the caller has drawn.
     pub const fn new(number: u64) -> Self {
@@ -181,6 +184,17 @@ impl BranchId {
     /// Whether it has the form of [`Self::working_at_vote`]. If that is by chance, the branch only votes later.
     pub const fn works_at_vote(self) -> bool {
         self.0 & !Self::DRAWN == Self::AT_VOTE
+    }
+
+    /// The id of a branch whose commit is a call to a remote system, and may be slow. It has the last 24 bits of the number.
+    /// Such a branch has no place in the [commit order](crate::commit_order), so that no locks wait for it.
+    pub const fn remote(number: u64) -> Self {
+        Self(Self::REMOTE | (number & Self::REMOTE_DRAWN))
+    }
+
+    /// Whether it has the form of [`Self::remote`].
+    pub const fn is_remote(self) -> bool {
+        self.0 & !Self::REMOTE_DRAWN == Self::REMOTE
     }
 
     /// The number within.

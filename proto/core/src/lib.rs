@@ -3,6 +3,7 @@
 //! A service changes two or more resources and wants all of the changes or none. Each change is a *branch* of one
 //! *global transaction*. In phase 1 the coordinator asks every branch to *prepare* and collects the *votes*. It
 //! writes one *decision* to a register. In phase 2 it sends the decision to every branch, until each has ended.
+//! Commits go to one branch after the other ([`commit_order`]).
 //!
 //! ```text
 //!  application        coordinator             register          participants
@@ -30,7 +31,7 @@
 //!
 //! # The last branch
 //!
-//! A branch in the log's own database need not be prepared. It votes yes and stays open
+//! A branch in the log's own database need not be prepared, if it commits first. It votes yes and stays open
 //! ([`vote::Evidence::of_last_branch`]). The commit record is then written by that branch, in its own commit, so that
 //! both are durable or neither. The register is still the log. If the result is not known, the transaction is closed:
 //! the record is never proposed again, since the work may be gone.
@@ -69,6 +70,7 @@
 //! Database Systems* (1987), chapter 7, for AC1 to AC5; the X/Open XA specification (1991), section
 //! 2.3, for read-only votes, one-phase commit and heuristic outcomes.
 
+pub mod commit_order;
 pub mod coordinator;
 pub mod deadlock;
 pub mod id;

@@ -71,7 +71,8 @@ pub fn combine<'a>(
     }
 }
 
-/// What an application says about its transaction. It is for people, and nothing depends on it.
+/// What an application says about its transaction. It is for people, except for the label of its
+/// [commit order](crate::commit_order).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Details {
     /// Short name of the kind of transaction, for example `transfer`.

@@ -72,7 +72,7 @@ fn bytes_held(make: impl Fn(&mut Coordinator, u64)) -> i64 {
 #[test]
 fn an_open_transaction_holds_few_bytes() {
     let held = bytes_held(open);
-    // 673 measured: 424 of them the transaction with room for two branches, 152 what its application
+    // 681 measured: 432 of them the transaction with room for two branches, 152 what its application
     // said, the rest its places in the table and among the wake-ups.
     assert!(held <= 688, "active: {held} bytes");
 }
@@ -85,6 +85,6 @@ fn a_transaction_in_doubt_holds_few_bytes() {
             tell(core, vote(n, number));
         }
     });
-    // 1009 measured: beside what an active one holds, the record with both branches and their evidence.
+    // 1017 measured: beside what an active one holds, the record with both branches and their evidence.
     assert!(held <= 1024, "in doubt: {held} bytes");
 }

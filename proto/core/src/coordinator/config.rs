@@ -92,4 +92,13 @@ pub enum Mutant {
     /// Sends Prepare also to ordered branches whose turn has not come (D15).
     #[cfg(pactum_mutants)]
     AsksOutOfTurn,
+    /// Sends Commit to all branches at once (D20).
+    #[cfg(pactum_mutants)]
+    CommitsOutOfTurn,
+    /// The same only for the transactions of other owners (D20).
+    #[cfg(pactum_mutants)]
+    TakeoverForgetsOrder,
+    /// Answers commit to an outer branch of a living owner, as soon as the log has the record (D20).
+    #[cfg(pactum_mutants)]
+    InquirySkipsTurn,
 }

@@ -6,19 +6,24 @@
 //! record", which is neither committed nor aborted (law 5, H9).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::command::{Answer, Command, InquiryAnswer, TransactionOutcome};
 use super::event::{RequestId, Wait};
 use super::memory::Ending;
 use super::transaction::Transaction;
 use super::{Coordinator, IllegalEvent, Mutant, is_own_register};
-use crate::id::{Branch, BranchId, Incarnation, TransactionId};
+use crate::commit_order::{CommitOrder, Nesting};
+use crate::id::{Branch, BranchId, Gid, Incarnation, TransactionId};
 use crate::outcome::{
     BranchOutcome, DecidedBranch, Decision, DecisionRecord, HeuristicOutcome, LookUpResult, combine,
 };
 use crate::time::Timestamp;
 use crate::verdict::{Known, Owner, Verdict};
 use crate::vote::{AbortKind, AbortReason, Evidence, Vote};
+
+/// How long a branch that has inquired before its turn is remembered. Longer than 64 branches can wait for each other.
+const EARLY_KEPT: Duration = Duration::from_mins(5);
 
 /// A question that waits for a look-up in the log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -39,6 +44,8 @@ pub(super) struct Questions {
     /// Free numbers below the highest in use. Kept to avoid a search, since tens of thousands may wait when a
     /// participant reconnects.
     free: BTreeSet<u64>,
+    /// When a branch of another living owner first inquired whose turn may not have come.
+    early: BTreeMap<Gid, Timestamp>,
 }
 
 impl Questions {
@@ -276,6 +283,30 @@ impl Coordinator {
         self.commands.push_back(Command::LookUp { id, request });
     }
 
+    /// Whether an outer branch must hear of the commit from its living owner, which alone knows whose turn it is. The branch
+    /// may be cut off from that owner, so a bounded wait ends here too, a turn later than there.
+    fn leaves_to_owner(&mut self, record: &DecisionRecord, branch: BranchId, now: Timestamp) -> bool {
+        let Some(inner) = record.inside(branch).next() else { return false };
+        #[cfg(pactum_mutants)]
+        if self.config.plays(Mutant::InquirySkipsTurn) {
+            return false;
+        }
+        if Nesting::of(&record.details).order() == CommitOrder::Unlimited {
+            return true;
+        }
+        let early = &mut self.questions.early;
+        while early.first_key_value().is_some_and(|(_, since)| now.since(*since) > EARLY_KEPT) {
+            early.pop_first();
+        }
+        let since = *early.entry(record.id.gid).or_insert(now);
+        let waits =
+            now < record.inside(branch).fold(since + CommitOrder::WAIT, |until, _| until + CommitOrder::WAIT);
+        if !waits {
+            self.overtaken.push_back((record.id, inner.branch.clone()));
+        }
+        waits
+    }
+
     /// The log answered a look-up.
     pub(super) fn looked_up(
         &mut self,
@@ -283,6 +314,7 @@ impl Coordinator {
         request: RequestId,
         result: LookUpResult,
         heuristics: &[(BranchId, HeuristicOutcome)],
+        now: Timestamp,
     ) -> Result<(), IllegalEvent> {
         let question = self.questions.answered(request).ok_or(IllegalEvent {
             id,
@@ -309,6 +341,9 @@ impl Coordinator {
             }
             Question::Inquiry { request, branch, evidence, pending } => {
                 let known = match &result {
+                    LookUpResult::Stands(record) if pending && self.leaves_to_owner(record, branch, now) => {
+                        Known::Undecided(Owner::Alive)
+                    }
                     LookUpResult::Stands(record) => Known::from_record(record, id, branch, Some(&evidence)),
                     LookUpResult::NoRecord if pending => Known::Undecided(Owner::Alive),
                     // It was committed, and its record has been deleted.

@@ -13,14 +13,15 @@
 //! *Proposed* is `OnePhase`, `Proposing` and everything after: from there on only the register says what the
 //! outcome is (law 4). If the log went back in time, a closing is *held*: see [`Doubt`]. The transitions are in
 //! [`voting`] (up to the proposal), [`deciding`] (the register's answers), [`finishing`] (phase 2) and
-//! [`instances`] (participants that come and go). [`answers`] has the replies to requests and inquiries, and
-//! [`order`] says which branch is asked when.
+//! [`instances`] (participants that come and go). [`answers`] has the replies to requests and inquiries.
+//! [`order`] says which branch is asked to vote when, and [`nesting`] which one commits when.
 
 mod answers;
 mod branches;
 mod deciding;
 mod finishing;
 mod instances;
+mod nesting;
 mod order;
 mod voting;
 
@@ -35,7 +36,8 @@ use super::command::{Answer, Command};
 use super::config::Config;
 use super::event::{RequestId, Wait};
 use super::memory::{Ended, Ending};
-use crate::id::{BranchId, TransactionId};
+use crate::commit_order::CommitOrder;
+use crate::id::{Branch, BranchId, TransactionId};
 use crate::outcome::{DecidedBranch, Details};
 use crate::time::Timestamp;
 use crate::vote::{AbortReason, Evidence};
@@ -46,6 +48,7 @@ pub(super) use finishing::against;
 #[derive(Debug)]
 pub(super) struct Step<'a> {
     pub(super) commands: &'a mut VecDeque<Command>,
+    pub(super) overtaken: &'a mut VecDeque<(TransactionId, Branch)>,
     pub(super) config: &'a Config,
     pub(super) now: Timestamp,
 }
@@ -173,6 +176,11 @@ pub(super) struct Transaction {
     retry_at: Option<Timestamp>,
     /// When waiting requests are answered with what is known by then.
     answer_by: Option<Timestamp>,
+    commit_order: CommitOrder,
+    /// When outer branches stop waiting for the one whose turn it is.
+    overtake_at: Option<Timestamp>,
+    /// Whether that was reported.
+    has_overtaken: bool,
     /// Whether a prepare record was ordered.
     recorded_undecided: bool,
     /// The wake-up that the coordinator has noted for it.
@@ -199,6 +207,9 @@ impl Transaction {
             attempts: 0,
             retry_at: None,
             answer_by: None,
+            commit_order: CommitOrder::None,
+            overtake_at: None,
+            has_overtaken: false,
             recorded_undecided: false,
             noted_wake: None,
         }
@@ -298,7 +309,7 @@ impl Transaction {
         let deadline = self.acts_at_deadline().then_some(self.deadline);
         let record = (self.is_undecided() && !self.recorded_undecided)
             .then(|| self.began + config.undecided_record_after);
-        [deadline, record, self.retry_at, self.answer_by].into_iter().flatten().min()
+        [deadline, record, self.retry_at, self.overtake_at, self.answer_by].into_iter().flatten().min()
     }
 
     /// Whether its deadline still has an effect.
@@ -326,6 +337,9 @@ impl Transaction {
         if self.retry_at.is_some_and(|at| at <= step.now) {
             self.retry_at = None;
             self.retry(step);
+        }
+        if self.overtake_at.is_some_and(|at| at <= step.now) {
+            self.overtake(step);
         }
         if self.answer_by.is_some_and(|at| at <= step.now) {
             self.answer_by = None;

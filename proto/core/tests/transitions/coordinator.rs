@@ -7,6 +7,7 @@ mod finishing;
 mod instances;
 mod last_branch;
 mod late;
+mod nesting;
 mod order;
 mod questions;
 mod registers;

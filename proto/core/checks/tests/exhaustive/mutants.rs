@@ -6,7 +6,9 @@ use pactum_core_checked::participant::Mutant as ParticipantFault;
 
 use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
-use crate::scopes::{NONE, ONE, PAIR, forgetful, gateway, last_branch, marker, ordered, two_instances};
+use crate::scopes::{
+    NONE, ONE, PAIR, forgetful, gateway, last_branch, marker, nested, ordered, two_instances,
+};
 use crate::world::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
 
 #[test]
@@ -20,6 +22,12 @@ fn faults_of_the_coordinator_are_caught() {
         (Fault::FinishedBeforeLastAck, Explorer::new(1, PAIR, NONE)),
         (Fault::AbortToInquiryWhileVoting, Explorer::new(1, PAIR, Trouble { scans: 1, ..NONE })),
         (Fault::AsksOutOfTurn, Explorer::new(1, PAIR, NONE).with(ordered)),
+        (Fault::CommitsOutOfTurn, Explorer::new(1, PAIR, NONE).with(nested)),
+        (
+            Fault::TakeoverForgetsOrder,
+            Explorer::new(1, PAIR, Trouble { coordinator_crashes: 1, ..NONE }).with(nested),
+        ),
+        (Fault::InquirySkipsTurn, Explorer::new(2, PAIR, Trouble { scans: 1, ..NONE }).with(nested)),
         (Fault::DeadlineAfterProposed, Explorer::new(1, PAIR, late)),
         (Fault::UnknownTakenForAborted, Explorer::new(1, PAIR, Trouble { lost_answers: 1, ..late })),
         (Fault::StartsTwice, Explorer::new(1, PAIR, Trouble { retries: 1, refusals: 1, ..late })),
@@ -105,6 +113,10 @@ fn faults_of_the_last_branch_are_caught() {
             .with(|scope| scope.last_branch_mutant = Some(fault))
             .catches(&format!("{fault:?}"));
     }
+    with_last(1, NONE)
+        .with(nested)
+        .with(|scope| scope.last_branch_mutant = Some(LastBranchMutant::OutOfTurn))
+        .catches("OutOfTurn");
     for (fault, explorer) in [
         (LogMutant::FenceIgnored, with_last(2, taken_over)),
         (LogMutant::FloorNotTested, with_last(1, Trouble { floor_raises: 1, ..unanswered })),

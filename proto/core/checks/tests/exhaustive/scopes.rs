@@ -1,6 +1,8 @@
 //! The scopes, with the rows of docs/failures.md that they cover. An ordinary run has the first
 //! `Trouble` of a scope, a full run the second.
 
+use pactum_core_checked::commit_order::CommitOrder;
+
 use crate::explorer::{Explorer, Trouble};
 use crate::run::full;
 use crate::sights::Sight;
@@ -47,6 +49,11 @@ pub fn two_instances(scope: &mut Scope) {
 /// The first two participants work at their vote.
 pub fn ordered(scope: &mut Scope) {
     scope.ordered = vec![0, 1];
+}
+
+/// Branches commit in order, however long that takes.
+pub fn nested(scope: &mut Scope) {
+    scope.commit_order = CommitOrder::Unlimited;
 }
 
 /// A participant that forgets a branch as soon as it has ended.
@@ -332,4 +339,41 @@ fn a_second_gateway_finds_a_branch_before_its_vote() {
         .with(|scope| (scope.participants, scope.homes, scope.gateways) = (3, vec![0, 1, 0], vec![0, 2]))
         .sees(&[Sight::CommittedReported, Sight::EndedByAnotherGateway])
         .explore("a second gateway of one database");
+}
+
+/// D20: the commit order holds through crashes, takeovers and inquiries at any coordinator.
+#[test]
+fn branches_commit_in_order() {
+    let sights = [Sight::CommittedReported, Sight::BranchCommitted];
+    let crash = Trouble { coordinator_crashes: 1, read_only: 1, ..NONE };
+    Explorer::new(1, THREE, sized(crash, Trouble { timeouts: 1, ..crash }))
+        .with(nested)
+        .sees(&sights)
+        .explore("three nested branches");
+    let asked = Trouble { suspicions: 1, scans: 1, ..NONE };
+    Explorer::new(2, PAIR, sized(asked, Trouble { retries: 1, timeouts: 1, ..asked }))
+        .with(nested)
+        .sees(&sights)
+        .explore("nested branches, two coordinators");
+    let late = Trouble { participant_crashes: 1, timeouts: 1, scans: 1, ..NONE };
+    Explorer::new(1, PAIR, sized(late, Trouble { coordinator_crashes: 1, ..late }))
+        .with(|scope| scope.commit_order = CommitOrder::Bounded)
+        .sees(&sights)
+        .explore("nested branches, a bounded wait");
+}
+
+/// D20, B19: only the innermost branch commits with the decision.
+#[test]
+fn a_last_branch_in_the_commit_order() {
+    let trouble = Trouble { coordinator_crashes: 1, lost_answers: 1, scans: 1, ..NONE };
+    let explorer = Explorer::new(1, PAIR, sized(trouble, Trouble { timeouts: 1, ..trouble })).with(nested);
+    explorer
+        .clone()
+        .with(last_branch)
+        .sees(&[Sight::CommittedReported])
+        .explore("the log in the outer database");
+    explorer
+        .with(|scope| scope.log_home = Some(1))
+        .sees(&[Sight::LastBranchCommitted])
+        .explore("the log in the inner database");
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pactum_core_checked::commit_order::CommitOrder;
 use pactum_core_checked::coordinator;
 use pactum_core_checked::coordinator::Event;
 use pactum_core_checked::participant;
@@ -50,7 +51,7 @@ impl Simulation {
                 (0..branches).map(|step| (first + step) % participants).collect()
             })
             .collect();
-        let scope = Scope {
+        let mut scope = Scope {
             coordinators: 1 + random.below(3),
             participants,
             transactions,
@@ -58,6 +59,7 @@ impl Simulation {
             one_shot: random.chance(200),
             homes,
             ordered: if seed % 4 == 3 { (0..resources.min(3)).collect() } else { Vec::new() },
+            commit_order: CommitOrder::None,
             talkative: true,
             goes_back: trouble.goes_back > 0,
             log_home: random.chance(250).then_some(0),
@@ -69,6 +71,9 @@ impl Simulation {
             coordinator: coordinator::Config { mutant: faults.coordinator, ..Default::default() },
             participant: participant::Config { mutant: faults.participant, ..Default::default() },
         };
+        if seed % 4 == 1 && !scope.one_shot {
+            scope.commit_order = if seed % 8 == 1 { CommitOrder::Bounded } else { CommitOrder::Unlimited };
+        }
         let mut world = World::new(scope);
         world.encounters.keep();
         Self {

@@ -103,6 +103,10 @@ impl World {
     fn drain_coordinator(&mut self, place: usize, now: Timestamp) {
         loop {
             let Some(core) = self.coordinators[place].core.as_mut() else { return };
+            if let Some((id, _)) = core.poll_overtaken() {
+                self.note_overtaken(id);
+                continue;
+            }
             let Some(command) = core.poll_command() else { return };
             self.carry_out(place, command, now);
         }

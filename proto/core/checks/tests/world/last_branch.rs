@@ -4,7 +4,7 @@
 //! abort hook nor the death of its process stops it. If the log goes back in time, the model keeps the work that was
 //! committed: a database that loses a commit is beyond any protocol.
 
-use pactum_core_checked::id::TransactionId;
+use pactum_core_checked::commit_order::CommitOrder;
 use pactum_core_checked::outcome::{DecisionRecord, ProposalResult};
 use pactum_core_checked::participant::BranchKey;
 use pactum_core_checked::time::Timestamp;
@@ -29,6 +29,8 @@ pub enum LastBranchMutant {
     WorkWithoutRecord,
     /// The branch commits first, and the record follows.
     WorkFirst,
+    /// An outer branch becomes the last one (D20).
+    OutOfTurn,
 }
 
 impl Database {
@@ -60,9 +62,12 @@ impl World {
     }
 
     /// Whether a branch in this database may be the last one. Its owner must run in the same process.
-    pub(super) fn may_offer(&self, home: usize, id: TransactionId) -> bool {
+    pub(super) fn may_offer(&self, home: usize, BranchKey { id, branch }: BranchKey) -> bool {
+        let is_free = self.scope.commit_order == CommitOrder::None
+            || self.scope.last_branch_mutant == Some(LastBranchMutant::OutOfTurn);
         let is_owner = |node: &super::CoordinatorNode| {
-            node.core.is_some() && super::incarnation(node.run) == id.incarnation
+            node.core.as_ref().is_some_and(|core| is_free || core.commits_first(id.gid, branch))
+                && super::incarnation(node.run) == id.incarnation
         };
         self.scope.log_home == Some(home) && self.coordinators.iter().any(is_owner)
     }

@@ -23,6 +23,7 @@ pub mod invariants;
 pub mod last_branch;
 pub mod log;
 pub mod message;
+mod nesting;
 pub mod network;
 mod order;
 pub mod participants;
@@ -32,6 +33,7 @@ pub mod scope;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use pactum_core_checked::commit_order::CommitOrder;
 use pactum_core_checked::coordinator::RequestId;
 use pactum_core_checked::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
 use pactum_core_checked::outcome::HeuristicOutcome;
@@ -106,6 +108,8 @@ pub struct World {
     pending: BTreeMap<(usize, RequestId), Pending>,
     /// The branches of ordered resources that have voted yes or read-only.
     consented: BTreeSet<(TransactionId, BranchId)>,
+    /// The transactions that have given up their commit order.
+    pub overtaken: BTreeSet<TransactionId>,
     /// Which message arrived in which state, if that is counted.
     pub encounters: Encounters,
 }
@@ -124,6 +128,7 @@ impl World {
             broken: None,
             pending: BTreeMap::new(),
             consented: BTreeSet::new(),
+            overtaken: BTreeSet::new(),
             encounters: Encounters::default(),
             scope: scope.clone(),
         };
@@ -162,7 +167,8 @@ impl World {
             let deadline = now + TIMEOUT;
             let enlisted = participant::Event::Enlisted { branch: branch.clone(), id, deadline };
             self.tell_participant(place, enlisted, now);
-            if self.scope.talkative {
+            // A real branch begins only when the one before it has enlisted, and this network would reorder them.
+            if self.scope.talkative && self.scope.commit_order == CommitOrder::None {
                 let body = ToCoordinator::Enlist { id, branch: branch.clone() };
                 self.send(Message::ToCoordinator { to: run, from: place, body });
             }

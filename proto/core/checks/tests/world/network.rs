@@ -1,7 +1,5 @@
 //! The network: delivers each message as an event to the core that receives it.
 
-use std::sync::Arc;
-
 use pactum_core_checked::coordinator::{self, InquiryAnswer, RegisterAnswer, RequestId, Wait};
 use pactum_core_checked::outcome::HeuristicOutcome;
 use pactum_core_checked::participant::BranchKey;
@@ -78,7 +76,7 @@ impl World {
     /// The application's request to commit.
     fn request(&self, transaction: usize, request: RequestId) -> coordinator::Event {
         let Transaction { id, branches, .. } = self.transactions[transaction].clone();
-        let (details, timeout, wait) = (Arc::default(), TIMEOUT, Wait::Decision);
+        let (details, timeout, wait) = (self.details(transaction), TIMEOUT, Wait::Decision);
         if self.scope.one_shot {
             let submitted =
                 |branch| coordinator::SubmittedBranch { branch, operation: participants::operation() };

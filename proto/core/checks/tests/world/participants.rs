@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use pactum_core_checked::commit_order::CommitOrder;
 use pactum_core_checked::coordinator::{Operation, RegisterAnswer};
 use pactum_core_checked::id::{Branch, InstanceId, ResourceName, TransactionId};
 use pactum_core_checked::outcome::BranchOutcome;
@@ -215,8 +216,10 @@ impl World {
                 self.send_to_run(to, place, ToCoordinator::Register { id, branch, committed });
             }
             Command::SendInquiry { id, branch, evidence } => {
-                // To the owner while its incarnation is live, else to every coordinator.
-                let alive = self.log.live.contains(&id.incarnation);
+                // To the owner while its incarnation is live, else to every coordinator. With a commit order always to all,
+                // as by a participant that is not attached to the owner.
+                let alive =
+                    self.log.live.contains(&id.incarnation) && self.scope.commit_order == CommitOrder::None;
                 let owner = self.coordinators.iter().position(|node| {
                     let named = alive && super::incarnation(node.run) == id.incarnation;
                     named && node.core.is_some() && !node.paused
@@ -289,7 +292,7 @@ impl World {
         });
         let landing = settled.is_some()
             && others.filter_map(|hook| prepares(&hook.command)).any(|key| Some(key) == settled);
-        let may_offer = prepares(&hook.command).is_some_and(|key| heard && self.may_offer(home, key.id));
+        let may_offer = prepares(&hook.command).is_some_and(|key| heard && self.may_offer(home, key));
         let database = &mut self.participants[home].database;
         let event = match hook.command {
             Command::RunPrepare { id, branch, .. } if self.scope.gateways.contains(&place) => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pactum_core_checked::commit_order::CommitOrder;
 use pactum_core_checked::{coordinator, participant};
 
 use super::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
@@ -23,6 +24,7 @@ pub struct Scope {
     pub homes: Vec<usize>,
     /// The participants whose branches work at their vote. None is a second instance.
     pub ordered: Vec<usize>,
+    pub commit_order: CommitOrder,
     /// Whether to send messages that usually change nothing, too: enlistments, since Commit names all
     /// branches, and the answer *wait* to inquiries.
     pub talkative: bool,
@@ -52,6 +54,7 @@ impl Default for Scope {
             one_shot: false,
             homes: Vec::new(),
             ordered: Vec::new(),
+            commit_order: CommitOrder::None,
             talkative: false,
             goes_back: false,
             log_home: None,

@@ -24,7 +24,7 @@ impl Transaction {
         let unfinished = || {
             self.branches
                 .iter()
-                .filter(|state| state.outcome.is_none())
+                .filter(|state| state.outcome.is_none() || state.is_overtaken)
                 .map(|state| state.branch.clone())
                 .collect()
         };
@@ -160,6 +160,9 @@ impl Transaction {
 
     fn inquiry_answer(&self, branch: BranchId, evidence: &Evidence) -> InquiryAnswer {
         let state = self.branches.get(branch);
+        if state.is_some_and(|state| state.is_outside(self.awaited())) {
+            return InquiryAnswer::Wait { owner: self.id.incarnation };
+        }
         let known = match &self.state {
             State::Over(Ending::Forgotten) => Known::Forgotten,
             // Committed and finished: only the record can tell which execution was decided.
@@ -239,7 +242,7 @@ impl Transaction {
                     branch: state.branch.clone(),
                     vote: state.vote().cloned(),
                     outcome: state.outcome.clone(),
-                    attempts: state.attempts,
+                    attempts: state.attempts.into(),
                     last_error: state.last_error.clone(),
                 })
                 .collect(),

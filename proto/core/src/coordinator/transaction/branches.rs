@@ -18,12 +18,16 @@ pub(super) struct BranchState {
     pub(super) branch: Branch,
     ballot: Ballot,
     pub(super) last_error: Option<Arc<str>>,
-    pub(super) attempts: u32,
+    pub(super) attempts: u16,
     pub(super) outcome: Option<BranchOutcome>,
     /// No session could take its Prepare so far.
     pub(super) not_attached: bool,
     /// It is asked to vote only in its turn (`order.rs`).
     pub(super) is_ordered: bool,
+    /// How many branches are around it in the commit order (`nesting.rs`). Until commit is requested: how many had enlisted.
+    pub(super) depth: Option<u8>,
+    /// Outer branches do not wait for it any longer.
+    pub(super) is_overtaken: bool,
 }
 
 /// A vote or, until it is there, the operation to execute.
@@ -44,6 +48,8 @@ impl BranchState {
             outcome: None,
             not_attached: false,
             is_ordered: false,
+            depth: None,
+            is_overtaken: false,
         }
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{BranchState, Doubt, State, Step, Transaction};
+use crate::commit_order::Nesting;
 use crate::coordinator::command::Command;
 use crate::coordinator::event::RegisterAnswer;
 use crate::coordinator::memory::{Ended, Ending};
@@ -186,7 +187,11 @@ impl Transaction {
                     step,
                 );
             }
-            Decision::Commit => self.obey_commit(&record.branches, step),
+            Decision::Commit => {
+                // It has the commit order.
+                self.details = record.details;
+                self.obey_commit(&record.branches, step);
+            }
             Decision::Abort => {
                 let reason = record.reason.unwrap_or_else(|| {
                     AbortReason::new(AbortKind::OwnerEnded, "an abort was written to the log")
@@ -210,7 +215,15 @@ impl Transaction {
         // A branch that is not in the record gets no decision: it was read-only, or it is another execution, which
         // will inquire and get an abort.
         self.branches.retain(|state| decided.iter().any(|decided| decided.branch.id == state.branch.id));
+        self.set_depths(&Nesting::of(&self.details));
+        #[cfg(pactum_mutants)]
+        if step.config.plays(Mutant::CommitsOutOfTurn)
+            || step.config.plays(Mutant::TakeoverForgetsOrder) && self.deadline == Timestamp::ORIGIN
+        {
+            self.set_depths(&Nesting::of(&Details::default()));
+        }
         self.enter(State::Committing);
+        self.begin_turn(step);
         self.answer_inquirers(step);
         self.decided(step);
         self.send_decisions(step);

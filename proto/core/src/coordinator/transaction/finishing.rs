@@ -1,14 +1,14 @@
-//! Phase 2: the decision is sent to every branch at once, and again until each has ended. A slow or dead branch
-//! does not delay the others.
+//! Phase 2: the decision is sent to every branch, and again until each has ended. An abort goes to all at once, and a commit
+//! to each in its turn (`nesting.rs`).
 
 use std::sync::Arc;
 
-use super::{State, Step, Transaction, Waiter};
+use super::{BranchState, State, Step, Transaction, Waiter};
 use crate::coordinator::command::{Answer, Command};
 use crate::coordinator::event::Wait;
 use crate::coordinator::memory::Ending;
 use crate::coordinator::{IllegalEvent, Mutant};
-use crate::id::{Branch, ResourceName};
+use crate::id::Branch;
 use crate::outcome::{BranchOutcome, DecidedBranch, Decision, HeuristicOutcome};
 use crate::vote::{AbortReason, Vote};
 
@@ -54,20 +54,23 @@ impl Transaction {
 
     /// Sends the decision to every branch that has not ended.
     pub(super) fn send_decisions(&mut self, step: &mut Step<'_>) {
-        self.send_decisions_to(None, step);
+        self.retry_at = None;
+        self.send_decisions_to(|_| true, step);
     }
 
-    /// Sends the decision to the branches of one resource, or of all, that have not ended.
-    pub(super) fn send_decisions_to(&mut self, resource: Option<&ResourceName>, step: &mut Step<'_>) {
+    /// Sends the decision to these branches, unless they have ended or must wait.
+    pub(super) fn send_decisions_to(&mut self, is_meant: impl Fn(&BranchState) -> bool, step: &mut Step<'_>) {
         // An instance that attaches must not delay the next attempt for the others.
-        if resource.is_none() || self.retry_at.is_none() {
+        if self.retry_at.is_none() {
             self.schedule_retry(step);
         }
         let (id, attempt) = (self.id, self.attempts);
         let committing = matches!(self.state, State::Committing);
-        let unfinished = self.branches.iter_mut().filter(|state| {
-            state.outcome.is_none() && resource.is_none_or(|name| state.branch.resource == *name)
-        });
+        let awaited = self.awaited();
+        let unfinished = self
+            .branches
+            .iter_mut()
+            .filter(|state| state.outcome.is_none() && !state.is_outside(awaited) && is_meant(state));
         for state in unfinished {
             state.attempts = state.attempts.saturating_add(1);
             let branch = state.branch.clone();
@@ -112,7 +115,7 @@ impl Transaction {
             | State::Proposing { .. }
             | State::Closing { .. } => return Err(self.illegal("end of a branch")),
         };
-        let outcome = against(decision, outcome);
+        let (outcome, awaited) = (against(decision, outcome), self.awaited());
         // Abort may be acknowledged by a branch that was never part of this transaction, or by one of another
         // resource, if two branches were given the same id.
         let Some(state) = self.branches.get_mut(branch.id) else {
@@ -146,15 +149,24 @@ impl Transaction {
         }
         state.outcome = Some(outcome);
         state.last_error = None;
+        if self.awaited() != awaited {
+            self.pass_turn(step);
+        }
         self.check_finished(step);
         Ok(())
     }
 
     /// A branch could not be ended yet. The timer sends the decision again.
-    pub(in crate::coordinator) fn branch_failed(&mut self, branch: &Branch, error: Arc<str>) {
+    pub(in crate::coordinator) fn branch_failed(
+        &mut self,
+        branch: &Branch,
+        error: Arc<str>,
+        step: &Step<'_>,
+    ) {
         let state = self.branches.get_mut(branch.id);
         if let Some(state) = state.filter(|state| state.branch.resource == branch.resource) {
             state.last_error = Some(error);
+            self.restore_order(&branch.resource, step);
         }
     }
 
@@ -163,6 +175,12 @@ impl Transaction {
         let unfinished = self.branches.iter().filter(|state| state.outcome.is_none()).count();
         match &self.state {
             State::Committing => {
+                // The answer names the overtaken branches, even if they have ended since.
+                if self.has_overtaken
+                    && self.branches.iter().all(|state| state.outcome.is_some() || state.is_overtaken)
+                {
+                    self.bound_passed(step);
+                }
                 let spared = usize::from(step.config.plays(Mutant::FinishedBeforeLastAck));
                 if unfinished > spared {
                     return;

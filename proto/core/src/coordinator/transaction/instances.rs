@@ -65,7 +65,8 @@ impl Transaction {
                     .iter()
                     .any(|state| state.branch.resource == *resource && state.outcome.is_none())
                 {
-                    self.send_decisions_to(Some(resource), step);
+                    self.restore_order(resource, step);
+                    self.send_decisions_to(|state| state.branch.resource == *resource, step);
                 }
             }
             State::Active

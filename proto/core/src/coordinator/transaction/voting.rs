@@ -9,6 +9,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::{BranchState, State, Step, Transaction};
+use crate::commit_order::Nesting;
 use crate::coordinator::command::{Command, Refusal};
 use crate::coordinator::event::{RequestId, SubmittedBranch, Wait};
 use crate::coordinator::{IllegalEvent, Mutant, is_own_register};
@@ -41,7 +42,8 @@ impl Transaction {
         match self.state {
             State::Active if self.branches.len() >= step.config.branches_max => Err(Refusal::TooManyBranches),
             State::Active => {
-                self.branches.add(BranchState::new(branch, None));
+                let earlier = u8::try_from(self.branches.len()).ok();
+                self.branches.add(BranchState::new(branch, None)).depth = earlier;
                 Ok(())
             }
             State::Aborting { .. } | State::Over(_) | State::Dropped => Err(Refusal::Ended),
@@ -67,6 +69,7 @@ impl Transaction {
             self.wait_for_outcome(request, wait, step);
             return;
         }
+        let nesting = Nesting::of(&details);
         if *self.details == Details::default() {
             self.details = details;
         }
@@ -81,6 +84,7 @@ impl Transaction {
             return;
         }
         self.order_branches(&BTreeSet::new());
+        self.nest(nesting);
         self.start_voting(step);
     }
 
@@ -115,6 +119,10 @@ impl Transaction {
         self.enter(State::Preparing);
         self.wait_for_outcome(request, wait, step);
         self.order_branches(ordered);
+        // Operations that take no locks may be calls to remote systems.
+        let mut nesting = Nesting::of(&self.details);
+        nesting.branches.retain(|id| self.branches.get(*id).is_some_and(|state| state.is_ordered));
+        self.nest(nesting);
         self.start_voting(step);
     }
 

@@ -1,0 +1,56 @@
+//! A branch commits only after those that were begun after it, unless a coordinator has reported otherwise (D20).
+
+use std::sync::Arc;
+
+use pactum_core_checked::commit_order::{CommitOrder, Nesting};
+use pactum_core_checked::id::{Branch, TransactionId};
+use pactum_core_checked::outcome::Details;
+use pactum_core_checked::participant::BranchKey;
+
+use super::{Held, World, place_of};
+
+impl World {
+    /// The branches of a transaction, from the outermost on.
+    fn begun(&self, number: usize) -> impl Iterator<Item = &Branch> {
+        let places = &self.scope.transactions[number % self.scope.transactions.len()];
+        let branches = &self.transactions[number].branches;
+        places.iter().filter_map(|place| branches.iter().find(|branch| place_of(branch.id) == *place))
+    }
+
+    /// What the shell makes of a request.
+    pub(super) fn details(&self, number: usize) -> Arc<Details> {
+        let mut details = Details::default();
+        Nesting::new(self.scope.commit_order, self.begun(number).map(|branch| branch.id)).store(&mut details);
+        Arc::new(details)
+    }
+
+    /// A coordinator reports that it has given up the order.
+    pub(super) fn note_overtaken(&mut self, id: TransactionId) {
+        if self.scope.commit_order != CommitOrder::Bounded {
+            self.break_promise("D20: a wait without a limit was given up".into());
+        }
+        self.overtaken.insert(id);
+    }
+
+    /// The invariant. People, and databases that lose commits, are beyond it.
+    pub(super) fn committed_in_order(&self, number: usize) -> Option<String> {
+        let id = self.transactions[number].id;
+        if self.scope.commit_order == CommitOrder::None || self.overtaken.contains(&id) {
+            return None;
+        }
+        let mut from_first_commit = self
+            .begun(number)
+            .filter_map(|branch| {
+                let database = &self.participants[self.scope.home(place_of(branch.id))].database;
+                let key = BranchKey { id, branch: branch.id };
+                let is_excused = database.by_hand.contains(&key)
+                    || database.reappeared.contains(&key)
+                    || database.earlier.contains_key(&key);
+                database.branches.get(&key).filter(|_| !is_excused)
+            })
+            .skip_while(|held| !matches!(held, Held::Committed(_)));
+        from_first_commit
+            .any(|held| matches!(held, Held::Prepared(_)))
+            .then(|| "D20: a branch has committed before one inside it".into())
+    }
+}
