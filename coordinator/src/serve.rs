@@ -248,7 +248,8 @@ impl Coordinator {
         let finisher = Finisher::start(Arc::clone(&log), FinisherConfig::default());
         let journal = Journal::start(Arc::clone(&log), writer, finisher, &tasks);
         let fatal = Fatal { tasks: tasks.clone(), failed };
-        let shards = start_shards(&config, &journal, &registry, &lifecycle, &fatal, &metrics);
+        let shards =
+            start_shards(&config, &journal, &registry, &lifecycle, &fatal, &metrics, log.last_branches());
         let examiner = Examiner::new(Arc::clone(&registry), config.examine_timeout);
         let latest = Latest::default();
         let history = History::default();

@@ -30,6 +30,7 @@ use foldhash::fast::RandomState;
 use pactum_core::coordinator::{Answer, Command, Coordinator, Event, IllegalEvent, Refusal, RequestId};
 use pactum_core::id::{Branch, Gid, Incarnation, InstanceId, TransactionId};
 use pactum_core::time::Timestamp;
+use pactum_guards::last_branch::LastBranches;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -102,6 +103,8 @@ pub(crate) struct Shard {
     pub(crate) turn: usize,
     /// The range of gids that new transactions may have in this turn.
     pub(crate) new_gids: NewGids,
+    /// Set if branches of this process can commit with their decision.
+    pub(crate) last_branches: Option<LastBranches>,
 }
 
 impl Shard {
@@ -162,6 +165,7 @@ impl Shard {
             self.carry_out(Cause::Told, now);
             self.core.handle_timeout(now);
             self.carry_out(Cause::Clock, now);
+            self.report_overtaken();
             self.hand_over(now);
             self.gauge.publish(self.core.len(), self.core.start_floor());
             self.progress.publish();
@@ -293,6 +297,11 @@ impl Shard {
             match command {
                 Command::SendPrepare { id, branch, operation, one_phase, time_left, details, attempt } => {
                     let _span = branch_span(id, &branch).entered();
+                    if let Some(last) = &self.last_branches
+                        && self.core.commits_first(id.gid, branch.id)
+                    {
+                        last.allow(id, branch.id);
+                    }
                     let target = sessions.of_instance(branch.instance, &branch.resource);
                     let sent = target.is_some_and(|session| {
                         let traceparent = self.progress.traceparent(id.gid, branch.id);
@@ -337,6 +346,7 @@ impl Shard {
                 Command::Opened { .. } => {}
                 Command::Ended { id, .. } => {
                     self.owners.ended(id.gid);
+                    self.last_branches.as_ref().inspect(|last| last.ended(id));
                     if self.recovered.remove(&id.gid) {
                         self.gauge.recovered();
                     }
@@ -356,6 +366,16 @@ impl Shard {
                     tracing::error!(gid = %id.gid, what, "contract broken");
                 }
             }
+        }
+    }
+
+    fn report_overtaken(&mut self) {
+        while let Some((id, awaited)) = self.core.poll_overtaken() {
+            self.gauge.count_out_of_order();
+            tracing::warn!(
+                gid = %id.gid, branch = %awaited.id, resource = %awaited.resource,
+                "a branch has not confirmed its commit in time: the others commit out of order, to free their locks"
+            );
         }
     }
 

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pactum_core::commit_order::{CommitOrder, Nesting, UnknownOrder};
 use pactum_core::coordinator::{Event, Operation, RequestId, SubmittedBranch, Wait};
 use pactum_core::id::{Branch, BranchId, Gid, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::Details;
@@ -133,6 +134,17 @@ fn details(given: Option<v1::Details>) -> Result<Details, ServiceError> {
     given.map_or_else(|| Ok(Details::default()), |given| Ok(Details::try_from(given)?))
 }
 
+/// Adds the listed branches to the commit order that a request names.
+fn nest(details: &mut Details, listed: impl Iterator<Item = u64>) -> Result<(), ServiceError> {
+    if let Some(order) = details.labels.get(CommitOrder::LABEL) {
+        let order = order
+            .parse()
+            .map_err(|error: UnknownOrder| ServiceError::malformed("details.labels", error.to_string()))?;
+        Nesting::new(order, listed.map(BranchId::new)).store(details);
+    }
+    Ok(())
+}
+
 fn timeout(
     field: &str,
     given: Option<prost_types::Duration>,
@@ -225,10 +237,12 @@ pub(crate) fn call(call: PipelineCall, request: RequestId, limits: &Limits) -> R
     match call {
         PipelineCall::Commit(commit) => {
             let id = id(commit.id)?;
+            let mut details = details(commit.details)?;
+            nest(&mut details, commit.branches.iter().map(|branch| branch.id))?;
             let event = Event::CommitRequested {
                 id,
                 branches: branches(commit.branches, limits)?,
-                details: Arc::new(details(commit.details)?),
+                details: Arc::new(details),
                 timeout: timeout("timeout", commit.timeout, limits)?,
                 wait: wait(commit.wait)?,
                 request,
@@ -298,6 +312,7 @@ fn one_shot(
         return Err(ServiceError::malformed("operations.payload", "at most 262144 bytes in all are allowed"));
     }
     details.digest = Some(digest(operations));
+    nest(&mut details, operations.iter().map(|operation| operation.branch))?;
     let mut branches: Vec<SubmittedBranch> = Vec::with_capacity(operations.len());
     for operation in operations {
         let resource = name("operations.resource", operation.resource)?;

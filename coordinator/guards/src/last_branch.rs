@@ -91,6 +91,8 @@ struct State {
     log: Option<(Incarnation, String)>,
     /// `None` while it is reserved.
     offers: HashMap<TransactionId, Option<Offer>>,
+    /// The branches that are asked to vote, and are the first in their commit order.
+    allowed: HashMap<TransactionId, Vec<BranchId>>,
 }
 
 struct Offer {
@@ -124,6 +126,25 @@ impl LastBranches {
     /// Whether the log is in this [`place`].
     pub fn is_log_at(&self, place: &str) -> bool {
         self.lock().log.as_ref().is_some_and(|(_, log)| log == place)
+    }
+
+    /// The coordinator says that this branch may commit before all others.
+    pub fn allow(&self, id: TransactionId, branch: BranchId) {
+        let mut state = self.lock();
+        let allowed = state.allowed.entry(id).or_default();
+        if !allowed.contains(&branch) {
+            allowed.push(branch);
+        }
+    }
+
+    /// Whether it has said so. Reserve for no other branch.
+    pub fn allows(&self, id: TransactionId, branch: BranchId) -> bool {
+        self.lock().allowed.get(&id).is_some_and(|allowed| allowed.contains(&branch))
+    }
+
+    /// The coordinator is done with the transaction.
+    pub fn ended(&self, id: TransactionId) {
+        self.lock().allowed.remove(&id);
     }
 
     /// `None` if the log is elsewhere, another coordinator owns the transaction, or it has a last branch already.

@@ -103,6 +103,12 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
         drop(branches);
     }
 
+    /// What it has got by [`use_last_branches`](Self::use_last_branches).
+    #[doc(hidden)]
+    fn last_branches(&self) -> Option<&LastBranches> {
+        None
+    }
+
     /// Gives a commit to its [last branch](DecisionRecord::last_branch), which writes it in its own transaction, under the
     /// same fence and floor as a [`DecisionWriter`]. After any result but [`ProposalResult::Won`] that branch may be gone,
     /// so the commit must not be proposed again. The default is for a log that allows no last branch.

@@ -255,6 +255,10 @@ impl DecisionLog for PostgresLog {
         self.last_branches.get_or_init(|| branches);
     }
 
+    fn last_branches(&self) -> Option<&LastBranches> {
+        self.last_branches.get()
+    }
+
     async fn write_in_branch(&self, proposal: &Proposal) -> ProposalResult {
         let Some(branches) = self.last_branches.get() else { return ProposalResult::Unknown };
         last_branch::write(&self.server, branches, proposal).await

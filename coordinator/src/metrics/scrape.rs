@@ -368,6 +368,11 @@ impl Monitoring {
             Shed::ALL.map(|why| ([("reason", why.name())], shed(why))),
         )?;
         page.counter(
+            "pactum_commits_out_of_order",
+            "Commits whose outer branches stopped waiting for an inner one.",
+            self.shards.out_of_order(),
+        )?;
+        page.counter(
             "pactum_violations",
             "Protocol violations by a peer, the log or this coordinator. 0 in a healthy system.",
             self.shards.violations(),

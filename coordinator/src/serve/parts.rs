@@ -8,6 +8,7 @@ use std::sync::Arc;
 use pactum_core::coordinator as core;
 use pactum_core::id::Gid;
 use pactum_core::time::Timestamp;
+use pactum_guards::last_branch::LastBranches;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::relays_service_server::RelaysServiceServer;
@@ -86,6 +87,7 @@ pub(super) fn start_shards(
     lifecycle: &Arc<Lifecycle>,
     fatal: &Fatal,
     metrics: &Metrics,
+    last_branches: Option<&LastBranches>,
 ) -> Arc<Shards> {
     let (mut inputs, mut all_calls) = (Vec::new(), Vec::new());
     let (mut answers, mut gauges) = (Vec::new(), Vec::new());
@@ -121,6 +123,7 @@ pub(super) fn start_shards(
             recovered: HashSet::new(),
             turn: 0,
             new_gids: lifecycle.new_gids(),
+            last_branches: last_branches.cloned(),
         };
         fatal.spawn("a shard", || false, shard.run());
         inputs.push(input_sender);

@@ -115,9 +115,10 @@ async fn begin(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer
 }
 
 async fn submit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
-    let Submit { transaction, operations, name, labels, timeout_seconds: timeout, wait } = read(&body)?;
+    let Submit { transaction, operations, name, labels, timeout_seconds: timeout, wait, order } =
+        read(&body)?;
     let id = id_of(&owners, &transaction, &from).await?;
-    let details = Some(details(name, labels));
+    let details = Some(requests::ordered(details(name, labels), order.as_deref())?);
     let call = |form| {
         let operations = requests::operations(&operations, form)?;
         let (id, details) = (Some(id.into()), details.clone());
@@ -144,7 +145,7 @@ async fn submit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answe
 }
 
 async fn commit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
-    let Commit { transaction, enlisted, wait } = read(&body)?;
+    let Commit { transaction, enlisted, wait, order } = read(&body)?;
     let id = id_of(&owners, &transaction, &from).await?;
     let EnlistedHeader { branches, more, too_many } = enlisted_in(&enlisted)?;
     if more || too_many {
@@ -155,7 +156,8 @@ async fn commit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answe
         id: Some(id.into()),
         branches: branches.into_iter().map(Into::into).collect(),
         wait: wait.into(),
-        ..v1::CommitRequest::default()
+        details: Some(requests::ordered(v1::Details::default(), order.as_deref())?),
+        timeout: None,
     });
     Ok(answer(id, owners.outcome(id, call, &from).await?, &from))
 }

@@ -53,6 +53,7 @@ pub(crate) struct Gauge {
     /// Recovered commits that were handed over and have not finished.
     recovering: AtomicUsize,
     violations: AtomicU64,
+    out_of_order: AtomicU64,
     /// Calls that were refused because the queue was full.
     shed: AtomicU64,
     start_floor: Mutex<Option<Gid>>,
@@ -97,6 +98,10 @@ impl Gauge {
 
     pub(super) fn count_violation(&self) {
         self.violations.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_out_of_order(&self) {
+        self.out_of_order.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -295,6 +300,11 @@ impl Shards {
     /// Broken contracts so far.
     pub(crate) fn violations(&self) -> u64 {
         self.gauges.iter().map(|gauge| gauge.violations.load(Ordering::Relaxed)).sum()
+    }
+
+    /// How many commits have given up their order.
+    pub(crate) fn out_of_order(&self) -> u64 {
+        self.gauges.iter().map(|gauge| gauge.out_of_order.load(Ordering::Relaxed)).sum()
     }
 
     /// The highest start floor of all shards.

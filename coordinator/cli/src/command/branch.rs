@@ -23,6 +23,7 @@ mod postgres;
 mod record;
 mod scan;
 mod select;
+mod turn;
 mod view;
 
 use std::path::PathBuf;
@@ -149,8 +150,8 @@ impl Site {
     /// Adds to the log's answer what the database knows about the decided execution.
     async fn known(&mut self, branch: &Prepared, answer: LogAnswer) -> Result<Known, Failure> {
         let execution = match &answer {
-            LogAnswer::Commit { decided: None } => Some(Execution::NotNamed),
-            LogAnswer::Commit { decided: Some(decided) } => match decided.execution.parse::<u64>() {
+            LogAnswer::Commit { decided: None, .. } => Some(Execution::NotNamed),
+            LogAnswer::Commit { decided: Some(decided), .. } => match decided.execution.parse::<u64>() {
                 // Still prepared, so this is the execution that voted, even if its server was replaced since.
                 Ok(execution) if execution == branch.xid => Some(Execution::Decided),
                 Ok(_) => {

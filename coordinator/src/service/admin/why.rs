@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use pactum_core::commit_order::Nesting;
 use pactum_core::coordinator::{BranchView, Phase, TransactionView};
 use pactum_core::deadlock::LockHolder;
 use pactum_core::id::{Gid, ResourceName};
@@ -62,6 +63,8 @@ pub(super) struct Missing {
     pub(super) presence: Presence,
     pub(super) attempts: u32,
     pub(super) last_error: String,
+    /// The resource whose branch must commit first.
+    pub(super) after: Option<ResourceName>,
     /// What its database reports, if it was asked.
     pub(super) report: Option<v1::BranchReport>,
 }
@@ -81,7 +84,7 @@ impl Waits {
         let log_problem = || around.log_problem.as_deref().map(str::to_owned);
         let missing = |wanted: fn(&BranchView) -> bool| {
             let branches = open.branches.iter().zip(shown).filter(|(view, _)| wanted(view));
-            branches.map(|(view, shown)| Missing::of(view, shown, around)).collect::<Vec<_>>()
+            branches.map(|(view, shown)| Missing::of(open, view, shown, around)).collect::<Vec<_>>()
         };
         if open.held.is_some() {
             return Self::Doubt;
@@ -138,8 +141,18 @@ impl Waits {
 }
 
 impl Missing {
-    fn of(view: &BranchView, shown: &v1::BranchStatus, around: &Surroundings) -> Self {
+    fn of(
+        open: &TransactionView,
+        view: &BranchView,
+        shown: &v1::BranchStatus,
+        around: &Surroundings,
+    ) -> Self {
+        let unfinished =
+            |id| open.branches.iter().find(|inner| inner.branch.id == id && inner.outcome.is_none());
+        let inner = Nesting::of(&open.details).inside(view.branch.id).find_map(unfinished);
+        let is_held = open.phase == Phase::Committing && view.attempts == 0;
         Self {
+            after: inner.filter(|_| is_held).map(|inner| inner.branch.resource.clone()),
             resource: view.branch.resource.clone(),
             presence: around.presence(&view.branch),
             attempts: view.attempts,
@@ -150,7 +163,7 @@ impl Missing {
 
     /// Remarks about the branch, for the brackets after its name.
     fn remarks(&self, votes: bool) -> Vec<String> {
-        let mut remarks = Vec::new();
+        let mut remarks = Vec::from_iter(self.after.as_ref().map(|inner| format!("commits after {inner}")));
         match self.presence {
             Presence::Nobody(Some(since)) => remarks.push(format!("not attached for {}", brief(since))),
             Presence::Nobody(None) => remarks.push("not attached".to_owned()),

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
+use pactum_core::commit_order::CommitOrder;
 use pactum_proto::error::invalid_argument;
 use pactum_proto::headers::{EnlistedHeader, parse_enlisted};
 use pactum_proto::v1;
@@ -37,6 +38,7 @@ pub(super) struct Begin {
 #[serde(deny_unknown_fields, expecting = "a JSON object")]
 pub(super) struct Submit {
     pub(super) transaction: String,
+    pub(super) order: Option<String>,
     pub(super) operations: Vec<Operation>,
     #[serde(default, deserialize_with = "or_null")]
     pub(super) name: String,
@@ -64,6 +66,7 @@ pub(super) struct Commit {
     pub(super) enlisted: Vec<String>,
     #[serde(default, deserialize_with = "or_null")]
     pub(super) wait: Wait,
+    pub(super) order: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -169,6 +172,14 @@ pub(super) fn operations(given: &[Operation], form: Form) -> Result<Vec<v1::Oper
 
 pub(super) fn details(name: String, Labels(labels): Labels) -> v1::Details {
     v1::Details { name, labels: labels.into_iter().collect(), traceparent: String::new() }
+}
+
+/// Adds the commit order.
+pub(super) fn ordered(mut details: v1::Details, order: Option<&str>) -> Result<v1::Details, Status> {
+    let order = order.map_or(Ok(CommitOrder::default()), str::parse);
+    let order = order.map_err(|error| invalid_argument("order", &error.to_string()))?;
+    details.labels.insert(CommitOrder::LABEL.into(), order.name().into());
+    Ok(details)
 }
 
 /// The branches in `pactum-enlisted` headers.

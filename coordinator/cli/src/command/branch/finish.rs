@@ -62,6 +62,9 @@ pub(crate) struct Finish {
     /// Also abort undecided transactions whose coordinator is still running
     #[arg(long)]
     close_owned: bool,
+    /// Commit a branch although one that commits before it may still be prepared
+    #[arg(long)]
+    out_of_order: bool,
     /// Do not ask
     #[arg(short, long, env = "PACTUM_YES")]
     yes: bool,
@@ -83,7 +86,7 @@ enum How {
 const REASON_BYTES_MAX: usize = 512;
 
 /// A branch, what is known about it, and what will be done.
-type Planned = (Prepared, Known, Plan);
+pub(super) type Planned = (Prepared, Known, Plan);
 
 impl Finish {
     /// Runs the command.
@@ -164,6 +167,9 @@ impl Finish {
                 }
             }
             chosen.retain(|(_, _, plan)| !matches!(plan, Plan::Leave(_)));
+        }
+        if !self.out_of_order {
+            site.keep_order(&mut chosen).await;
         }
         let unlocked = |trouble: super::database::Trouble| {
             output.note(format_args!("the locks of the branches cannot be read: {}", trouble.text()));

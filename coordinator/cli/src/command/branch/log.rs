@@ -8,8 +8,9 @@ use std::time::Duration;
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::{Access, DecisionLog, DecisionLogError, Proposal};
 use pactum_coordinator::{Config, OpenLogError, open_log_for};
+use pactum_core::commit_order::{CommitOrder, Nesting};
 use pactum_core::id::{Cluster, Gid, Incarnation, PreparedName, TransactionId};
-use pactum_core::outcome::{Decision, DecisionRecord, LookUpResult, ProposalResult};
+use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 
 use crate::exit::Exit;
@@ -32,6 +33,7 @@ pub(super) enum LogAnswer {
     Commit {
         /// The evidence of the branch's vote; `None` if the decision does not include this branch.
         decided: Option<Evidence>,
+        turn: Turn,
     },
     /// Abort is decided.
     Abort {
@@ -66,6 +68,13 @@ pub(super) enum Owner {
     Silent,
     /// It is marked as ended.
     Ended,
+}
+
+/// A branch's place in the commit order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Turn {
+    pub(super) inside: Vec<DecidedBranch>,
+    pub(super) order: CommitOrder,
 }
 
 /// The decision log, or why it cannot be read.
@@ -291,9 +300,13 @@ impl Read {
 fn answer_of(record: &DecisionRecord, name: &PreparedName) -> LogAnswer {
     match record.decision {
         _ if record.id != name.id => LogAnswer::TakenByAnother,
-        Decision::Commit => {
-            LogAnswer::Commit { decided: record.branch(name.branch).map(|decided| decided.evidence.clone()) }
-        }
+        Decision::Commit => LogAnswer::Commit {
+            decided: record.branch(name.branch).map(|decided| decided.evidence.clone()),
+            turn: Turn {
+                inside: record.inside(name.branch).cloned().collect(),
+                order: Nesting::of(&record.details).order(),
+            },
+        },
         Decision::Abort => {
             let reason = record.reason.as_ref().map(|reason| reason.message.to_string());
             LogAnswer::Abort { reason: reason.unwrap_or_default() }
@@ -302,7 +315,7 @@ fn answer_of(record: &DecisionRecord, name: &PreparedName) -> LogAnswer {
 }
 
 /// Finds out which of these coordinators are running. It watches their heartbeats and does not rely on their clocks.
-async fn living(
+pub(super) async fn living(
     log: &Arc<dyn DecisionLog>,
     owners: &BTreeSet<Incarnation>,
 ) -> Result<BTreeMap<Incarnation, Owner>, DecisionLogError> {

@@ -46,6 +46,11 @@ fn cut(text: &str) -> String {
     text[..end].to_owned()
 }
 
+/// How the audit names a branch.
+pub(super) fn target(name: &PreparedName) -> String {
+    format!("{} {}", name.id.gid, name.branch)
+}
+
 /// An act whose beginning is in the log's audit.
 #[derive(Debug)]
 pub(super) struct Begun {
@@ -68,7 +73,7 @@ pub(super) async fn begin(
         who: actor.who.clone(),
         origin: actor.origin.clone(),
         act: act.to_owned(),
-        target: format!("{} {}", name.id.gid, name.branch),
+        target: target(name),
         reason: actor.reason.clone(),
         plan,
         before,

@@ -108,6 +108,7 @@ fn missing(presence: Presence) -> Missing {
         presence,
         attempts: 0,
         last_error: String::new(),
+        after: None,
         report: None,
     }
 }
