@@ -17,6 +17,7 @@ mod ask;
 mod claims;
 mod closure;
 pub(crate) mod connector;
+mod deprecated;
 mod details;
 mod drivers;
 pub(crate) mod endpoint;
@@ -26,6 +27,7 @@ pub(crate) mod here;
 mod injection;
 mod local;
 mod members;
+pub(crate) mod mode;
 pub(crate) mod outcome;
 mod pipeline;
 mod runs;
@@ -50,16 +52,19 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use self::ask::{Ask, Asked, Whom, query};
 use self::claims::Claims;
 pub use self::connector::Connector;
+use self::details::Details;
 pub use self::endpoint::Tls;
 use self::gates::Gates;
 use self::gid::GidMaker;
 use self::here::Calls;
 use self::local::Local;
 use self::members::Follower;
+use self::mode::{Mode, mode_options};
 pub use self::outcome::{Outcome, Standing};
 use self::pipeline::{Pipeline, State};
 pub use self::submit::Submit;
 pub use self::transaction::{Abort, Begin, BoxFuture, Commit, Transaction};
+use crate::context::Context;
 use crate::error::{BeginError, ConnectError, InvalidInput, OutcomeError, Unreachable};
 use crate::members::Dialer;
 use crate::testing::faults::Faults;
@@ -75,7 +80,15 @@ pub struct Pactum {
 }
 
 impl Pactum {
-    /// Connects to one coordinator with default settings. Use [`Pactum::builder`] to change them.
+    /// Connects to one coordinator, in [strict mode](crate#strict-mode). Use [`Pactum::builder`] for other settings.
+    ///
+    /// # Errors
+    /// See [`Builder::connect`].
+    pub async fn connect_strict(address: impl Into<String>) -> Result<Self, ConnectError> {
+        Self::builder([address]).strict().connect().await
+    }
+
+    /// The same without strict mode. New programs use [`connect_strict`](Self::connect_strict).
     ///
     /// # Errors
     /// See [`Builder::connect`].
@@ -96,6 +109,7 @@ impl Pactum {
             grace: GRACE_DEFAULT,
             discovery: true,
             here: None,
+            mode: Mode::default(),
         }
     }
 
@@ -152,6 +166,11 @@ impl Pactum {
         })
     }
 
+    /// How many closures have lost a deadlock and now wait for their next run, because others lose them too. For your metrics.
+    pub fn held_back(&self) -> usize {
+        self.shared.gates.waiting()
+    }
+
     /// The cluster's name. `None` while no coordinator is connected.
     pub fn cluster(&self) -> Option<Cluster> {
         self.shared.pipelines().iter().find_map(|pipeline| match pipeline.state() {
@@ -187,9 +206,12 @@ pub struct Builder {
     grace: Duration,
     discovery: bool,
     here: Option<Calls>,
+    mode: Mode,
 }
 
 impl Builder {
+    mode_options!();
+
     /// Connects with TLS. Addresses must then begin with `https://`.
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
@@ -225,8 +247,8 @@ impl Builder {
 
     /// Connects to the coordinator in this process. New transactions belong to that one alone.
     #[cfg(feature = "embedded-lean")]
-    pub(crate) fn here(mut self, calls: Calls) -> Self {
-        self.here = Some(calls);
+    pub(crate) fn here(mut self, calls: Calls, mode: Mode) -> Self {
+        (self.here, self.mode) = (Some(calls), mode);
         self
     }
 
@@ -288,6 +310,7 @@ impl Builder {
             gates: Gates::default(),
             connect_timeout: self.connect_timeout,
             grace: self.grace,
+            mode: self.mode,
             local: Mutex::new(local),
             running: TaskTracker::new(),
             warned_of_nesting: AtomicBool::new(false),
@@ -311,6 +334,7 @@ pub(crate) struct Shared {
     gates: Gates,
     connect_timeout: Duration,
     grace: Duration,
+    mode: Mode,
     local: Mutex<Local>,
     /// Transactions that have not ended. It is closed when no new ones may begin.
     running: TaskTracker,
@@ -323,7 +347,10 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// Lets a new transaction begin. A shutdown waits until the token is dropped.
-    fn admit(&self) -> Result<TaskTrackerToken, BeginError> {
+    fn admit(&self, details: &Details) -> Result<TaskTrackerToken, BeginError> {
+        if self.mode.is_strict && !details.is_independent && Context::current().is_some() {
+            return Err(BeginError::Nested);
+        }
         // Taken first, so that a shutdown that begins now sees it.
         let running = self.running.token();
         if self.running.is_closed() { Err(BeginError::ShuttingDown) } else { Ok(running) }
@@ -373,6 +400,13 @@ impl Shared {
         others.retain(|pipeline| pipeline.is_up());
         up.append(&mut others);
         up.get(silent % up.len().max(1)).copied().map(Arc::clone)
+    }
+
+    /// Tells the owner to abort, and does not wait.
+    fn tell_abort(&self, id: TransactionId, branches: &[Branch], message: &str) {
+        if let Some(pipeline) = self.choose(&id, 0) {
+            pipeline.send_and_forget(transaction::abort_call(id, branches, message));
+        }
     }
 
     /// Makes the id of a new transaction: a gid above every floor, and the coordinator that will own it. All

@@ -16,9 +16,9 @@
 //! A spawned task does not inherit the context. Wrap its work in [`WithTransaction::with`] again.
 
 mod layer;
+mod running;
 mod split;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -27,14 +27,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{self, Poll};
 use std::time::{Duration, Instant};
 
+use futures::future::{BoxFuture, join_all};
 use http::header::HeaderMap;
 use pactum_core::id::{Branch, TransactionId};
 use pin_project_lite::pin_project;
+use tokio::sync::oneshot;
 use tokio::task::futures::TaskLocalFuture;
 
 pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
+use self::running::{Running, Scope};
 use self::split::Splits;
 use crate::lone_commit::Watch;
 pub(crate) use pactum_proto::headers::is_traceparent;
@@ -60,7 +63,17 @@ struct Inner {
     deadline: Instant,
     traceparent: Option<Arc<str>>,
     enlisted: Mutex<Enlisted>,
-    at_end: Mutex<Vec<AtEnd>>,
+    end: Mutex<End>,
+}
+
+/// What waits until the application is done with its transaction.
+#[derive(Default)]
+struct End {
+    has_come: bool,
+    then: Vec<AtEnd>,
+    /// Each commits a local transaction that has voted read-only, or rolls it back if it is dropped.
+    readers: Vec<BoxFuture<'static, ()>>,
+    unfinished: Vec<Branch>,
 }
 
 /// What to do when the application is done with its transaction.
@@ -80,7 +93,10 @@ impl Drop for Closure {
 /// The branches that enlisted, and whether some may be missing.
 #[derive(Debug, Default)]
 struct Enlisted {
-    branches: BTreeSet<Branch>,
+    /// In the order of their begin.
+    branches: Vec<Branch>,
+    /// Closed when the branch that was begun last has enlisted.
+    enlisting: Option<oneshot::Receiver<()>>,
     /// Set if the transaction can only abort: more than [`BRANCHES_MAX`] branches enlisted, a response could not be
     /// understood, a closure that had joined it failed, or split work is refused.
     broken: Option<Arc<str>>,
@@ -92,6 +108,7 @@ struct Enlisted {
     joined: usize,
     /// Whether commit or abort has read the branches. Later ones would not be named.
     read: bool,
+    running: Running,
     splits: Splits,
     /// The branches of this process that could commit alone.
     watches: Vec<Watch>,
@@ -100,7 +117,7 @@ struct Enlisted {
 /// What commit needs to know about the branches.
 #[derive(Clone, Debug)]
 pub(crate) struct BranchSet {
-    /// Every known branch, in order.
+    /// Every known branch. In the order of their begin if some have not enlisted, so that the coordinator cannot know it.
     pub(crate) branches: Vec<Branch>,
     /// Whether other branches may have enlisted.
     pub(crate) may_miss: bool,
@@ -139,7 +156,7 @@ impl Context {
                 deadline: now() + time_left.min(TIME_LEFT_MAX),
                 traceparent: traceparent.map(Into::into),
                 enlisted: Mutex::default(),
-                at_end: Mutex::default(),
+                end: Mutex::default(),
             }),
             closure: None,
         }
@@ -222,10 +239,30 @@ impl Context {
     /// a closure that had [joined](crate::Pactum::join) the transaction has failed, after split work was refused, and in
     /// a called service while such a closure still runs. So read it for the response after these closures have returned.
     pub fn enlisted(&self) -> Vec<Branch> {
-        let enlisted = self.lock();
+        let mut enlisted = self.lock();
+        enlisted.running.is_answered = !self.is_own();
         // In the application, commit itself looks for closures that still run.
         let is_half_done = enlisted.joined > 0 && !self.is_own();
-        if enlisted.spoilt || is_half_done { Vec::new() } else { enlisted.branches.iter().cloned().collect() }
+        if enlisted.spoilt || is_half_done { Vec::new() } else { enlisted.sorted() }
+    }
+
+    /// After the commit has returned: the branches that had not committed in time. They will, but their work may not be
+    /// visible yet, and the others may have committed before them. Usually there are none.
+    pub fn unfinished(&self) -> Vec<Branch> {
+        self.lock_end().unfinished.clone()
+    }
+
+    /// Lets branches that are begun at once enlist in the order of these calls, which becomes their commit order. Wait for
+    /// the future, and keep its result until the branch has enlisted.
+    pub(crate) fn turn_to_enlist(&self) -> impl Future<Output = oneshot::Sender<()>> + use<> {
+        let (turn, over) = oneshot::channel();
+        let earlier = self.lock().enlisting.replace(over);
+        async move {
+            if let Some(earlier) = earlier {
+                earlier.await.ok();
+            }
+            turn
+        }
     }
 
     /// Adds a branch that no coordinator was told of. Returns false if commit or abort was called before.
@@ -247,8 +284,9 @@ impl Context {
     pub(crate) fn branch_set(&self) -> BranchSet {
         let mut enlisted = self.lock();
         enlisted.read = true;
+        let has_declared = enlisted.branches.iter().any(|branch| branch.id.works_at_vote());
         BranchSet {
-            branches: enlisted.branches.iter().cloned().collect(),
+            branches: if has_declared { enlisted.branches.clone() } else { enlisted.sorted() },
             may_miss: enlisted.unanswered > 0,
             broken: enlisted.broken.clone().or_else(|| {
                 (enlisted.joined > 0).then(|| "a closure that had joined it was still running".into())
@@ -303,20 +341,40 @@ impl Context {
     /// Calls `then` when the application is done with the transaction, if that was begun in this process.
     pub(crate) fn at_end(&self, then: impl FnOnce() + Send + 'static) {
         if self.is_own() {
-            self.lock_at_end().push(Box::new(then));
+            self.lock_end().then.push(Box::new(then));
         }
+    }
+
+    /// Keeps a local transaction that has voted read-only. `commit` is run after the application's commit, or dropped.
+    pub(crate) fn keep_reader(&self, commit: BoxFuture<'static, ()>) {
+        let mut end = self.lock_end();
+        if !end.has_come {
+            end.readers.push(commit);
+        }
+    }
+
+    /// The transaction has committed, except for these branches.
+    pub(crate) async fn committed(&self, unfinished: &[Branch]) {
+        self.lock_end().unfinished = unfinished.to_vec();
+        let readers = std::mem::take(&mut self.lock_end().readers);
+        // In tasks, so that a caller who hangs up leaves no session in the middle of a message.
+        join_all(readers.into_iter().map(tokio::spawn)).await;
     }
 
     /// The application is done with the transaction.
     pub(crate) fn end(&self) {
-        let all = std::mem::take(&mut *self.lock_at_end());
+        let (all, _readers) = {
+            let mut end = self.lock_end();
+            end.has_come = true;
+            (std::mem::take(&mut end.then), std::mem::take(&mut end.readers))
+        };
         for then in all {
             then();
         }
     }
 
-    fn lock_at_end(&self) -> MutexGuard<'_, Vec<AtEnd>> {
-        self.inner.at_end.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_end(&self) -> MutexGuard<'_, End> {
+        self.inner.end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The header's value, without counting a call.
@@ -326,11 +384,12 @@ impl Context {
 
     /// The value of the response header. `None` if no branch enlisted here.
     fn response_value(&self) -> Option<String> {
-        let enlisted = self.lock();
+        let mut enlisted = self.lock();
+        let loses_work = enlisted.running.respond();
         headers::format_enlisted(&EnlistedHeader {
-            branches: enlisted.branches.iter().cloned().collect(),
+            branches: enlisted.sorted(),
             more: enlisted.unanswered > 0,
-            too_many: enlisted.broken.is_some() || enlisted.joined > 0,
+            too_many: enlisted.broken.is_some() || enlisted.joined > 0 || loses_work,
         })
     }
 
@@ -346,6 +405,12 @@ fn now() -> Instant {
 }
 
 impl Enlisted {
+    fn sorted(&self) -> Vec<Branch> {
+        let mut branches = self.branches.clone();
+        branches.sort();
+        branches
+    }
+
     fn spoil(&mut self, why: Arc<str>) {
         self.spoilt = true;
         self.broken.get_or_insert(why);
@@ -359,7 +424,7 @@ impl Enlisted {
             self.broken = Some("more than 64 branches enlisted".into());
         } else {
             self.look_for_split(&branch);
-            self.branches.insert(branch);
+            self.branches.push(branch);
         }
     }
 
@@ -403,7 +468,7 @@ pub trait WithTransaction: Future + Sized {
     /// Runs this future inside the transaction (or a service's [`Context`]).
     fn with(self, transaction: &impl AsRef<Context>) -> InTransaction<Self> {
         let context = transaction.as_ref().clone();
-        InTransaction { scoped: CURRENT.scope(context, self) }
+        InTransaction { counted: Some(Scope::new(&context)), scoped: CURRENT.scope(context, self) }
     }
 }
 
@@ -415,6 +480,7 @@ pin_project! {
     pub struct InTransaction<F> {
         #[pin]
         scoped: TaskLocalFuture<Context, F>,
+        counted: Option<Scope>,
     }
 }
 
@@ -422,7 +488,10 @@ impl<F: Future> Future for InTransaction<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<F::Output> {
-        self.project().scoped.poll(cx)
+        let this = self.project();
+        let output = task::ready!(this.scoped.poll(cx));
+        *this.counted = None;
+        Poll::Ready(output)
     }
 }
 

@@ -4,14 +4,14 @@
 //! use pactum::Pactum;
 //! use sqlx::PgPool;
 //!
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn example() -> Result<(), pactum::BoxError> {
 //! let (orders, stock) = ("postgres://shop@localhost/orders", "postgres://shop@localhost/stock");
 //! // Decisions are stored in a database that the service has anyway.
-//! let pactum = Pactum::embedded(orders).await?;
+//! let pactum = Pactum::embedded_strict(stock).await?;
 //! let orders = pactum.postgres("orders", PgPool::connect(orders).await?).await?;
 //! let stock = pactum.postgres("stock", PgPool::connect(stock).await?).await?;
 //! pactum
-//!     .transaction(async |tx| {
+//!     .atomic(async |tx| -> Result<_, pactum::BoxError> {
 //!         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *orders.begin(&tx).await?).await?;
 //!         sqlx::query("UPDATE items SET left = left - 1").execute(&mut *stock.begin(&tx).await?).await?;
 //!         Ok(())
@@ -28,7 +28,7 @@
 //!
 //! # The log in one of the service's databases
 //! This is the fastest choice. The branch in that database is not prepared: it writes the decision in its own commit, after
-//! the others have voted. That saves two of five forced writes. It happens by itself if the branch runs at READ
+//! the others have voted. That saves two of five forced writes. It happens by itself if the branch is begun last, runs at READ
 //! COMMITTED, and its role may write the log. `docs/databases.md` has the details.
 //!
 //! # Several copies of a service
@@ -40,7 +40,7 @@
 //! other commands, open an [admin address](Embedded::admin).
 //!
 //! # When several services change data together
-//! Start `pactum serve` on the same log, and replace [`Pactum::embedded`] with [`Pactum::connect`]. This can be done one
+//! Start `pactum serve` on the same log, and replace [`Pactum::embedded_strict`] with [`Pactum::connect_strict`]. This can be done one
 //! copy at a time: embedded services also attach to that coordinator if they can reach its address.
 
 use std::io;
@@ -63,6 +63,7 @@ pub use pactum_coordinator::decision_log::postgres::Credentials;
 
 use crate::application::Tls;
 use crate::application::here::{Calls, HERE};
+use crate::application::mode::{Mode, mode_options};
 use crate::{ConnectError, Pactum};
 
 /// How long the coordinator may take to register in the log. The log has just answered.
@@ -72,10 +73,20 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 const START_AGAIN: Duration = Duration::from_secs(1);
 
 impl Pactum {
-    /// Starts a coordinator inside this process. `log` is where it stores its decisions: `postgres://…`, a database of
+    /// Starts a coordinator inside this process, in [strict mode](crate#strict-mode).
+    ///
+    /// `log` is where it stores its decisions: `postgres://…`, a database of
     /// this service or another one, or `sqlite:FILE`. In PostgreSQL it creates a schema named `pactum`.
     ///
     /// See the [module](self) for an example, and [`embedded_with`](Self::embedded_with) for settings.
+    ///
+    /// # Errors
+    /// See [`EmbeddedError`]. Nothing is running.
+    pub async fn embedded_strict(log: impl Into<String>) -> Result<Self, EmbeddedError> {
+        Self::embedded_with(log).strict().start().await
+    }
+
+    /// The same without strict mode. New programs use [`embedded_strict`](Self::embedded_strict).
     ///
     /// # Errors
     /// See [`EmbeddedError`]. Nothing is running.
@@ -83,9 +94,16 @@ impl Pactum {
         Self::embedded_with(log).start().await
     }
 
-    /// Settings for a coordinator inside this process. `log` is as for [`embedded`](Self::embedded).
+    /// Settings for a coordinator inside this process. `log` is as for [`embedded_strict`](Self::embedded_strict).
     pub fn embedded_with(log: impl Into<String>) -> Embedded {
-        Embedded { log: log.into(), config: Config::default(), admin: None, tls: None, credentials: None }
+        Embedded {
+            log: log.into(),
+            config: Config::default(),
+            admin: None,
+            tls: None,
+            credentials: None,
+            mode: Mode::default(),
+        }
     }
 }
 
@@ -98,6 +116,7 @@ pub struct Embedded {
     admin: Option<SocketAddr>,
     tls: Option<Tls>,
     credentials: Option<AssertUnwindSafe<Credentials>>,
+    mode: Mode,
 }
 
 impl std::fmt::Debug for Embedded {
@@ -107,6 +126,8 @@ impl std::fmt::Debug for Embedded {
 }
 
 impl Embedded {
+    mode_options!();
+
     /// Serves operators at this address: the console, metrics, health checks, and the command `pactum`. Default: no
     /// address. Addresses other than loopback need TLS and tokens, which are in the [config](Self::config).
     pub fn admin(mut self, address: impl Into<SocketAddr>) -> Self {
@@ -146,7 +167,7 @@ impl Embedded {
     }
 
     async fn start_and_connect(self) -> Result<Pactum, EmbeddedError> {
-        let Self { log, config, admin, tls, credentials } = self;
+        let Self { log, config, admin, tls, credentials, mode } = self;
         let (credentials, last_branches) = (credentials.map(|given| given.0), LastBranches::default());
         let settings = Settings { log, config, admin, credentials, last_branches: last_branches.clone() };
         let coordinator = settings.start().await?;
@@ -162,7 +183,7 @@ impl Embedded {
             })
         };
         let asked_to_stop = Arc::clone(&calls.stopping);
-        let mut builder = Pactum::builder([HERE]).here(calls);
+        let mut builder = Pactum::builder([HERE]).here(calls, mode);
         if let Some(tls) = tls {
             builder = builder.tls(tls);
         }

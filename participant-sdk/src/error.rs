@@ -21,8 +21,8 @@ use crate::application::outcome::Outcome;
 /// Whether a failed request may have committed its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Certainty {
-    /// This request committed nothing, and it never will. A `COMMIT` of your own in a branch that is not
-    /// [guarded](crate::PostgresResource::guarded) can go unnoticed, as when its connection is lost.
+    /// This request committed nothing, and it never will. A `COMMIT` of your own without
+    /// [strict mode](crate#strict-mode) can go unnoticed, as when its connection is lost.
     DidNotHappen,
     /// It may have committed, or may still commit. Ask with [`Pactum::outcome`](crate::Pactum::outcome).
     MayHaveHappened,
@@ -150,6 +150,14 @@ pub enum BeginError {
     /// [`Pactum::shutdown`](crate::Pactum::shutdown) was called.
     #[error("this process is shutting down, and begins no transactions")]
     ShuttingDown,
+    /// In [strict mode](crate#strict-mode): it would commit even if the transaction around it aborts.
+    #[error(
+        "a transaction is open already: take part in it with `join`, or begin this one with `independent()`"
+    )]
+    Nested,
+    /// In [strict mode](crate#strict-mode): [`Pactum::join`](crate::Pactum::join) found no transaction.
+    #[error("there is no transaction to join: call this inside `atomic`, or pass one on by `.with(&tx)`")]
+    NothingToJoin,
 }
 
 /// A commit or submit failed, or its outcome is not known.
@@ -259,16 +267,16 @@ impl CommitError {
     }
 }
 
-/// The error type of a [transaction](crate::Pactum::transaction)'s closure. `?` converts any error into it.
+/// An error type for closures. `?` converts any error into it.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-/// An error whose sources can be read, so that [a closure runs again](crate::Pactum::transaction_retrying) after a
+/// An error whose sources can be read, so that [a closure runs again](crate::Pactum::atomic) after a
 /// conflict. The compiler infers `Kind`.
 ///
 /// It is implemented for each [`Error`], and for wrappers such as `anyhow::Error` and [`BoxError`]. For a wrapper of
 /// your own, implement `AsRef<dyn Error + Send + Sync>`.
 #[diagnostic::on_unimplemented(
-    note = "implement `std::error::Error` or `AsRef<dyn Error + Send + Sync>` for it, or use `transaction_once`"
+    note = "implement `std::error::Error` or `AsRef<dyn Error + Send + Sync>` for it"
 )]
 pub trait AsError<Kind> {
     /// The error itself, or the one that it wraps.
@@ -287,13 +295,13 @@ impl<E: AsRef<dyn Error + Send + Sync>> AsError<BoxError> for E {
     }
 }
 
-/// A [transaction](crate::Pactum::transaction) did not commit as requested.
+/// A [transaction](crate::Pactum::atomic) did not commit as requested.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// The closure returned this error. The transaction aborts.
-    #[error(transparent)]
-    Failed(BoxError),
+    /// The closure returned this error. The transaction aborts. It is also the source, so that its type can be found.
+    #[error("{0}")]
+    Failed(#[source] BoxError),
     /// The transaction aborted, and every branch is rolled back.
     #[error("transaction {id} aborted: {reason}")]
     Aborted {
@@ -423,12 +431,19 @@ impl From<BeginError> for CommitError {
             BeginError::Unreachable(error) => Self::Unreachable(error),
             BeginError::FloorTooHigh => Self::FloorTooHigh,
             BeginError::ShuttingDown => Self::ShuttingDown,
+            BeginError::Nested => {
+                InvalidInput { field: "submit", rule: "inside another transaction it needs `independent()`" }
+                    .into()
+            }
+            BeginError::NothingToJoin => {
+                InvalidInput { field: "join", rule: "it needs a transaction" }.into()
+            }
         }
     }
 }
 
 /// Whether a transaction that aborted for this reason may commit if its work is run again, in a new transaction.
-/// [`Pactum::transaction`](crate::Pactum::transaction) does that by itself.
+/// [`Pactum::atomic`](crate::Pactum::atomic) does that by itself.
 pub fn is_worth_repeating(reason: &AbortReason) -> bool {
     matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded | AbortKind::LogRefused)
 }

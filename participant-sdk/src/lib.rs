@@ -13,7 +13,7 @@
 //!     let pool = sqlx::PgPool::connect("postgres://bank_a@db-a/bank").await?;
 //!     let bank = PostgresResource::new("bank-a", pool)?;
 //!     // Dials in and stays attached: the coordinator needs no way to this service.
-//!     let participant = Participant::builder(["http://127.0.0.1:7600"]).resource(bank.clone()).start().await?;
+//!     let participant = Participant::builder(["http://127.0.0.1:7600"]).strict().resource(bank.clone()).start().await?;
 //!
 //!     // An ordinary service; the layer finds out which transaction a request is part of.
 //!     let router = Router::new()
@@ -49,7 +49,7 @@
 //! An application calls such services inside a transaction. All of their work commits, or none of it:
 //!
 //! ```no_run
-//! use pactum::{Certainty, ContextLayer, Pactum};
+//! use pactum::{ContextLayer, Pactum};
 //! # mod bank {
 //! #     pub struct Client<S>(pub S);
 //! #     impl<S> Client<S> {
@@ -59,52 +59,47 @@
 //! # }
 //! use tower::Layer as _;
 //!
-//! # async fn example<C>(channel_a: C, channel_b: C) -> Result<(), Box<dyn std::error::Error>> {
-//! let pactum = Pactum::connect("http://127.0.0.1:7600").await?;
+//! # async fn example<C>(channel_a: C, channel_b: C) -> anyhow::Result<()> {
+//! let pactum = Pactum::connect_strict("http://127.0.0.1:7600").await?;
 //! // Any client of a tower service, for instance one that tonic generated, over its channel.
 //! let bank_a = bank::Client(ContextLayer::client().layer(channel_a));
 //! let bank_b = bank::Client(ContextLayer::client().layer(channel_b));
 //!
-//! let transfer = pactum.begin().name("transfer").label("order", 4711).run(async |_tx| {
+//! let transfer = pactum.begin().name("transfer").label("order", 4711).atomic(async |_tx| {
 //!     bank_a.debit(100).await?; // an error here aborts
 //!     bank_b.credit(100).await?;
 //!     Ok(())
 //! });
-//! match transfer.await {
-//!     Ok(()) => println!("moved"),
-//!     Err(error) if error.certainty() == Certainty::DidNotHappen => println!("nothing moved: {error}"),
-//!     // Neither: ask `pactum.outcome(id, branches)` until it is known.
-//!     Err(error) => println!("not known yet: {error}"),
-//! }
-//! # Ok(())
+//! transfer.await
 //! # }
 //! ```
 //!
 //! A single service needs no separate coordinator: with the feature `embedded-lean` or `embedded`,
-//! `Pactum::embedded` runs one inside it.
+//! `Pactum::embedded_strict` runs one inside it.
 //! Services that do not use sqlx keep their [driver](resource::postgres::driver).
 //! Statements that are known before they run are fastest with [`PostgresResource::at_commit`].
 //!
-//! A function that may be called inside a transaction uses [`Pactum::join`] or [`Pactum::join_once`]. Before migrations,
+//! A function that may be called inside a transaction uses [`Pactum::join`]. Before migrations,
 //! wait for [`Pactum::recovered`].
 //!
-//! Without a closure, [`Pactum::begin`] returns a [`Transaction`] that you end yourself:
-//! `tx.commit().or_fail().await?`.
+//! # Strict mode
 //!
-//! # Closures
+//! **A program has the effect that it would have with nested local transactions, but atomically. Otherwise it gets an error and
+//! has no effect.** Branches commit in the reverse order of their begin ([`CommitOrder`]), and strict mode refuses the rest:
 //!
-//! | Form | The closure may | Its error | After a conflict |
-//! |---|---|---|---|
-//! | [`Pactum::transaction`] | borrow values | is boxed | it runs again |
-//! | [`Pactum::transaction_once`] | borrow, own, consume and change values | keeps its type | you get an error |
-//! | [`Pactum::transaction_retrying`] | borrow values, and own and consume those that are `Clone` | keeps its type | a clone of it runs |
+//! * a `COMMIT` of your own in a branch;
+//! * work that would not see earlier writes of its transaction;
+//! * [`Pactum::join`] without a transaction, and one transaction inside another;
+//! * a commit while a task that was given the transaction still runs.
 //!
-//! A conflict is a deadlock, a lock timeout or a serialization failure. An abort undoes only the work in the databases.
-//! So a closure that changes a variable outside of it cannot run again, and a clone changes only its own copies.
-//! All forms work in axum handlers and in
-//! `tokio::spawn`.
+//! Start with [`Pactum::connect_strict`] or `Pactum::embedded_strict`, or call `strict()` on a builder.
 //!
-//! The last two return the closure's error type. That may be `anyhow::Error`, or a type of your own that converts from
+//! # Two ways to run a transaction
+//!
+//! [`Pactum::begin`] returns a [`Transaction`] that you end yourself: `tx.commit().or_fail().await?`.
+//!
+//! [`Pactum::atomic`] runs a closure, and runs it again after a deadlock, a lock timeout or a serialization failure. It
+//! returns the closure's error type. That may be `anyhow::Error`, [`BoxError`], or a type of your own that converts from
 //! [`TransactionError`]. If the compiler cannot infer it, name it: `async |tx| -> Result<_, OrderError> { … }`.
 //!
 //! ```no_run
@@ -124,7 +119,7 @@
 //! }
 //!
 //! async fn order(pactum: Pactum, stock: PostgresResource, item: String) -> &'static str {
-//!     let ordered = pactum.transaction_retrying(async move |tx| {
+//!     let ordered = pactum.atomic(async move |tx| {
 //!         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
 //!         match take.bind(&item).execute(&mut *stock.begin(&tx).await?).await?.rows_affected() {
 //!             0 => Err(OrderError::SoldOut(item)),
@@ -191,6 +186,7 @@ pub use crate::resource::{
 };
 #[cfg(feature = "mysql")]
 pub use crate::resource::{MysqlBranch, MysqlResource};
+pub use pactum_core::commit_order::CommitOrder;
 pub use pactum_core::id::{
     Branch, BranchId, Cluster, Gid, Incarnation, InstanceId, ResourceName, TransactionId,
 };

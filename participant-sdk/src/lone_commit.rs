@@ -89,7 +89,7 @@ pub(crate) async fn find(watches: impl IntoIterator<Item = Watch>) -> Option<Abo
     (!resources.is_empty()).then(|| reason(&resources.join(" and "), is_certain))
 }
 
-fn reason(resources: &dyn Display, is_certain: bool) -> AbortReason {
+pub(crate) fn reason(resources: &dyn Display, is_certain: bool) -> AbortReason {
     let has = if is_certain { " has " } else { MAY_HAVE };
     AbortReason::new(AbortKind::LocalFailure, &format!("work in {resources}{has}{ENDING}"))
 }

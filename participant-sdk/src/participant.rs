@@ -6,7 +6,7 @@
 //! use pactum::resource::PostgresResource;
 //!
 //! let bank = PostgresResource::new("bank-a", pool)?;
-//! let participant = Participant::builder(["http://127.0.0.1:7600"]).resource(bank.clone()).start().await?;
+//! let participant = Participant::builder(["http://127.0.0.1:7600"]).strict().resource(bank.clone()).start().await?;
 //! // ... serve requests; in each: bank.begin(&context), work, enlist ...
 //! participant.shutdown().await;
 //! # Ok(())
@@ -99,6 +99,7 @@ impl Participant {
             scan_interval: SCAN_INTERVAL_DEFAULT,
             shutdown_grace: SHUTDOWN_GRACE_DEFAULT,
             discovery: true,
+            is_strict: false,
             owner_grace: OWNER_GRACE_DEFAULT,
             observer: Observer::default(),
             here: None,
@@ -232,6 +233,7 @@ pub struct ParticipantBuilder {
     scan_interval: Duration,
     shutdown_grace: Duration,
     discovery: bool,
+    is_strict: bool,
     owner_grace: Duration,
     observer: Observer,
     here: Option<Calls>,
@@ -251,6 +253,12 @@ impl ParticipantBuilder {
     /// Adds a resource. A participant needs 1 to [`RESOURCES_MAX`] resources with different names.
     pub fn resource(mut self, resource: impl Resource) -> Self {
         self.resources.push(Arc::new(resource));
+        self
+    }
+
+    /// Turns on [strict mode](crate#strict-mode) for its resources.
+    pub fn strict(mut self) -> Self {
+        self.is_strict = true;
         self
     }
 
@@ -357,6 +365,8 @@ impl ParticipantBuilder {
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
             last_branches: dialer.here.as_ref().map(|here| here.last_branches.clone()),
+            is_strict: self.is_strict,
+            calls: crate::session::CallContexts::default(),
             reported: Reported::default(),
             observer: self.observer.clone(),
             stop: CancellationToken::new(),

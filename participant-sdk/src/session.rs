@@ -12,6 +12,7 @@
 
 mod attachment;
 mod batch;
+mod calls;
 mod checks;
 pub(crate) mod driver;
 mod enlists;
@@ -40,6 +41,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::batch::Outgoing;
+pub(crate) use self::calls::CallContexts;
 pub(crate) use self::checks::check;
 use self::enlists::Reply;
 use self::reported::Reported;
@@ -112,6 +114,8 @@ pub(crate) struct Shared {
     pub(crate) committed: Mutex<VecDeque<TransactionId>>,
     /// Those of the coordinator in this process, if there is one.
     pub(crate) last_branches: Option<pactum_guards::last_branch::LastBranches>,
+    pub(crate) is_strict: bool,
+    pub(crate) calls: CallContexts,
     pub(crate) reported: Reported,
     pub(crate) observer: Observer,
     /// Cancelled when all tasks should end.

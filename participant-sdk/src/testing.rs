@@ -1,7 +1,7 @@
 //! Help for tests of your service, and of your own [`Resource`].
 //!
 //! # A service
-//! `start` (with the feature `embedded-lean`) returns a [`Pactum`](crate::Pactum) that accepts throw-away databases, and
+//! `start_strict` (with the feature `embedded-lean`) returns a [`Pactum`](crate::Pactum) that accepts throw-away databases, and
 //! [`Faults`] that make its next commit abort or end unknown.
 //!
 //! # A resource
@@ -32,7 +32,7 @@ use uuid::Uuid;
 pub use self::contract::{ContractBroken, contract};
 pub use self::faults::{Fault, Faults};
 #[cfg(feature = "embedded-lean")]
-pub use self::service::start;
+pub use self::service::{start, start_strict};
 use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};
 #[cfg(feature = "mysql")]
 use crate::resource::{MysqlBranch, MysqlResource};

@@ -1,5 +1,6 @@
 //! Hooks with a journal, on a real PostgreSQL and a remote system in memory.
 
+mod owed;
 mod remote;
 
 use std::sync::{Arc, LazyLock};
@@ -198,7 +199,9 @@ async fn operators_see_state_key_and_last_error_and_the_sweeper_repeats_the_call
     );
     payments.abort(&branch, None).await.unwrap_err();
     shop.remote.set("confirm", None);
-    let _restarted = shop.start().await;
+    let (restarted, _payments) = shop.start().await;
+    let adopt = sqlx::query("UPDATE pactum_participant.journal SET name = replace(name, 'shop', $1)");
+    adopt.bind(restarted.cluster().unwrap().to_string()).execute(&shop.pool).await.unwrap();
     shop.reaches(&["confirmed"]).await;
     assert_eq!(shop.remote.holds(), [Hold::Confirmed(7)]);
 }

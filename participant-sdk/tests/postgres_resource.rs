@@ -20,6 +20,8 @@ mod locks;
 mod lone_commit;
 mod lost;
 mod marker;
+#[cfg(feature = "embedded")]
+mod nested;
 mod overrule;
 mod pooler;
 mod refused;

@@ -1,9 +1,11 @@
-//! What operators see of a transaction: name, labels and trace. Checked before anything is sent.
+//! The options of a transaction. Checked before anything is sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use pactum_core::commit_order::CommitOrder;
 use pactum_proto::v1;
+use pactum_proto::v1::pipeline_call::Call;
 
 use crate::context::TIME_LEFT_MAX;
 use crate::error::InvalidInput;
@@ -16,22 +18,28 @@ const LABEL_VALUE_BYTES_MAX: usize = 256;
 /// The same as the coordinator's default.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
-/// Name, labels, trace and timeout of a transaction.
 #[derive(Clone, Debug)]
 pub(super) struct Details {
     pub(super) name: String,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) traceparent: Option<String>,
     pub(super) timeout: Duration,
-}
-
-impl Default for Details {
-    fn default() -> Self {
-        Self { name: String::new(), labels: BTreeMap::new(), traceparent: None, timeout: TIMEOUT_DEFAULT }
-    }
+    pub(super) commit_order: CommitOrder,
+    pub(super) is_independent: bool,
 }
 
 impl Details {
+    pub(super) fn new(commit_order: CommitOrder) -> Self {
+        Self {
+            name: String::new(),
+            labels: BTreeMap::new(),
+            traceparent: None,
+            timeout: TIMEOUT_DEFAULT,
+            commit_order,
+            is_independent: false,
+        }
+    }
+
     pub(super) fn check(&self) -> Result<(), InvalidInput> {
         let key_is_bad = |key: &String| key.is_empty() || key.len() > LABEL_KEY_BYTES_MAX;
         let checks = [
@@ -53,12 +61,23 @@ impl Details {
     }
 
     pub(super) fn wire(&self) -> v1::Details {
+        let order = (CommitOrder::LABEL.to_owned(), self.commit_order.name().to_owned());
         v1::Details {
             name: self.name.clone(),
-            labels: self.labels.clone().into_iter().collect(),
+            labels: self.labels.clone().into_iter().chain([order]).collect(),
             traceparent: self.traceparent.clone().unwrap_or_default(),
         }
     }
+}
+
+/// The same call for a coordinator that counts the commit order among the 16 labels, since it does not know it.
+pub(super) fn without_order(mut call: Call) -> Call {
+    if let Call::Commit(v1::CommitRequest { details: Some(details), .. })
+    | Call::Submit(v1::SubmitRequest { details: Some(details), .. }) = &mut call
+    {
+        details.labels.remove(CommitOrder::LABEL);
+    }
+    call
 }
 
 /// Adds the options that `begin` and `submit` share to a builder with a field `details`.
@@ -80,6 +99,18 @@ macro_rules! details_options {
         /// longer time lets slow work finish; a shorter one frees the locks of stuck work sooner.
         pub fn timeout(mut self, timeout: std::time::Duration) -> Self {
             self.details.timeout = timeout;
+            self
+        }
+
+        /// How long each branch waits for those that were begun after it, before it commits.
+        pub fn commit_order(mut self, order: crate::CommitOrder) -> Self {
+            self.details.commit_order = order;
+            self
+        }
+
+        /// Allows it inside another transaction. It commits even if that one aborts.
+        pub fn independent(mut self) -> Self {
+            self.details.is_independent = true;
             self
         }
 

@@ -1,4 +1,5 @@
-//! Limits how many closures of one kind run at once, while they often end in deadlocks.
+//! Limits how many closures run again at once, after they have lost a deadlock. A first run is never held back: it may need
+//! other rows.
 //!
 //! The more transactions wait for the same rows, the more of them are in a circle, until hardly any commits. Those that wait
 //! here hold no lock and no connection.
@@ -66,6 +67,7 @@ struct State {
 /// A closure's rank at its gate, for all of its runs.
 #[derive(Clone, Debug)]
 pub(super) struct Ticket {
+    site: Site,
     gate: Arc<Gate>,
     number: u64,
 }
@@ -87,7 +89,11 @@ impl Gates {
             state.tickets += 1;
             state.tickets
         };
-        Ticket { gate, number }
+        Ticket { site, gate, number }
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        lock(&self.0).values().map(|gate| lock(&gate.0).waiting.len()).sum()
     }
 }
 
@@ -97,7 +103,7 @@ impl Ticket {
     }
 
     /// Lets a run in, unless it would have to wait.
-    pub(super) fn try_enter(&self) -> Option<Place> {
+    fn try_enter(&self) -> Option<Place> {
         let mut state = self.state();
         if state.limit.is_some() && state.waiting.is_empty() && state.is_calm() {
             state.limit = None;
@@ -137,6 +143,7 @@ impl Place {
     /// Notes how the run has ended.
     pub(super) fn leave(self, was_deadlock: bool) {
         let mut state = self.0.state();
+        let was_open = state.limit.is_none();
         if was_deadlock {
             if !state.is_calm() && state.calm_runs < RUNS_BETWEEN_MAX {
                 let used = state.limit.unwrap_or(usize::MAX).min(state.running);
@@ -148,6 +155,14 @@ impl Place {
             if state.calm_runs.is_multiple_of(RUNS_PER_GROWTH) {
                 state.limit = state.limit.and_then(|limit| limit.checked_add((limit / 8).max(1)));
             }
+        }
+        if was_open && state.limit.is_some() {
+            drop(state);
+            tracing::warn!(
+                closure = self.0.site.0,
+                "a closure often ends in deadlocks, so its repeated runs wait for each other: use the databases in the \
+                 same order everywhere"
+            );
         }
     }
 }

@@ -12,6 +12,7 @@ use pactum_proto::v1::pipeline_call::Call;
 use tokio::time::{Instant, sleep};
 
 use super::ask::{Ask, Asked, query, wire_branches};
+use super::details::without_order;
 use crate::testing::faults::{Fault, Faults};
 
 const INJECTED: &str = "a test has injected this fault";
@@ -23,7 +24,18 @@ impl Ask<'_> {
     /// [Runs](Self::run) a Commit or a Submit, unless a test has ordered a fault.
     pub(super) async fn commit(&self, branches: &[Branch], make: impl Fn(Duration) -> Call) -> Asked {
         match self.shared.faults.get().and_then(Faults::take) {
-            None => self.run(make).await,
+            None => match self.run(&make).await {
+                Asked::Refused { refusal, may_have_arrived: false }
+                    if refusal.message().contains("details.labels") =>
+                {
+                    Box::pin(self.run(|left| without_order(make(left)))).await
+                }
+                asked @ (Asked::Known(_)
+                | Asked::Refused { .. }
+                | Asked::GaveUp { .. }
+                | Asked::OwnerGone { .. }
+                | Asked::Malformed { .. }) => asked,
+            },
             // In a box, so that other commits do not have its size.
             Some(fault) => Box::pin(self.inject(fault, branches, make)).await,
         }

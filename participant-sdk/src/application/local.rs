@@ -143,12 +143,17 @@ impl Pactum {
     /// drain it or to see its state.
     pub fn participant(&self) -> ParticipantBuilder {
         let local = self.shared.local();
-        Participant::builder(local.addresses.clone()).dialer(local.dialer.clone()).discovery(local.discovery)
+        let builder = Participant::builder(local.addresses.clone())
+            .dialer(local.dialer.clone())
+            .discovery(local.discovery);
+        if self.shared.mode.is_strict { builder.strict() } else { builder }
     }
 
     /// Waits until the branches have ended that are prepared now at the [attached](Self::attach) resources. After a crash
     /// these are the branches of the last run, which keep their locks for some seconds. Call this before migrations: an
     /// `ALTER TABLE` waits for these locks, and blocks all readers of the table meanwhile.
+    ///
+    /// A journal also tries once more each confirm and cancel that an earlier run still owes.
     ///
     /// Only the branches of this decision log are waited for. Those of another one cause a warning.
     ///

@@ -22,11 +22,12 @@ use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::Shared;
 use super::gates::{Place, Site, Ticket};
 use super::outcome::Outcome;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
-use crate::error::{BeginError, Refusal, TransactionError, is_worth_repeating};
+use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
 use crate::participant::EnlistError;
 use crate::resource::is_conflict;
 
@@ -40,6 +41,9 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_s
 /// The longest pause after a deadlock. The other transaction has got its lock by then.
 const PAUSE_AFTER_DEADLOCK: Duration = Duration::from_millis(2);
 
+/// With less of the total timeout left, a run would only replace the true error with one about its deadline.
+const RUN_TIME_MIN: Duration = Duration::from_millis(250);
+
 /// The runs of one closure. Each is a transaction of its own.
 pub(super) struct Runs {
     begin: Begin,
@@ -52,12 +56,14 @@ pub(super) struct Runs {
     may_repeat: bool,
     /// `None` inside another transaction, which must not wait at a gate with its locks.
     ticket: Option<Ticket>,
-    /// That of the present run.
+    /// That of the present run, if an earlier one has lost a deadlock.
     place: Option<Place>,
     /// The gid and the deadline of the first run, once it has ended.
     first: Option<(Gid, Instant)>,
     /// The gid whose age the next run has.
     age: Option<Gid>,
+    /// The end of the total timeout.
+    until: Option<tokio::time::Instant>,
 }
 
 /// What the rules need to know of a closure's error.
@@ -81,10 +87,11 @@ type Begun = Result<Transaction, BeginError>;
 impl Runs {
     /// Allows 1 to `max` runs.
     pub(super) fn new(begin: Begin, max: usize, site: Site) -> Result<Self, BeginError> {
-        let running = begin.shared.admit()?;
+        let running = begin.shared.admit(&begin.details)?;
         let outer = Context::current();
         let ticket = outer.is_none().then(|| begin.shared.gates.ticket(site));
         if let Some(outer) = outer
+            && !begin.details.is_independent
             && !begin.shared.warned_of_nesting.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
@@ -100,6 +107,7 @@ impl Runs {
             .with_jitter()
             .build();
         Ok(Self {
+            until: begin.total_timeout.and_then(|total| tokio::time::Instant::now().checked_add(total)),
             begin,
             running,
             pauses,
@@ -112,26 +120,33 @@ impl Runs {
         })
     }
 
+    fn time_left(&self) -> Duration {
+        self.until.map_or(Duration::MAX, |until| until.saturating_duration_since(tokio::time::Instant::now()))
+    }
+
+    /// The options of the next run.
+    fn next(&self) -> Begin {
+        self.begin
+            .clone()
+            .timeout(self.begin.details.timeout.min(self.time_left().max(Duration::from_millis(1))))
+    }
+
     /// Begins the transaction of the next run.
     pub(super) fn begin(&mut self) -> Either<Ready<Begun>, BoxFuture<'_, Begun>> {
         // Usually a coordinator is connected, and there is nothing to wait for and no box.
-        if self.pause.is_none() {
-            self.place = self.ticket.as_ref().and_then(Ticket::try_enter);
-            if self.place.is_some() == self.ticket.is_some()
-                && let Some(begun) =
-                    self.begin.clone().begin_admitted(self.running.clone(), None).now_or_never()
-            {
-                return Either::Left(ready(begun));
-            }
+        if self.pause.is_none()
+            && let Some(begun) = self.next().begin_admitted(self.running.clone(), None).now_or_never()
+        {
+            return Either::Left(ready(begun));
         }
         Either::Right(Box::pin(async move {
             if let Some(pause) = self.pause {
                 tokio::time::sleep(pause).await;
             }
-            if let (Some(ticket), None) = (&self.ticket, &self.place) {
-                self.place = Some(ticket.enter(self.begin.details.timeout).await);
+            if let (Some(ticket), Some(_)) = (&self.ticket, self.age) {
+                self.place = Some(ticket.enter(self.begin.details.timeout.min(self.time_left() / 2)).await);
             }
-            self.begin.clone().begin_admitted(self.running.clone(), self.age).await
+            self.next().begin_admitted(self.running.clone(), self.age).await
         }))
     }
 
@@ -153,12 +168,14 @@ impl Runs {
             } else {
                 self.pauses.next()
             };
-            let (Some(after), Some(pause)) = (again, pause) else {
+            let pause = again.zip(pause).map(|(after, pause)| pause.max(after));
+            let Some(pause) = pause.filter(|pause| pause.saturating_add(RUN_TIME_MIN) < self.time_left())
+            else {
                 return error.map_or(Next::Return, Next::Fail);
             };
             let cause = error.map(|error| error.to_string()).or(failure.map(|failure| failure.message));
             tracing::debug!(error = cause, "running the transaction again");
-            self.pause = Some(pause.max(after));
+            self.pause = Some(pause);
             Next::Repeat
         })
     }
@@ -208,11 +225,18 @@ impl Failure {
     /// `#[error(transparent)]`, and anyhow's conversion into a box, hide the error that they wrap and show only its
     /// sources. So a conflict should be recognised by the *source* of what `begin`, `enlist` or a driver returns.
     pub(super) fn of(error: &(dyn Error + 'static)) -> Self {
-        let again = std::iter::successors(Some(error), |error| (*error).source()).find_map(|cause| {
+        let causes = || std::iter::successors(Some(error), |error| (*error).source());
+        let again = causes().find_map(|cause| {
             let refused = || cause.downcast_ref::<EnlistError>()?.retry_after();
             is_conflict(cause).then_some(Duration::ZERO).or_else(refused)
         });
-        Self { message: error.to_string(), again }
+        // Another transaction inside this closure may have committed.
+        let is_uncertain = |cause: &(dyn Error + 'static)| {
+            cause
+                .downcast_ref::<TransactionError>()
+                .is_some_and(|inner| inner.certainty() != Certainty::DidNotHappen)
+        };
+        Self { message: error.to_string(), again: again.filter(|_| !causes().any(is_uncertain)) }
     }
 
     /// For a closure that cannot run again.
@@ -223,17 +247,20 @@ impl Failure {
 
 /// A closure that has joined a transaction. That cannot commit while this exists, and aborts if this is dropped before
 /// [`succeeded`](Self::succeeded).
-pub(super) struct Joined {
+pub(super) struct Joined<'a> {
+    shared: &'a Shared,
     pub(super) context: Context,
     has_succeeded: bool,
 }
 
-impl Joined {
-    /// Joins the current transaction, if there is one.
-    pub(super) fn current() -> Option<Self> {
-        let context = Context::current()?;
+impl<'a> Joined<'a> {
+    /// Joins the current transaction, if there is one. In strict mode there must be.
+    pub(super) fn current(shared: &'a Shared) -> Result<Option<Self>, TransactionError> {
+        let Some(context) = Context::current() else {
+            return if shared.mode.is_strict { Err(BeginError::NothingToJoin.into()) } else { Ok(None) };
+        };
         context.begin_joined();
-        Some(Self { context, has_succeeded: false })
+        Ok(Some(Self { shared, context, has_succeeded: false }))
     }
 
     pub(super) fn succeeded(mut self) {
@@ -241,10 +268,15 @@ impl Joined {
     }
 }
 
-impl Drop for Joined {
+impl Drop for Joined<'_> {
     fn drop(&mut self) {
         if !self.has_succeeded {
-            self.context.spoil("a closure that had joined it failed, or was dropped");
+            let why = "a closure that had joined it failed, or was dropped";
+            self.context.spoil(why);
+            // There may be no branch here that could vote no.
+            if self.context.is_answered() {
+                self.shared.tell_abort(self.context.id(), &[], why);
+            }
         }
         self.context.end_joined();
     }

@@ -40,8 +40,8 @@ pub struct Submit {
 impl Submit {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self {
+            details: Details::new(shared.mode.commit_order),
             shared,
-            details: Details::default(),
             operations: Vec::new(),
             invalid: None,
             wait: v1::Wait::Finished,
@@ -101,7 +101,17 @@ impl Submit {
     fn check(&mut self) -> Result<(), InvalidInput> {
         self.details.check()?;
         let payloads: usize = self.operations.iter().map(|operation| operation.payload.len()).sum();
+        let count =
+            |resource: &str| self.operations.iter().filter(|other| other.resource == resource).count();
+        let is_split = self.shared.mode.is_strict
+            && self.operations.len() <= BRANCHES_MAX
+            && self.operations.iter().any(|it| count(&it.resource) > 1);
         let checks = [
+            (
+                is_split,
+                "operations",
+                "two for one resource would not see each other's changes: make them one",
+            ),
             (self.operations.is_empty(), "operations", "at least one is needed"),
             (self.operations.len() > BRANCHES_MAX, "operations", "at most 64 are allowed"),
             (payloads > PAYLOADS_BYTES_MAX, "payload", "at most 262144 bytes in all are allowed"),
@@ -115,7 +125,7 @@ impl Submit {
 
     async fn run(mut self) -> Result<(TransactionId, Outcome), CommitError> {
         self.check()?;
-        let _running = self.shared.admit()?;
+        let _running = self.shared.admit(&self.details)?;
         let deadline = Instant::now() + self.details.timeout;
         loop {
             let id = self.draw().await?;

@@ -29,24 +29,33 @@ const DROPPED: &str = "the application dropped it before commit";
 /// The future of a begin, commit, abort or submit.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Begins a transaction when awaited, or [runs](Self::run) a whole one. Made by
+/// Begins a transaction when awaited, or [runs](Self::atomic) a whole one. Made by
 /// [`Pactum::begin`](crate::Pactum::begin).
 #[derive(Clone, Debug)]
 #[must_use = "nothing is begun unless this is awaited"]
 pub struct Begin {
     pub(super) shared: Arc<Shared>,
     pub(super) details: Details,
+    pub(super) total_timeout: Option<Duration>,
 }
 
 impl Begin {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, details: Details::default() }
+        Self { details: Details::new(shared.mode.commit_order), shared, total_timeout: None }
     }
 
     details_options!();
 
-    async fn begin(self) -> Result<Transaction, BeginError> {
-        let running = self.shared.admit()?;
+    /// Limits all runs of a closure together, and the pauses between them. Without it, each run gets the whole
+    /// [`timeout`](Self::timeout).
+    pub fn total_timeout(mut self, timeout: Duration) -> Self {
+        self.total_timeout = Some(timeout);
+        self
+    }
+
+    async fn begin(mut self) -> Result<Transaction, BeginError> {
+        self.details.timeout = self.details.timeout.min(self.total_timeout.unwrap_or(Duration::MAX));
+        let running = self.shared.admit(&self.details)?;
         self.begin_admitted(running, None).await
     }
 
@@ -59,6 +68,9 @@ impl Begin {
         self.details.check()?;
         let id = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
+        if self.shared.mode.is_strict {
+            context.refuse_split_work();
+        }
         Ok(Transaction {
             shared: self.shared,
             context,
@@ -181,20 +193,17 @@ impl Transaction {
         Outcome::aborted(AbortReason::new(AbortKind::BranchSetDiffers, &text))
     }
 
-    fn abort_call(&self, branches: &[Branch], message: &str) -> Call {
-        Call::Abort(v1::AbortRequest {
-            id: Some(self.id().into()),
-            branches: wire_branches(branches),
-            message: message.to_owned(),
-        })
-    }
-
-    /// Tells the owner to abort, and does not wait.
     fn tell_abort(&self, set: &BranchSet, message: &str) {
-        if let Some(pipeline) = self.shared.choose(&self.id(), 0) {
-            pipeline.send_and_forget(self.abort_call(&set.branches, message));
-        }
+        self.shared.tell_abort(self.id(), &set.branches, message);
     }
+}
+
+pub(super) fn abort_call(id: TransactionId, branches: &[Branch], message: &str) -> Call {
+    Call::Abort(v1::AbortRequest {
+        id: Some(id.into()),
+        branches: wire_branches(branches),
+        message: message.to_owned(),
+    })
 }
 
 impl AsRef<Context> for Transaction {
@@ -238,6 +247,12 @@ impl Commit {
         self
     }
 
+    /// Replaces the [commit order](Begin::commit_order) with which it has begun.
+    pub fn order(mut self, order: crate::CommitOrder) -> Self {
+        self.transaction.details.commit_order = order;
+        self
+    }
+
     /// Commits, and returns `Ok` only if the transaction has committed.
     ///
     /// ```no_run
@@ -265,12 +280,24 @@ impl Commit {
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, CommitError> {
+        if self.transaction.shared.mode.is_strict {
+            self.transaction.context.await_work().await;
+        }
         let result = self.ask().await;
         // If the request was not carried out, the branches must not wait for the deadline.
         self.transaction.ended =
             !result.as_ref().is_err_and(|error| error.certainty() == Certainty::DidNotHappen);
         if !self.transaction.ended || matches!(result, Ok(Outcome::Aborted { .. })) {
             return self.transaction.rolled_back(result).await;
+        }
+        if let Ok(Outcome::Committed { unfinished, .. }) = &result {
+            for branch in unfinished.iter().filter(|_| self.wait == v1::Wait::Finished) {
+                tracing::warn!(
+                    transaction = %self.transaction.id(), resource = %branch.resource,
+                    "the transaction has committed, but one of its branches is late: `pactum tx show` says why"
+                );
+            }
+            self.transaction.context.committed(unfinished).await;
         }
         result
     }
@@ -414,7 +441,7 @@ impl Abort {
             undecided_is_answer: false,
             whom: Whom::Anyone,
         };
-        let asked = ask.run(|_| transaction.abort_call(&set.branches, &self.message)).await;
+        let asked = ask.run(|_| abort_call(id, &set.branches, &self.message)).await;
         self.transaction.ended = true;
         let not_told = |problem| Err(AbortError { id, problem });
         match asked {

@@ -2,7 +2,7 @@
 //!
 //! The names of the branches show if two processes have worked for one resource, so no database is asked. Whether that
 //! does harm cannot be known: an UPDATE that has missed a row of the other branch looks like one that rightly finds none.
-//! So there is a warning, unless the program asks for a refusal.
+//! So there is a warning, unless the program asks for a refusal, as strict mode does.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,7 +28,7 @@ pub(super) struct Splits {
 
 impl Context {
     /// Makes the transaction abort if its work in one database is split between local transactions, which do not see
-    /// each other's changes. Without this call it may commit, and a warning is logged once for each resource.
+    /// each other's changes. [Strict mode](crate#strict-mode) does so for all transactions. Otherwise it may commit, and a warning is logged once for each resource.
     ///
     /// Work is split if it reaches two processes of a service, or if a `begin` cannot
     /// [continue](crate::PostgresResource::begin_with) an earlier branch. That `begin` then fails. This call covers earlier
@@ -42,9 +42,18 @@ impl Context {
     /// Notes that a `begin` cannot continue an earlier branch of this process. Returns why the transaction must abort, if
     /// it must.
     pub(crate) fn found_overlap(&self, resource: &ResourceName) -> Option<Arc<str>> {
-        let cause = "the first is still in use, or has another isolation level (`BeginOptions::separate` says that this \
-             is intended)";
+        let cause = "the first is still in use, or has another isolation level. Drop it before the next begin, or say \
+             with `BeginOptions::separate` that this is intended";
         self.change(|enlisted| enlisted.found_split(resource, cause))
+    }
+
+    /// Notes that a branch works while earlier statements wait for the commit.
+    pub(crate) fn found_waiting_statements(&self, resource: &ResourceName) {
+        let problem = format!(
+            "work in {resource} would not see the statements that were given to at_commit before: call at_commit after \
+             all other work there"
+        );
+        self.lock().spoil(problem.into());
     }
 
     /// Changes the branches, and warns of new split work outside of the lock.
@@ -57,7 +66,7 @@ impl Context {
             if is_first_warning(&resource) {
                 tracing::warn!(
                     %resource, transaction = %self.id(),
-                    "{problem}; `Context::refuse_split_work` makes such a transaction abort"
+                    "{problem}; strict mode or `Context::refuse_split_work` makes such a transaction abort"
                 );
             }
         }
@@ -73,7 +82,11 @@ fn is_first_warning(resource: &ResourceName) -> bool {
 impl Enlisted {
     /// Compares a new branch with the known ones.
     pub(super) fn look_for_split(&mut self, new: &Branch) {
-        if self.branches.iter().any(|known| known.resource == new.resource && known.instance != new.instance)
+        if !new.id.is_remote()
+            && self
+                .branches
+                .iter()
+                .any(|known| known.resource == new.resource && known.instance != new.instance)
         {
             self.found_split(&new.resource, "two processes have worked there");
         }
@@ -86,7 +99,9 @@ impl Enlisted {
         )
         .into();
         self.splits.first.get_or_insert_with(|| Arc::clone(&problem));
-        self.splits.unreported.push((resource.clone(), problem));
+        if !self.splits.is_refused {
+            self.splits.unreported.push((resource.clone(), problem));
+        }
         self.refusal_of_split()
     }
 

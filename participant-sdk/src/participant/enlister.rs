@@ -60,6 +60,7 @@ impl Enlister {
         if self.is_draining() {
             return Err(EnlistError::Draining);
         }
+        self.apply_mode(context);
         let deadline = context.deadline();
         // A branch's name contains the cluster's. Without it, no hook could end the branch.
         let cluster = timeout_at(Instant::from_std(deadline), self.wait_for_cluster()).await;
@@ -69,17 +70,19 @@ impl Enlister {
         let (reply, answer) = oneshot::channel();
         let deadline = Instant::from_std(deadline);
         let enlist = Input::Enlist { id: context.id(), resource: resource.clone(), branch, deadline, reply };
-        if self.shared.inputs.send(enlist).await.is_err() {
-            return Err(EnlistError::Stopping);
-        }
-        match answer.await {
-            Ok(Ok(branch)) => {
-                context.record_enlisted(branch.clone());
-                Ok(branch)
+        let Ok(room) = self.shared.inputs.reserve().await else { return Err(EnlistError::Stopping) };
+        self.shared.calls.add(context, branch);
+        room.send(enlist);
+        let added = answer.await.unwrap_or(Err(EnlistError::Stopping));
+        match &added {
+            Ok(branch) => context.record_enlisted(branch.clone()),
+            Err(EnlistError::BranchInUse) => {}
+            Err(_) => {
+                self.shared.calls.take(context.id(), branch);
+                context.work_refused();
             }
-            Ok(Err(error)) => Err(error),
-            Err(_stopped) => Err(EnlistError::Stopping),
         }
+        added
     }
 
     /// Adds a branch that does all its work at its vote. If the transaction was begun in this process, the coordinator
@@ -123,6 +126,17 @@ impl Enlister {
         let branch =
             Branch { id: name.branch, resource: resource.clone(), instance: InstanceId::NIL, marker: false };
         self.shared.inputs.send(Input::Lost { id: name.id, branch, outcome }).await.ok();
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.shared.is_strict
+    }
+
+    /// A strict service refuses split work, whatever its caller does.
+    pub(crate) fn apply_mode(&self, context: &Context) {
+        if self.is_strict() {
+            context.refuse_split_work();
+        }
     }
 
     /// Whether any coordinator is attached.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::participant::BranchKey;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Enlister;
-use crate::resource::DynResource;
+use crate::resource::{DynResource, HookError};
 use crate::session::{Shared, scan};
 
 /// The pause between two lists of prepared branches.
@@ -49,9 +49,16 @@ impl Recovery {
 
     async fn wait_at(&self, resource: &dyn DynResource, within: Duration) -> Result<(), RecoveryError> {
         let mut waits_for = String::from("no coordinator is attached");
+        let began = Instant::now();
         let ended = timeout(within, self.ended(resource, &mut waits_for)).await;
         let ended = ended.unwrap_or(Err(waits_for));
-        if ended.is_ok() {
+        if let (Ok(()), Some(cluster)) = (&ended, self.shared.cluster()) {
+            // No error: it holds no lock, and a service must be able to start while a remote system is down.
+            let caught_up =
+                timeout(within.saturating_sub(began.elapsed()), resource.catch_up(&cluster)).await;
+            if let Err(error) = caught_up.unwrap_or_else(|_| Err(HookError::new("no answer in time"))) {
+                tracing::warn!(resource = %resource.name(), %error, "decided work is still owed");
+            }
             timeout(OTHERS_TIME_MAX, self.warn_of_others(resource)).await.ok();
         }
         ended.map_err(|problem| RecoveryError { resource: resource.name().clone(), problem })

@@ -31,8 +31,12 @@ pub(crate) struct BegunBranches<L> {
 
 struct Entry<L> {
     work: Work<L>,
+    /// Counts the branches of its transaction here.
+    number: usize,
     /// Whether later work of its transaction would expect to see its changes.
     is_shared_writer: bool,
+    /// Whether it only reads, and would expect to see the changes of other work.
+    is_shared_reader: bool,
     watch: Option<Watch>,
 }
 
@@ -89,20 +93,25 @@ impl<L> BegunBranches<L> {
     /// Adds a branch that has no work yet. Call this before the coordinator knows of the branch.
     pub(crate) fn begin(self: &Arc<Self>, name: PreparedName, is_shared_writer: bool) -> InProgress<L> {
         let work = Work::Unfinished(Unfinished::InProgress);
-        let earlier = self.lock().insert(name.clone(), Entry { work, is_shared_writer, watch: None });
+        let mut all = self.lock();
+        let number = all.range(siblings(&name)).map(|(_, entry)| entry.number + 1).max().unwrap_or(0);
+        let earlier = all.insert(
+            name.clone(),
+            Entry { work, number, is_shared_writer, is_shared_reader: false, watch: None },
+        );
         debug_assert!(earlier.is_none(), "branch ids are drawn at random");
         InProgress { begun: Arc::clone(self), name, dropped: Some(Unfinished::Left) }
     }
 
-    /// Gives finished work of the same transaction as `name` back to the service, if there is some that fits.
+    /// Gives finished work of the same transaction as `name` back to the service: the oldest that fits.
     pub(crate) fn resume(
         self: &Arc<Self>,
         name: &PreparedName,
         fits: impl Fn(&L) -> bool,
     ) -> Option<(InProgress<L>, L)> {
         let mut begun = self.lock();
-        let mut siblings = begun.range_mut(siblings(name)).map(|(name, entry)| (name, &mut entry.work));
-        let (name, work) = siblings.find(|(_, work)| matches!(work, Work::Finished(local) if fits(local)))?;
+        let (name, work) = oldest_first(&mut begun, name)
+            .find(|(_, work)| matches!(work, Work::Finished(local) if fits(local)))?;
         let Work::Finished(local) = std::mem::replace(work, Work::Unfinished(Unfinished::InProgress)) else {
             return None;
         };
@@ -118,7 +127,7 @@ impl<L> BegunBranches<L> {
         name: &PreparedName,
         mut look: impl FnMut(&mut L) -> Option<T>,
     ) -> Option<T> {
-        self.lock().range_mut(siblings(name)).find_map(|(_, entry)| match &mut entry.work {
+        oldest_first(&mut self.lock(), name).find_map(|(_, work)| match work {
             Work::Finished(local) => look(local),
             Work::Unfinished(_) => None,
         })
@@ -127,6 +136,13 @@ impl<L> BegunBranches<L> {
     /// Whether this branch misses changes of its own transaction, because another branch has them.
     pub(crate) fn overlaps(&self, name: &PreparedName) -> bool {
         self.lock().range(siblings(name)).any(|(other, entry)| other != name && entry.writes())
+    }
+
+    /// Whether a read-only branch of the same transaction is in use, which would miss the changes of this one.
+    pub(crate) fn has_open_reader(&self, name: &PreparedName) -> bool {
+        self.lock().range(siblings(name)).any(|(_, entry)| {
+            entry.is_shared_reader && matches!(entry.work, Work::Unfinished(Unfinished::InProgress))
+        })
     }
 
     /// Whether the transaction has a branch here whose changes its later work would expect to see.
@@ -173,6 +189,16 @@ fn siblings(name: &PreparedName) -> RangeInclusive<PreparedName> {
     with(0)..=with(u64::MAX)
 }
 
+/// Their work in the order of its begin. Ids are random, and must not decide which work is continued.
+fn oldest_first<'a, L>(
+    all: &'a mut BTreeMap<PreparedName, Entry<L>>,
+    name: &PreparedName,
+) -> impl Iterator<Item = (&'a PreparedName, &'a mut Work<L>)> + use<'a, L> {
+    let mut entries: Vec<_> = all.range_mut(siblings(name)).collect();
+    entries.sort_by_key(|(_, entry)| entry.number);
+    entries.into_iter().map(|(name, entry)| (name, &mut entry.work))
+}
+
 /// A branch that a service is working on.
 #[must_use = "dropped, the branch may vote no"]
 pub(crate) struct InProgress<L> {
@@ -186,6 +212,13 @@ impl<L> InProgress<L> {
     /// Call this before the service starts to work. If this is dropped afterwards, the transaction cannot commit.
     pub(crate) fn may_lose_work(&mut self) {
         self.dropped = Some(Unfinished::Lost);
+    }
+
+    /// See [`BegunBranches::has_open_reader`].
+    pub(crate) fn only_reads(&self) {
+        if let Some(entry) = self.begun.lock().get_mut(&self.name) {
+            entry.is_shared_reader = true;
+        }
     }
 
     /// Notes that the branch could commit alone.

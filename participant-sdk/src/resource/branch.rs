@@ -58,9 +58,11 @@ impl<D: Database> Branch<D> {
             id: context.id(),
             branch: BranchId::new(rand::random()),
         };
+        enlister.apply_mode(context);
         let global = Some((context.clone(), enlister.clone()));
-        if let Some(work) = Work::resume(database, context, &enlister, draw(), options).await? {
+        if let Some(mut work) = Work::resume(database, context, &enlister, draw(), options).await? {
             work.local.report(State::InUse);
+            *work.local.user() = Some(context.clone());
             return Ok(Self { work: Some(work), database: Arc::clone(database), global });
         }
         let name = draw();
@@ -74,8 +76,12 @@ impl<D: Database> Branch<D> {
         }
         // Until the service works, the transaction may commit without this branch.
         let place = database.begun().begin(name.clone(), options.is_shared_writer());
+        if options.read_only && !options.separate && enlister.is_strict() {
+            place.only_reads();
+        }
         if !options.separate
-            && database.begun().overlaps(&name)
+            && (database.begun().overlaps(&name)
+                || !options.read_only && database.begun().has_open_reader(&name))
             && let Some(problem) = context.found_overlap(database.name())
         {
             place.forget();
@@ -111,11 +117,12 @@ impl<D: Database> Branch<D> {
     }
 
     fn new(
-        local: D::Local,
+        mut local: D::Local,
         place: InProgress<Finished<D>>,
         database: Arc<D>,
         global: Option<(Context, Enlister)>,
     ) -> Self {
+        *local.user() = global.as_ref().map(|(context, _)| context.clone());
         if let Some(reporter) = local.reporter() {
             place.watch(reporter.watch());
             global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
@@ -126,6 +133,17 @@ impl<D: Database> Branch<D> {
     /// Takes the work from the service.
     fn take_work(&mut self) -> Option<Work<D>> {
         self.work.take().inspect(|work| work.local.report(State::Unchecked))
+    }
+
+    /// The service uses the connection. In strict mode, no statements of its transaction may be waiting for the commit.
+    fn note_use(&self) {
+        if let (Some((context, enlister)), Some(work)) = (&self.global, &self.work)
+            && enlister.is_strict()
+            && !work.local.options().separate
+            && self.database.has_statements(context.id())
+        {
+            context.found_waiting_statements(self.database.name());
+        }
     }
 
     /// The open local transaction.
@@ -193,7 +211,9 @@ async fn add<D: Database>(
     name: PreparedName,
     enlister: Enlister,
 ) -> Result<Identity, EnlistError> {
+    let turn = context.turn_to_enlist();
     let adding = tokio::spawn(async move {
+        let _turn = turn.await;
         let added = enlister.add(&context, database.name(), name.branch).await;
         if added.is_err() {
             // The coordinator will not ask for its vote.
@@ -305,12 +325,14 @@ impl<D: Database> Deref for Branch<D> {
     type Target = D::Connection;
 
     fn deref(&self) -> &D::Connection {
+        self.note_use();
         self.work.as_ref().expect(HELD).local.connection_ref()
     }
 }
 
 impl<D: Database> DerefMut for Branch<D> {
     fn deref_mut(&mut self) -> &mut D::Connection {
+        self.note_use();
         self.local().connection()
     }
 }

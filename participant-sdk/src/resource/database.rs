@@ -8,10 +8,10 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pactum_core::coordinator::Operation;
-use pactum_core::id::{PreparedName, ResourceName};
+use pactum_core::id::{PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::ages::Ages;
@@ -20,8 +20,12 @@ use super::errors::BranchError;
 use super::hooks::BranchContext;
 use super::operation::{self, Handler};
 use super::options::BeginOptions;
+use crate::context::Context;
 use crate::lone_commit::{self, Reporter, State};
 use crate::participant::Enlister;
+
+/// The pause between two looks whether a closure has returned.
+const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 /// One database, with what this process knows of its branches.
 pub(super) trait Database: Send + Sync + Sized + 'static {
@@ -59,6 +63,11 @@ pub(super) trait Database: Send + Sync + Sized + 'static {
         std::future::ready(())
     }
 
+    /// Whether statements of the transaction wait for its vote.
+    fn has_statements(&self, _id: TransactionId) -> bool {
+        false
+    }
+
     /// Checks that finished work can be prepared.
     fn check(
         &self,
@@ -78,6 +87,19 @@ pub(super) trait Local: Send + 'static {
 
     fn is_read_only(&self) -> bool {
         self.options().read_only
+    }
+
+    /// The context of its latest work. `None` for an operation.
+    fn user(&mut self) -> &mut Option<Context>;
+
+    /// The same if the transaction commits in this process, which then learns the outcome.
+    fn application(&mut self) -> Option<Context> {
+        self.user().clone().filter(Context::is_own)
+    }
+
+    /// Whether the service can still reach the connection after it has dropped the branch.
+    fn is_shared(&self) -> bool {
+        false
     }
 
     /// Whether it has no work, and only keeps a connection for statements that run at the vote.
@@ -191,7 +213,17 @@ pub(super) async fn refuse(local: impl Local, reason: AbortReason) -> AbortReaso
 pub(super) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> bool {
     database.ages().abort(name);
     match database.begun().take(name) {
-        Some(Work::Finished(finished)) => finished.local.roll_back().await,
+        Some(Work::Finished(Finished { mut local, .. })) => {
+            // A closure that could still use the connection would go on outside of the transaction.
+            if let Some(user) = local.user().take().filter(|user| user.enlists_dropped() && local.is_shared())
+            {
+                database.stop_waiting(name).await;
+                while user.enlists_dropped() {
+                    tokio::time::sleep(LOOK_AGAIN).await;
+                }
+            }
+            local.roll_back().await;
+        }
         // The service rolls its work back.
         Some(Work::Unfinished(Unfinished::InProgress)) => database.stop_waiting(name).await,
         Some(Work::Unfinished(_)) => {}

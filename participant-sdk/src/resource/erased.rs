@@ -46,6 +46,7 @@ hooks! {
     commit(branch: &'a BranchContext, decided: &'a Evidence, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
     abort(branch: &'a BranchContext, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
     recover(cluster: &'a Cluster) -> Result<Vec<PreparedBranch>, HookError>;
+    catch_up(cluster: &'a Cluster) -> Result<(), HookError>;
     forget(branch: &'a BranchContext) -> ();
     lock_waits() -> Result<Vec<LockWait>, HookError>;
     stop_waiting(branch: &'a BranchContext) -> ();

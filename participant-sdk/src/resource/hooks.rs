@@ -22,6 +22,7 @@ use crate::participant::Enlister;
 /// * operators: `examine`, `examine_all` and `overrule`
 /// * deadlocks with other resources: `lock_waits` and `stop_waiting`
 /// * branches that the resource enlists by itself: `bind`
+/// * work that is still owed after a decision: `catch_up`
 /// * data that is kept about ended branches: `forget`
 pub trait Resource: Send + Sync + 'static {
     /// The resource's name. It must be the same in every process that uses the same database.
@@ -196,6 +197,16 @@ pub trait Resource: Send + Sync + 'static {
     fn stop_waiting(&self, branch: &BranchContext) -> impl Future<Output = ()> + Send {
         let _ = branch;
         std::future::ready(())
+    }
+
+    /// Tries once more what earlier processes still owe for decided branches, which [`recover`](Self::recover) does not list.
+    /// Called by [`Pactum::recovered`](crate::Pactum::recovered), and dropped at its time limit. By default nothing is done.
+    ///
+    /// # Errors
+    /// Something is still owed. That is logged.
+    fn catch_up(&self, cluster: &Cluster) -> impl Future<Output = Result<(), HookError>> + Send {
+        let _ = cluster;
+        std::future::ready(Ok(()))
     }
 
     /// The branch has ended, and its data can be deleted. This hook may never be called.

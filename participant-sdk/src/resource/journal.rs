@@ -34,7 +34,7 @@
 //!     .cancel(|call, _cents, _hold| async move { Ok(provider::release(call.key()).await?) })
 //!     .build()?;
 //! pactum.attach(payments.clone()).await?;
-//! pactum.transaction(async |tx| Ok(payments.reserve(&tx, 4900).await?)).await?;
+//! pactum.atomic(async |tx| Ok::<_, pactum::BoxError>(payments.reserve(&tx, 4900).await?)).await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -83,6 +83,7 @@ pub fn install_sql() -> &'static str {
 /// read them. A one-shot transaction reserves with the operation `reserve`, whose payload is the request.
 pub struct Journaled<Request, Receipt> {
     journal: Arc<Journal>,
+    reserve: calls::Reserve<Request>,
     types: PhantomData<fn(Request) -> Receipt>,
 }
 
@@ -106,13 +107,26 @@ where
     /// future.
     pub async fn reserve(&self, context: &Context, request: Request) -> Result<Receipt, ReserveError> {
         let handing = Handing::new(context);
-        let receipt = self.journal.reserve(context, calls::encode("request", &request)).await?;
+        let stored = calls::encode("request", &request);
+        let (reserve, lending) = calls::with_original(&self.reserve, request);
+        let receipt =
+            futures::future::join(self.journal.reserve(context, stored, reserve), lending).await.0?;
         let receipt = calls::decode("receipt", &receipt).map_err(ReserveError::Failed)?;
         handing.done();
         Ok(receipt)
     }
 
-    /// The same for a branch that no coordinator knows.
+    /// How many reservations are decided, and not confirmed or cancelled yet. A short job can ask this before it ends.
+    ///
+    /// # Errors
+    /// The resource is not attached, or the journal cannot be read.
+    pub async fn owed(&self) -> Result<usize, HookError> {
+        let cluster = self.journal.memory().enlister.as_ref().and_then(crate::participant::Enlister::cluster);
+        let cluster = cluster.ok_or_else(|| HookError::new("the resource is not attached"))?;
+        Ok(Box::pin(self.journal.store.owed(&cluster)).await?.len())
+    }
+
+    /// Reserves in a branch that no coordinator knows.
     pub(crate) async fn reserve_in(
         &self,
         branch: &BranchContext,
@@ -150,7 +164,7 @@ impl Drop for Handing<'_> {
 
 impl<Request, Receipt> Clone for Journaled<Request, Receipt> {
     fn clone(&self) -> Self {
-        Self { journal: Arc::clone(&self.journal), types: PhantomData }
+        Self { journal: Arc::clone(&self.journal), reserve: Arc::clone(&self.reserve), types: PhantomData }
     }
 }
 

@@ -40,8 +40,8 @@ impl BeginOptions {
         Self::default()
     }
 
-    /// `READ ONLY`. The branch votes read-only and needs no PREPARE. It ends at its vote, and releases its
-    /// locks before the other branches have ended.
+    /// `READ ONLY`. The branch votes read-only and needs no PREPARE, unless it has an advisory or a table lock at
+    /// PostgreSQL. In a called service it ends at its vote.
     #[must_use]
     pub fn read_only(mut self) -> Self {
         self.read_only = true;

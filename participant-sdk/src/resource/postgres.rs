@@ -25,8 +25,7 @@
 //! # What cannot be prepared
 //! A branch votes no if it uses temporary tables, LISTEN, NOTIFY, cursors WITH HOLD or foreign tables
 //! (`docs/failures.md`, D13). Only a branch that commits with the decision accepts LISTEN, NOTIFY and such cursors
-//! (`docs/databases.md`). If a branch wrote nothing, it commits at its vote. Its NOTIFYs are then sent
-//! even if the transaction aborts.
+//! (`docs/databases.md`). So does a branch of the application itself that has neither changes nor locks.
 //!
 //! # Logging
 //! If a commit does not reach a synchronous standby, PostgreSQL only sends a warning. This crate reads it from
@@ -284,7 +283,8 @@ impl<D: Driver> PostgresResource<D> {
 
     /// Makes the server refuse a `COMMIT`, `END` or `PREPARE TRANSACTION` that your code sends in a branch or in a
     /// handler. The statement fails with `pactum: do not commit here`, the work is rolled back, and the transaction
-    /// aborts. Without this setting, only branches that are begun with [`BeginOptions::read_committed`] refuse it.
+    /// aborts. [Strict mode](crate#strict-mode) turns this on.
+    /// Otherwise only branches that are begun with [`BeginOptions::read_committed`] refuse it.
     ///
     /// A branch then takes its snapshot when it begins. So choose its isolation level with [`BeginOptions`]:
     /// `SET TRANSACTION ISOLATION LEVEL` fails. Under REPEATABLE READ and SERIALIZABLE, a branch does not see what was

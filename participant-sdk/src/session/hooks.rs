@@ -87,6 +87,26 @@ async fn run(
     })
 }
 
+/// Ends a branch that is asked to vote, although its work must not commit.
+async fn refuse(resource: &dyn DynResource, hook: &Hook, branch: &BranchContext, why: &str) -> Event {
+    let key = BranchKey { id: branch.name.id, branch: branch.name.branch };
+    let reason = AbortReason::new(AbortKind::LocalFailure, why);
+    if matches!(hook, Hook::OnePhase { .. }) {
+        let answer = register("settle", caught(resource.settle(branch)).await);
+        let is_aborted = matches!(answer, RegisterAnswer::Aborted(_));
+        return Event::RegisterRead {
+            key,
+            answer: if is_aborted { RegisterAnswer::Aborted(reason) } else { answer },
+        };
+    }
+    let reason = match caught(resource.abort(branch, None)).await {
+        Ok(Ok(BranchOutcome::Heuristic(_))) => crate::lone_commit::reason(resource.name(), false),
+        // If it has failed, the next scan finds what is prepared.
+        Ok(_) | Err(_) => reason,
+    };
+    Event::PrepareFinished { key, vote: Vote::Abort(reason) }
+}
+
 async fn prepare(resource: &dyn DynResource, branch: &BranchContext, operation: Option<&Operation>) -> Vote {
     match caught(resource.prepare(branch, operation)).await {
         Ok(Ok(Prepared::Yes(evidence))) => {

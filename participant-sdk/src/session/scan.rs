@@ -180,6 +180,8 @@ mod tests {
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
             last_branches: None,
+            is_strict: false,
+            calls: crate::session::CallContexts::default(),
             reported: crate::session::reported::Reported::default(),
             observer: Observer::default(),
             stop: CancellationToken::new(),

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use super::faults::Faults;
 use crate::application::Pactum;
-use crate::embedded::EmbeddedError;
+use crate::embedded::{Embedded, EmbeddedError};
 
-/// Starts a [`Pactum`] for a test, and returns it with the means to make its commits fail.
+/// Starts a [`Pactum`] for a test, in [strict mode](crate#strict-mode), and returns it with the means to make its commits fail.
 ///
 /// ```no_run
 /// use pactum::testing::{self, Fault};
 ///
 /// # async fn example(pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
-/// let (pactum, faults) = testing::start().await?;
+/// let (pactum, faults) = testing::start_strict().await?;
 /// let orders = pactum.postgres("orders", pool).await?;
 /// faults.next_commit(Fault::Abort);
 /// # Ok(())
@@ -27,11 +27,23 @@ use crate::embedded::EmbeddedError;
 ///
 /// # Errors
 /// See [`EmbeddedError`]. Nothing is running.
+pub async fn start_strict() -> Result<(Pactum, Faults), EmbeddedError> {
+    for_tests(Pactum::embedded_with("memory:").strict()).await
+}
+
+/// The same as [`start_strict`], without strict mode.
+///
+/// # Errors
+/// See [`EmbeddedError`]. Nothing is running.
 pub async fn start() -> Result<(Pactum, Faults), EmbeddedError> {
+    for_tests(Pactum::embedded_with("memory:")).await
+}
+
+async fn for_tests(embedded: Embedded) -> Result<(Pactum, Faults), EmbeddedError> {
     tracing::warn!(
         "this Pactum is for tests: it keeps its decisions in memory, and loses them when it stops"
     );
-    let pactum = Pactum::embedded("memory:").await?;
+    let pactum = embedded.start().await?;
     let faults = Faults { waiting: Arc::default() };
     pactum.use_for_tests(faults.clone());
     Ok((pactum, faults))

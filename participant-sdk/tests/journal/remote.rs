@@ -32,6 +32,8 @@ pub(super) struct Remote {
     holds: Mutex<BTreeMap<Uuid, Hold>>,
     troubles: Mutex<BTreeMap<&'static str, Option<Trouble>>>,
     reserved: AtomicU32,
+    /// Of all three kinds.
+    pub(super) calls: AtomicU32,
 }
 
 impl Remote {
@@ -64,6 +66,7 @@ impl Remote {
     }
 
     async fn call<T>(self: Arc<Self>, step: &str, effect: impl FnOnce(&Self) -> T) -> Result<T, BoxError> {
+        self.calls.fetch_add(1, Ordering::Relaxed);
         let trouble = || self.troubles.lock().unwrap().get(step).copied().flatten();
         eventually("the end of the wait", || {
             std::future::ready((trouble() != Some(Trouble::Waits)).then_some(()))

@@ -88,3 +88,39 @@ async fn a_read_only_part_that_writes_is_never_committed() {
     }
     pactum.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_setting_of_the_pool_works_or_is_refused_at_the_start() {
+    for kind in MysqlKind::under_test() {
+        let bank = Bank::open(kind).await;
+        let settings = [
+            ("SET autocommit = 0", true),
+            ("SET sql_mode = 'ANSI,TRADITIONAL,NO_BACKSLASH_ESCAPES', sql_safe_updates = 1", true),
+            ("SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE", true),
+            ("SET completion_type = 'CHAIN'", false),
+            ("SET SESSION TRANSACTION READ ONLY", false),
+        ];
+        for (first, (setting, works)) in (0..).step_by(3).zip(settings) {
+            let (pactum, _) = pactum::testing::start_strict().await.unwrap();
+            let pool =
+                sqlx::mysql::MySqlPoolOptions::new().max_connections(1).after_connect(move |session, _| {
+                    Box::pin(async move { sqlx::Executor::execute(session, setting).await.map(drop) })
+                });
+            let attached = pactum.mysql("bank", pool.connect_lazy(&bank.url).unwrap()).await;
+            assert_eq!(attached.is_ok(), works, "{kind}: {setting}: {attached:?}");
+            let Ok(resource) = attached else { continue };
+            for (entry, commits) in (first..).zip([true, false, true]) {
+                let done = pactum.atomic(async |tx| {
+                    write(&mut *resource.begin(&tx).await?, entry).await;
+                    anyhow::ensure!(commits);
+                    Ok(())
+                });
+                assert_eq!(
+                    (done.await.is_ok(), bank.sees(entry).await),
+                    (commits, commits),
+                    "{kind}: {setting}"
+                );
+            }
+        }
+    }
+}

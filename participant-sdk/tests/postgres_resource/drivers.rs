@@ -370,3 +370,51 @@ async fn without_warnings_a_branch_votes_yes_only_once_the_standby_has_it() {
         vote = prepare(2, Duration::from_secs(30)) => assert!(vote.unwrap_err().message.contains("standby")),
     }
 }
+
+#[tokio::test]
+async fn a_conflict_of_diesel_is_found_through_join_and_anyhow() {
+    let bank = Bank::open().await;
+    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let resource = pactum.postgres_with("bank", diesel(&bank.url), &bank.url).await.unwrap();
+    let conflict = "DO $$ BEGIN RAISE serialization_failure USING MESSAGE = 'could not serialize access due to it'; END $$";
+    for hides in [false, true] {
+        let mut runs = 0;
+        let helper = async |tx| -> Result<(), BoxError> {
+            let error = resource.begin(&tx).await?.batch_execute(conflict).await.unwrap_err();
+            Err(if hides { anyhow::Error::new(error).into() } else { error.into() })
+        };
+        let done = pactum.transaction(|_| {
+            runs += 1;
+            async { Ok(pactum.join(helper).await?) }
+        });
+        assert_eq!(done.await.unwrap_err().sql_error().unwrap().sqlstate(), Some("40001"));
+        assert_eq!(runs, 5);
+    }
+}
+
+/// The nested transactions outlive their branches.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deadlock_in_nested_transactions_of_sea_orm_is_repeated() {
+    let banks = [Bank::open().await, Bank::open().await];
+    let (pactum, mut resources) = (Pactum::embedded_strict(&banks[0].url).await.unwrap(), Vec::new());
+    for (name, bank) in ["a", "b"].into_iter().zip(&banks) {
+        bank.run("INSERT INTO ledger VALUES (0, 0)").await;
+        resources
+            .push(pactum.sea_orm(name, sea_orm::Database::connect(&bank.url).await.unwrap()).await.unwrap());
+    }
+    let resources = &resources;
+    let transfer = |places: [usize; 2]| {
+        pactum.atomic(async move |tx| -> Result<(), BoxError> {
+            for place in places {
+                let nested = resources[place].begin(&tx).await?.begin().await?;
+                nested.execute_unprepared("UPDATE ledger SET key = key + 1; SELECT pg_sleep(0.01)").await?;
+                nested.commit().await?;
+            }
+            Ok(())
+        })
+    };
+    for _ in 0..15 {
+        tokio::try_join!(transfer([0, 1]), transfer([1, 0])).unwrap();
+    }
+    assert_eq!([keys(&banks[0]).await, keys(&banks[1]).await], [[30], [30]]);
+}

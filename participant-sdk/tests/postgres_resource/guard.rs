@@ -86,7 +86,10 @@ async fn a_guarded_branch_ends_in_every_way_and_leaves_its_session_as_it_was() {
     }
     let alone = worked("INSERT INTO ledger VALUES (3)").await;
     assert_eq!(resource.commit_one_phase(&alone, None).await, RegisterAnswer::Committed);
-    assert_eq!(resource.prepare(&worked("SELECT").await, None).await, Ok(Prepared::ReadOnly));
+    assert_eq!(
+        resource.prepare(&worked("SET TRANSACTION READ ONLY").await, None).await,
+        Ok(Prepared::ReadOnly)
+    );
     resource.abort(&worked("INSERT INTO ledger VALUES (4)").await, None).await.unwrap();
     for sql in ["COMMIT", "ROLLBACK", "SELECT 1/0", "NOTIFY changes; INSERT INTO ledger VALUES (4)"] {
         resource.prepare(&worked(sql).await, None).await.unwrap_err();

@@ -36,6 +36,8 @@ impl Service {
     ) -> Result<(), BoxError> {
         const INSERT: &str = "INSERT INTO ledger (key) VALUES ($1)";
         let [a, b] = &self.resources;
+        // The log's database must be the inner one.
+        b.at_commit(tx, Statement::new(INSERT).bind(key)).await?;
         if declared {
             a.at_commit(tx, [Statement::new(first), Statement::new(INSERT).bind(key)]).await?;
         } else {
@@ -43,7 +45,7 @@ impl Service {
             sqlx::raw_sql(first).execute(&mut *branch).await?;
             sqlx::query(INSERT).bind(key).execute(&mut *branch).await?;
         }
-        Ok(b.at_commit(tx, Statement::new(INSERT).bind(key)).await?)
+        Ok(())
     }
 
     async fn commit(&self, key: i64, declared: bool, first: &'static str) -> Result<(), TransactionError> {

@@ -93,7 +93,7 @@ async fn a_reader_of_two_databases_does_not_see_half_of_a_transfer() {
 }
 
 #[tokio::test]
-async fn a_read_only_branch_shares_a_lock_until_its_vote() {
+async fn a_read_only_branch_shares_a_lock_until_its_commit() {
     let bank = Bank::open().await;
     let (branch, mut work) = begin(&bank, BeginOptions::new().read_only()).await;
     work.lock_shared(NAME).await.unwrap();
@@ -101,12 +101,15 @@ async fn a_read_only_branch_shares_a_lock_until_its_vote() {
     other.lock_shared(NAME).await.unwrap();
     other.leave().await;
     work.enlist().await.unwrap();
+    let Ok(Prepared::Yes(evidence)) = bank.resource.prepare(&branch, None).await else {
+        panic!("it is not prepared")
+    };
     assert!(!is_free(&bank, NAME).await);
-    assert_eq!(bank.resource.prepare(&branch, None).await, Ok(Prepared::ReadOnly));
+    bank.resource.commit(&branch, &evidence, None).await.unwrap();
     assert!(is_free(&bank, NAME).await);
 }
 
-/// A read-only branch would lose an exclusive lock at its vote. With an older snapshot, a branch would not see what the
+/// With an older snapshot, a branch would not see what the
 /// last holder has written.
 #[tokio::test]
 async fn a_branch_for_which_the_lock_would_mean_too_little_is_refused() {

@@ -131,10 +131,12 @@ async fn a_branch_that_wrote_nothing_votes_read_only_and_holds_nothing() {
     for options in [BeginOptions::new(), BeginOptions::new().read_only()] {
         let branch = bank.branch();
         let mut work = testing::begin(&bank.resource, &branch, options).await.unwrap();
-        sqlx::raw_sql("SELECT count(*) FROM ledger; LOCK TABLE ledger IN ACCESS SHARE MODE")
-            .execute(&mut *work)
-            .await
-            .unwrap();
+        sqlx::raw_sql(
+            "SET TRANSACTION READ ONLY; SELECT count(*) FROM ledger; LOCK TABLE ledger IN ACCESS SHARE MODE",
+        )
+        .execute(&mut *work)
+        .await
+        .unwrap();
         work.enlist().await.unwrap();
         assert_eq!(bank.resource.prepare(&branch, None).await, Ok(Prepared::ReadOnly));
         bank.run("BEGIN; LOCK TABLE ledger IN ACCESS EXCLUSIVE MODE NOWAIT; ROLLBACK").await;

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use sqlx::PgPool;
 
 use super::Journaled;
-use super::calls::{Call, Closure, Closures, Confirmation, Reservation, decode, encode};
+use super::calls::{Call, Closure, Closures, Confirmation, Reservation, Reserve, decode, encode};
 use super::entries::{Journal, Times};
 use crate::error::BoxError;
 use crate::participant::StartError;
@@ -27,7 +27,7 @@ const TIME_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 pub struct Builder<Request, Receipt> {
     name: String,
     pool: PgPool,
-    reserve: Option<Closure<Reservation<String>>>,
+    reserve: Option<Reserve<Request>>,
     confirm: Option<Closure<Confirmation>>,
     cancel: Option<Closure<()>>,
     times: Times,
@@ -58,13 +58,15 @@ where
 
     /// Asks the remote system to hold something. It is called at most once for a key, and dropped at the transaction's
     /// deadline. Unless it answers [`Reservation::Reserved`], the transaction aborts and cancel is called.
+    ///
+    /// It gets the request as it was given. So a field with `#[serde(skip)]` can carry a secret that is never stored.
     pub fn reserve<F>(self, reserve: impl Fn(Call, Request) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Reservation<Receipt>, BoxError>> + Send + 'static,
     {
-        let reserve: Closure<_> = Box::new(move |call, request, _| {
-            let answer = reserve(call, decode("request", request)?);
-            Ok(Box::pin(async move {
+        let reserve: Reserve<_> = Arc::new(move |call, request| {
+            let answer = reserve(call, request);
+            Box::pin(async move {
                 let receipt = match answer.await? {
                     Reservation::Reserved(receipt) => encode("receipt", &receipt)?,
                     Reservation::Refused(why) => return Ok(Reservation::Refused(why)),
@@ -72,7 +74,7 @@ where
                 // Confirm could never be called otherwise.
                 decode::<Receipt>("receipt", &receipt)?;
                 Ok(Reservation::Reserved(receipt))
-            }))
+            })
         });
         Self { reserve: Some(reserve), ..self }
     }
@@ -140,12 +142,15 @@ where
             return Err(refused("its timeout is zero"));
         }
         let check = |request: &str| decode::<Request>("request", request).map(drop);
+        let typed = Arc::clone(&reserve);
+        let from_json: Closure<_> =
+            Box::new(move |call, request, _| Ok(typed(call, decode("request", request)?)));
         let journal = Journal::new(
             Store::new(resource, self.pool),
-            Closures { check, reserve, confirm, cancel },
+            Closures { check, reserve: from_json, confirm, cancel },
             self.times,
         );
-        Ok(Journaled { journal: Arc::new(journal), types: PhantomData })
+        Ok(Journaled { journal: Arc::new(journal), reserve, types: PhantomData })
     }
 }
 

@@ -1,6 +1,7 @@
 //! The service's closures: what they get and return, and how they are called.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
@@ -8,6 +9,7 @@ use futures::future::BoxFuture;
 use pactum_core::id::TransactionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout_at;
 use uuid::Uuid;
 
@@ -66,6 +68,30 @@ pub(super) type Answer<T> = BoxFuture<'static, Result<T, BoxError>>;
 
 /// A closure that takes the request, and the receipt if there is one, as JSON.
 pub(super) type Closure<T> = Box<dyn Fn(Call, &str, Option<&str>) -> Result<Answer<T>, String> + Send + Sync>;
+
+/// The closure `reserve`, with the request as a value.
+pub(super) type Reserve<Request> = Arc<dyn Fn(Call, Request) -> Answer<Reservation<String>> + Send + Sync>;
+
+/// A closure that reserves with this very request, and so with the fields that are not stored. The request need not be
+/// `Send`, so it stays in the returned future, which the caller must poll meanwhile.
+pub(super) fn with_original<Request>(
+    reserve: &Reserve<Request>,
+    request: Request,
+) -> (Closure<Reservation<String>>, impl Future<Output = ()>) {
+    let (ask, mut asked) = mpsc::unbounded_channel();
+    let closure: Closure<_> = Box::new(move |call, _, _| {
+        let (reply, answer) = oneshot::channel::<Answer<_>>();
+        ask.send((call, reply)).ok();
+        Ok(Box::pin(async { answer.await.or(Err("the closure panicked, or its caller has gone"))?.await }))
+    });
+    (closure, async move {
+        if let Some((call, reply)) = asked.recv().await
+            && let Ok(answer) = std::panic::catch_unwind(AssertUnwindSafe(|| reserve(call, request)))
+        {
+            reply.send(answer).ok();
+        }
+    })
+}
 
 pub(super) struct Closures {
     /// Whether the others can read a request.

@@ -12,15 +12,18 @@ use tracing::Instrument as _;
 use uuid::Uuid;
 
 use super::ReserveError;
-use super::calls::{Call, Closures, Confirmation, Reservation, call};
+use super::calls::{Call, Closure, Closures, Confirmation, Reservation, call};
 use super::rules::{Ending, Fact, State};
 use crate::context::Context;
 use crate::participant::{EnlistError, Enlister};
 use crate::resource::errors::BranchError;
 use crate::resource::hooks::{BranchContext, HookError};
-use crate::resource::postgres::journal::{Change, Store, Stored};
+use crate::resource::postgres::journal::{Change, Claim, Store, Stored};
 
 const ABORT: Fact = Fact::Decided { commit: false };
+
+/// How much longer than a call its claim lasts, for writing the result.
+const CLAIM_MARGIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Times {
@@ -42,15 +45,13 @@ pub(super) struct Memory {
     pub(super) enlister: Option<Enlister>,
     /// The branches of this process that no hook has taken, with the key of a yes or the reason of a no.
     pub(super) votes: BTreeMap<PreparedName, Result<Uuid, AbortReason>>,
-    /// How many calls of confirm or cancel this process is making for a branch.
-    pub(super) calling: BTreeMap<PreparedName, usize>,
 }
 
 /// Forgets the vote of a branch for which no hook may ever run.
 struct Unknown<'a>(&'a Journal, Option<&'a PreparedName>);
 
-/// Counts a call until it is dropped.
-struct Calling<'a>(&'a Journal, &'a PreparedName);
+/// Takes the place of the closure that reads the request from its JSON.
+type Reserve = Closure<Reservation<String>>;
 
 impl Journal {
     pub(super) fn new(store: Store, closures: Closures, times: Times) -> Self {
@@ -62,10 +63,11 @@ impl Journal {
         self: &'a Arc<Self>,
         context: &'a Context,
         request: Result<String, String>,
+        reserve: Reserve,
     ) -> BoxFuture<'a, Result<String, ReserveError>> {
         Box::pin(async move {
             let enlister = self.memory().enlister.clone().ok_or(BranchError::NotStarted)?;
-            let (deadline, branch) = (context.deadline(), BranchId::new(rand::random()));
+            let (deadline, branch) = (context.deadline(), BranchId::remote(rand::random()));
             let cluster = timeout_at(deadline.into(), enlister.wait_for_cluster()).await;
             let cluster = cluster.ok().ok_or(BranchError::NotEnlisted(EnlistError::NotAttached))?;
             let name = PreparedName { cluster, id: context.id(), branch };
@@ -74,7 +76,8 @@ impl Journal {
             // First, so that the coordinator knows every branch that has an entry.
             enlister.add(context, self.store.name(), branch).await.map_err(BranchError::NotEnlisted)?;
             unknown.1 = None;
-            let receipt = self.work(BranchContext { name: name.clone(), deadline }, request).await?;
+            let receipt =
+                self.work(BranchContext { name: name.clone(), deadline }, request, Some(reserve)).await?;
             enlister.work_done(&name);
             Ok(receipt)
         })
@@ -87,7 +90,7 @@ impl Journal {
         request: Result<String, String>,
     ) -> BoxFuture<'a, Result<String, ReserveError>> {
         self.open(&branch.name);
-        Box::pin(self.work(branch.clone(), request))
+        Box::pin(self.work(branch.clone(), request, None))
     }
 
     fn open(&self, name: &PreparedName) {
@@ -100,13 +103,16 @@ impl Journal {
         self: &Arc<Self>,
         branch: BranchContext,
         request: Result<String, String>,
+        reserve: Option<Reserve>,
     ) -> Result<String, ReserveError> {
         let (journal, name, key) = (Arc::clone(self), branch.name.clone(), Uuid::new_v4());
         // Cancel could never be called otherwise.
         let request = request.and_then(|request| (self.closures.check)(&request).map(|()| request));
         // In a task, so that no receipt is lost if the caller goes away.
         let reserving = async move {
-            let reserved = journal.try_once(&branch, key, &request.map_err(ReserveError::Failed)?).await;
+            let closure = reserve.as_ref().unwrap_or(&journal.closures.reserve);
+            let reserved =
+                journal.try_once(&branch, key, &request.map_err(ReserveError::Failed)?, closure).await;
             if reserved.is_err() {
                 journal.give_up(branch.name, Some(key));
             }
@@ -127,6 +133,7 @@ impl Journal {
         branch: &BranchContext,
         key: Uuid,
         request: &str,
+        closure: &Reserve,
     ) -> Result<String, ReserveError> {
         let (name, left) = (&branch.name, || branch.deadline.saturating_duration_since(Instant::now()));
         let write = async |change| {
@@ -142,7 +149,7 @@ impl Journal {
             return Err(BranchError::DeadlinePassed.into());
         }
         let reserve = Call { key, step: "reserve", transaction: name.id };
-        match call(&self.closures.reserve, reserve, (request, None), branch.deadline).await {
+        match call(closure, reserve, (request, None), branch.deadline).await {
             Ok(Reservation::Reserved(receipt)) => {
                 let stored =
                     self.store.apply(Change { receipt: Some(&receipt), ..change(Fact::Reserved) }).await;
@@ -165,30 +172,38 @@ impl Journal {
     pub(super) fn give_up(self: &Arc<Self>, name: PreparedName, key: Option<Uuid>) {
         let journal = Arc::clone(self);
         tokio::spawn(async move {
-            if let Err(error) = journal.advance(&name, key, ABORT).await {
+            if let Err(error) = journal.advance(&name, key, ABORT, false).await {
                 tracing::debug!(branch = %name, %error, "a reservation could not be cancelled yet");
             }
         });
     }
 
-    /// Applies a fact, and makes the call that is then owed. Returns the entry's key, and its state after that. `None` if
+    /// Applies a fact, and makes the call that is then owed, if it is due or urgent.
+    /// Returns the entry's key, and its state after that. `None` if
     /// there is no entry with the given key.
     pub(super) async fn advance(
         &self,
         name: &PreparedName,
         key: Option<Uuid>,
         fact: Fact,
+        is_urgent: bool,
     ) -> Result<Option<(Option<Uuid>, State)>, HookError> {
-        let _calling = Calling::new(self, name);
-        match self.store.apply(Change::new(name, key, fact)).await? {
+        let claim = Some(Claim { time: self.times.timeout + CLAIM_MARGIN, is_urgent });
+        match self.store.apply(Change { claim, ..Change::new(name, key, fact) }).await? {
             Some(stored) => Ok(Some((stored.key, self.call_owed(name, stored).await?))),
             None => Ok(None),
         }
     }
 
-    pub(super) async fn call_owed(&self, name: &PreparedName, stored: Stored) -> Result<State, HookError> {
-        let Stored { entry, key, request, receipt } = stored;
+    async fn call_owed(&self, name: &PreparedName, stored: Stored) -> Result<State, HookError> {
+        let Stored { entry, key, request, receipt, error, is_claimed } = stored;
         let (Some(ending), Some(key)) = (entry.state.owes(), key) else { return Ok(entry.state) };
+        let failed = |problem| HookError::new(format!("the reservation with the key {key}: {problem}"));
+        if !is_claimed {
+            return error
+                .filter(|_| entry.state.effect().is_none())
+                .map_or(Ok(entry.state), |last| Err(failed(last)));
+        }
         let payloads = (request.as_deref().unwrap_or_default(), receipt.as_deref());
         let (of, deadline) =
             (|step| Call { key, step, transaction: name.id }, Instant::now() + self.times.timeout);
@@ -204,7 +219,7 @@ impl Journal {
             Ok(fact) => fact,
             Err(problem) => {
                 self.store.note(name, &problem).await.ok();
-                return Err(HookError::new(format!("the reservation with the key {key}: {problem}")));
+                return Err(failed(problem));
             }
         };
         if fact == Fact::Gone {
@@ -226,22 +241,6 @@ impl Drop for Unknown<'_> {
     fn drop(&mut self) {
         if let Some(name) = self.1 {
             self.0.memory().votes.remove(name);
-        }
-    }
-}
-
-impl<'a> Calling<'a> {
-    fn new(journal: &'a Journal, name: &'a PreparedName) -> Self {
-        *journal.memory().calling.entry(name.clone()).or_default() += 1;
-        Self(journal, name)
-    }
-}
-
-impl Drop for Calling<'_> {
-    fn drop(&mut self) {
-        let calling = &mut self.0.memory().calling;
-        if let Some((name, count @ 2..)) = calling.remove_entry(self.1) {
-            calling.insert(name, count - 1);
         }
     }
 }

@@ -28,8 +28,8 @@ impl<Request: 'static, Receipt: 'static> Resource for Journaled<Request, Receipt
     }
 
     fn bind(&self, enlister: Enlister) {
-        if self.journal.memory().enlister.replace(enlister).is_none() {
-            sweeper::start(Arc::downgrade(&self.journal));
+        if self.journal.memory().enlister.replace(enlister.clone()).is_none() {
+            sweeper::start(Arc::downgrade(&self.journal), enlister);
         }
     }
 
@@ -90,6 +90,10 @@ impl<Request: 'static, Receipt: 'static> Resource for Journaled<Request, Receipt
             .collect())
     }
 
+    async fn catch_up(&self, cluster: &Cluster) -> Result<(), HookError> {
+        Box::pin(sweeper::catch_up(&self.journal, cluster)).await
+    }
+
     async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {
         let names = questions.iter().map(|question| question.name.to_string()).collect();
         let listed = self.journal.store.named(names).await?;
@@ -116,14 +120,16 @@ impl<Request: 'static, Receipt: 'static> Resource for Journaled<Request, Receipt
         let (journal, name) = (&self.journal, &branch.name);
         // An error says that nothing was done. The sweeper repeats a call that has failed.
         let change = Change::new(name, Some(key(prepared)), Fact::Overruled { commit });
-        let Ok(Some(stored)) = journal.store.apply(change).await else { return Ok(BranchPresence::Unknown) };
+        let Ok(Some(stored)) = journal.store.apply(change).await else {
+            return Ok(BranchPresence::Unknown);
+        };
         if stored.entry.state == State::Confirming && !commit {
             return Err(HookError::new(
                 "its confirm has begun, and may have taken effect: it cannot be cancelled any more",
             ));
         }
-        let state = Box::pin(journal.call_owed(name, stored)).await;
-        Ok(state.map_or(BranchPresence::Unknown, |state| ended(state).unwrap_or(BranchPresence::Unknown)))
+        let found = Box::pin(journal.advance(name, change.key, change.fact, true)).await;
+        Ok(found.ok().flatten().and_then(|(_, state)| ended(state)).unwrap_or(BranchPresence::Unknown))
     }
 }
 
@@ -135,7 +141,8 @@ impl Journal {
         commit: bool,
     ) -> Result<BranchOutcome, HookError> {
         // An abort ends any execution.
-        let found = self.advance(&branch.name, key.filter(|_| commit), Fact::Decided { commit }).await?;
+        let found =
+            self.advance(&branch.name, key.filter(|_| commit), Fact::Decided { commit }, false).await?;
         // An execution that the journal has lost may still be held (law 8).
         let found = found.filter(|(found, _)| key.is_none() || *found == key);
         let effect = found.map_or(Some(Effect::NotKnown), |(_, state)| state.effect());

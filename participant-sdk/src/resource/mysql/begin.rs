@@ -25,6 +25,7 @@ use super::server::{Kind, Server};
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
 use super::waits;
+use crate::context::Context;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
@@ -89,10 +90,12 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
         )
         .text(statement_time);
     let sql = waits::take_name(sql.text(", @pactum_named = "), name);
-    let sql = marker::anchor(sql.text(", @pactum_database = "), server);
+    // Without autocommit this query would begin a transaction, inside of which no branch can begin.
+    let sql = sql.text(", @pactum_autocommit = @@SESSION.autocommit, SESSION autocommit = 1");
+    let sql = marker::anchor(sql.text("; SET @pactum_database = "), server);
     // The database must end the transaction if this process is paused or disconnected.
     let sql = shorter(
-        sql.text("; SET SESSION wait_timeout = "),
+        sql.text("; SET SESSION autocommit = @pactum_autocommit, wait_timeout = "),
         "@pactum_idle",
         seconds(left.saturating_add(GRACE)),
     );
@@ -141,6 +144,7 @@ pub(super) struct LocalTransaction {
     pub(super) xid: Xid,
     pub(super) server: Arc<Server>,
     options: BeginOptions,
+    user: Option<Context>,
     age: Age,
     /// The sum of [`WRITES`] before the present part, if that is read-only.
     writes_before: Option<u64>,
@@ -204,6 +208,10 @@ impl Local for LocalTransaction {
 
     fn name(&self) -> &PreparedName {
         &self.name
+    }
+
+    fn user(&mut self) -> &mut Option<Context> {
+        &mut self.user
     }
 
     fn options(&self) -> BeginOptions {
@@ -295,6 +303,7 @@ async fn begin_on(
         options,
         age: inner.ages.begin(name),
         writes_before: None,
+        user: None,
     })
 }
 

@@ -67,7 +67,7 @@ impl MysqlResource {
 /// If you drop a branch without `enlist`, it is rolled back and the whole transaction aborts. The reason names
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
 /// [`read_only`](BeginOptions::read_only) branch can simply be dropped. Inside
-/// [`Pactum::transaction`](crate::Pactum::transaction) dropped branches are enlisted when the closure returns
+/// [`Pactum::atomic`](crate::Pactum::atomic) dropped branches are enlisted when the closure returns
 /// `Ok`. As in a local transaction, a statement that is still running then is part of the work.
 ///
 /// For a savepoint, use a nested transaction (`branch.begin()`). The server refuses `COMMIT`, `ROLLBACK` and changes of

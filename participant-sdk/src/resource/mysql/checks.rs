@@ -33,6 +33,7 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     // Once: it takes new connections, and this runs before each attach.
     if inner.passed.get().is_none() {
         pooler::check::<MySqlConnection>(&inner.name, &inner.pool.connect_options()).await?;
+        check_pool(inner).await?;
     }
     let server = inner.server().await?;
     let mut control = inner.control().await?;
@@ -43,6 +44,31 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
         }
         Err(error) => Err(unsettled(&format!("checking the database of resource {}", inner.name), &error)),
     }
+}
+
+/// The pool's hooks can give its sessions other settings than the server's defaults. A pool of its own, since the service
+/// may be using all connections.
+async fn check_pool(inner: &Inner) -> Result<(), HookError> {
+    let pool = inner
+        .pool
+        .options()
+        .clone()
+        .min_connections(0)
+        .connect_lazy_with((*inner.pool.connect_options()).clone());
+    let ask = "SHOW SESSION VARIABLES WHERE (Variable_name = 'completion_type' AND Value <> 'NO_CHAIN') \
+         OR (Variable_name IN ('tx_read_only', 'transaction_read_only') AND Value = 'ON')";
+    let found = bounded(async {
+        let rows = send(&mut *pool.acquire().await?, Sql::default().text(ask)).await?;
+        rows.first().map_or(Ok(None), |row| column(row, 0))
+    })
+    .await;
+    pool.close().await;
+    // The other checks tell why a server does not answer.
+    let Ok(Some(setting)) = found else { return Ok(()) };
+    Err(HookError::new(format!(
+        "resource {}: the pool's sessions have set {setting}, and no branch could begin: leave it at its default",
+        inner.name
+    )))
 }
 
 async fn ask(

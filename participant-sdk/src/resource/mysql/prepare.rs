@@ -141,7 +141,11 @@ pub(super) async fn prepare(
     let mut local = open.local;
     if local.is_read_only() {
         // MariaDB forgets a prepared branch without changes at a crash.
-        local.roll_back().await;
+        match local.application() {
+            // It may have shared locks.
+            Some(application) => application.keep_reader(Box::pin(local.roll_back())),
+            None => local.roll_back().await,
+        }
         return Ok(Prepared::ReadOnly);
     }
     let (name, server) = (&branch.name, Arc::clone(&local.server));

@@ -145,10 +145,7 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
             "; the branch was ended by its user, was rolled back after a deadlock, or used what a branch cannot \
              contain: COMMIT, ROLLBACK, LOCK TABLES, or a change of tables (DDL)",
         ),
-        Some(1400) => (
-            AbortKind::LocalFailure,
-            "; the pool's connections must have autocommit on and no open transaction",
-        ),
+        Some(1400) => (AbortKind::LocalFailure, "; the pool's connections must have no open transaction"),
         Some(IN_READ_ONLY | NO_SUCH_XID | ROLLED_BACK) => {
             (AbortKind::LocalFailure, "; the branch was ended by its user (what he committed stays)")
         }

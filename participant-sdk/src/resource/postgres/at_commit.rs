@@ -25,11 +25,11 @@ impl<D: Driver> PostgresResource<D> {
     /// ```no_run
     /// # async fn example(
     /// #     pactum: pactum::Pactum, orders: pactum::PostgresResource, stock: pactum::PostgresResource,
-    /// # ) -> Result<(), pactum::TransactionError> {
+    /// # ) -> anyhow::Result<()> {
     /// use pactum::Statement;
     ///
     /// pactum
-    ///     .transaction(async |tx| {
+    ///     .atomic(async |tx| {
     ///         orders.at_commit(&tx, Statement::new("INSERT INTO orders VALUES ($1)").bind("lamp")).await?;
     ///         let take = Statement::new("UPDATE items SET left = left - 1 WHERE name = $1").bind("lamp");
     ///         stock.at_commit(&tx, take.rows(1)).await?;

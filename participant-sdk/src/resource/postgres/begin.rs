@@ -19,6 +19,7 @@ use super::sql::{Sql, abort_reason, one_row, run};
 use super::state::Inner;
 use super::statement::Statement;
 use super::waits::cancel_abandoned;
+use crate::context::Context;
 use crate::lone_commit::{Reporter, State};
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
@@ -113,6 +114,7 @@ pub(super) struct LocalTransaction {
     pub(super) is_placeholder: bool,
     /// Whether the savepoint of a part is set.
     in_part: bool,
+    user: Option<Context>,
     _age: Age,
 }
 
@@ -203,6 +205,14 @@ impl Local for LocalTransaction {
         &self.name
     }
 
+    fn is_shared(&self) -> bool {
+        self.connection_ref().is_shared()
+    }
+
+    fn user(&mut self) -> &mut Option<Context> {
+        &mut self.user
+    }
+
     fn options(&self) -> BeginOptions {
         self.options
     }
@@ -274,7 +284,7 @@ pub(super) async fn begin_on(
         Some(before) => before,
         None => ask_settings(&inner.usual, &mut **beginning.session(), left).await?,
     };
-    let guard = Guard::new(options, inner.settings().guarded, writes_by_default);
+    let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
     let statement = statement(options, guard, &name, left, limits);
     let begun =
         tokio::time::timeout(left.saturating_add(GRACE), beginning.session().begin(statement.as_str())).await;
@@ -301,6 +311,7 @@ pub(super) async fn begin_on(
                 declared: Vec::new(),
                 is_placeholder: false,
                 in_part: false,
+                user: None,
                 _age: age,
             });
         }

@@ -39,7 +39,7 @@ impl<D: Driver> PostgresResource<D> {
     /// If the transaction has worked in this database before, in this process, the new branch continues that work and
     /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. While it is still
     /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate). A warning is
-    /// then logged, or the transaction [aborts](Context::refuse_split_work).
+    /// then logged. In [strict mode](crate#strict-mode) this fails instead.
     ///
     /// # Errors
     /// See [`BranchError`]. No branch was begun.
@@ -67,12 +67,12 @@ impl<D: Driver> PostgresResource<D> {
 /// If you drop a branch without `enlist`, it is rolled back and the whole transaction aborts. The reason names
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
 /// [`read_only`](BeginOptions::read_only) branch can simply be dropped. Inside
-/// [`Pactum::transaction`](crate::Pactum::transaction) dropped branches are enlisted when the closure returns
+/// [`Pactum::atomic`](crate::Pactum::atomic) dropped branches are enlisted when the closure returns
 /// `Ok`, unless they were dropped in the middle of a statement. Only sqlx shows that: with another driver, return an
 /// error after a timeout.
 ///
 /// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no. After a `ROLLBACK`, writes fail. A `COMMIT`
-/// fails if the resource is [guarded](PostgresResource::guarded); otherwise what you committed stays, and the outcome is
+/// fails in strict mode, or if the resource is [guarded](PostgresResource::guarded); otherwise what you committed stays, and the outcome is
 /// [heuristic](crate::TransactionError::Heuristic). For a
 /// savepoint, use a nested transaction of sqlx, SeaORM or Diesel, but not of tokio-postgres, which would commit.
 /// If the future of a nested begin is dropped half-way,
@@ -110,6 +110,7 @@ impl<D: Driver> PostgresBranch<D> {
         let server = Some((String::from("1"), String::from("00000001")));
         self.0.hold_unseen(Probe {
             xid,
+            is_read_only: false,
             pid: 0,
             server,
             other_role: false,

@@ -54,6 +54,10 @@ fn of_transaction(id: TransactionId) -> RangeInclusive<Key> {
     (id, BranchId::new(0))..=(id, BranchId::new(u64::MAX))
 }
 
+fn has_statements(all: &BTreeMap<Key, Work>, id: TransactionId) -> bool {
+    all.range(of_transaction(id)).any(|(_, work)| !work.order.is_empty())
+}
+
 /// Takes the statements of all branches of a transaction, in the order in which they were given, and the first connection.
 fn take_all(all: &mut BTreeMap<Key, Work>, id: TransactionId) -> Statements {
     let mut works: Vec<&mut Work> = all.range_mut(of_transaction(id)).map(|(_, work)| work).collect();
@@ -113,6 +117,11 @@ impl Declared {
         is_open
     }
 
+    /// Whether statements of the transaction wait here.
+    pub(super) fn has_statements(&self, id: TransactionId) -> bool {
+        has_statements(&self.lock(), id)
+    }
+
     /// Gives a branch the connection for its statements.
     pub(super) fn hold(&self, key: &Key, connection: Box<dyn Pooled>) {
         if let Some(work) = self.lock().get_mut(key) {
@@ -136,7 +145,7 @@ impl Declared {
         offer: impl FnOnce(&mut dyn FnMut() -> Vec<Statement>),
     ) -> Option<Statements> {
         let mut all = self.lock();
-        if all.range(of_transaction(name.id)).any(|(_, work)| !work.order.is_empty()) {
+        if has_statements(&all, name.id) {
             offer(&mut || take_all(&mut all, name.id).list);
         }
         let key = (name.id, name.branch);

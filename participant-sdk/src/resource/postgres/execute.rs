@@ -63,26 +63,47 @@ pub(super) async fn prepare(
     }
     if connection.is_some() || !inner.own_is_like_pool {
         let open = Box::pin(inside::work(inner, branch, connection, list)).await?;
-        let last = if inner.own_is_like_pool { inner.last_session() } else { inner.last_connection() };
-        return Box::pin(super::prepare::prepare(inner, branch, open, last.filter(|_| may_be_last))).await;
+        let room = if inner.own_is_like_pool { inner.last_sessions() } else { inner.last_connections() };
+        return Box::pin(super::prepare::prepare(inner, branch, open, may_be_last.then_some(room))).await;
     }
-    let turn = inner.declared.turns.take(branch).await?;
+    let (turn, room) = (inner.declared.turns.take(branch).await?, inner.last_sessions());
+    let permit = may_be_last.then(|| room.take()).flatten();
+    let was_full = may_be_last && permit.is_none();
+    let vote = match on_own_session(inner, branch, &list, permit).await {
+        Err(reason) if was_full && room.lift_for(&reason) => {
+            Box::pin(on_own_session(inner, branch, &list, room.take())).await
+        }
+        vote => vote,
+    };
+    if matches!(&vote, Ok(Prepared::Yes(evidence)) if !evidence.is_of_last_branch()) {
+        turn.keep();
+    }
+    vote
+}
+
+/// With a `permit`, the statements may become the last branch.
+async fn on_own_session(
+    inner: &Inner,
+    branch: &BranchContext,
+    list: &[Statement],
+    permit: Option<OwnedSemaphorePermit>,
+) -> Result<Prepared, AbortReason> {
     let end = |sql| {
         let sql = as_owner(sql, inner, inner.works_as_other_role());
         let sql =
             if inner.keeps_witness() { marker::insert(sql, &branch.name, "true").text("; ") } else { sql };
         sql.text("PREPARE TRANSACTION '").splice(&branch.name).text("'; EXECUTE pactum_position")
     };
-    let tried = match may_be_last.then(|| Trial::new(inner, branch)).flatten() {
+    let tried = match permit.and_then(|permit| Trial::new(inner, branch, permit)) {
         None => None,
-        Some(trial) => match Box::pin(trial.run(inner, branch, &list, end(Sql::default()))).await? {
+        Some(trial) => match Box::pin(trial.run(inner, branch, list, end(Sql::default()))).await? {
             ControlFlow::Break(vote) => return Ok(vote),
             ControlFlow::Continue(prepared) => prepared,
         },
     };
     let Worked { session, answers, wrong } = match tried {
         Some(prepared) => prepared,
-        None => work(inner, branch, &list, end).await?,
+        None => work(inner, branch, list, end).await?,
     };
     let evidence = session.evidence(&answers);
     session.release(&answers);
@@ -94,10 +115,7 @@ pub(super) async fn prepare(
         _ => None,
     };
     match (wrong.or(unconfirmed), evidence) {
-        (None, Some(evidence)) => {
-            turn.keep();
-            Ok(Prepared::Yes(evidence))
-        }
+        (None, Some(evidence)) => Ok(Prepared::Yes(evidence)),
         (reason, _) => {
             // If this fails, the next scan finds the branch, and the coordinator aborts it.
             if let Err(error) = ending::abort(inner, branch, None).await {
@@ -158,8 +176,8 @@ struct Trial {
 }
 
 impl Trial {
-    fn new(inner: &Inner, branch: &BranchContext) -> Option<Self> {
-        let (branches, permit) = (inner.last_branches()?, inner.last_session()?);
+    fn new(inner: &Inner, branch: &BranchContext, permit: OwnedSemaphorePermit) -> Option<Self> {
+        let branches = inner.last_branches()?;
         let place = inner.ending().connections.purpose().place().to_string();
         Some(Self { reservation: branches.reserve(branch.name.id, &place)?, place, permit })
     }

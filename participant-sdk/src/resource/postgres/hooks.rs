@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
-use pactum_core::id::{Cluster, PreparedName, ResourceName};
+use pactum_core::id::{Cluster, PreparedName, ResourceName, TransactionId};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
@@ -70,6 +70,10 @@ impl Database for Inner {
         probe::probe(self, local).await.inspect(|_| local.report(State::Intact))
     }
 
+    fn has_statements(&self, id: TransactionId) -> bool {
+        self.declared.has_statements(id)
+    }
+
     async fn stop_waiting(&self, name: &PreparedName) {
         waits::stop_waiting(self, name).await;
     }
@@ -97,14 +101,15 @@ impl Resource for Inner {
             return entry.vote().await.unwrap_or_else(|| Err(early::not_committed(&self.name)));
         }
         // A last branch keeps its connection, which another operation of its transaction might need.
-        let may_be_last = operation.is_none();
+        let may_be_last = operation.is_none()
+            && self.last_branches().is_some_and(|last| last.allows(branch.name.id, branch.name.branch));
         if let Some(statements) = self.statements_of(&branch.name, operation) {
             return execute::prepare(self, branch, statements?, may_be_last).await;
         }
         match ready(self, branch, operation).await? {
             Ready::Left => Ok(Prepared::ReadOnly),
             Ready::Open(open) => {
-                prepare::prepare(self, branch, open, self.last_connection().filter(|_| may_be_last)).await
+                prepare::prepare(self, branch, open, may_be_last.then(|| self.last_connections())).await
             }
             Ready::Nothing => Err(nothing_open()),
         }

@@ -57,10 +57,10 @@ END $install$;
 const BEGIN: &str =
     "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT set_config('lock_timeout', '5s', true), ";
 
-/// The pause before a call is repeated doubles from 2 s to about a minute.
+/// The pause before a call is repeated doubles from half a second to about a minute.
 macro_rules! retry_at {
     () => {
-        "now() + interval '1 s' * (2 << least(j.attempts, 5))"
+        "now() + interval '500 ms' * (1 << least(j.attempts, 7))"
     };
 }
 
@@ -78,21 +78,23 @@ macro_rules! listed {
     };
 }
 
-const UNDECIDED: &str =
+const UNENDED: &str =
     concat!(listed!(), "ended_at IS NULL AND starts_with(name, $2) AND state = ANY ($3) ORDER BY begun_at");
 
 const NAMED: &str = concat!(listed!(), "name = ANY ($2)");
 
-const CLAIM: &str = concat!(
-    "UPDATE pactum_participant.journal j SET attempts = attempts + 1, retry_at = ",
-    retry_at!(),
-    " WHERE resource = $1 AND name IN (SELECT name FROM pactum_participant.journal \
-       WHERE resource = $1 AND ended_at IS NULL AND retry_at <= now() ORDER BY retry_at LIMIT $3 FOR UPDATE SKIP LOCKED) \
-     RETURNING name, extract(epoch FROM now() - deadline)::float8 > $2"
-);
+/// `$4`: the prefix of the cluster's names. With `$5` it also takes what another cluster has long left alone, as after the loss of
+/// a log.
+const DUE: &str = "SELECT name, extract(epoch FROM now() - deadline)::float8 > $2 FROM pactum_participant.journal \
+      WHERE resource = $1 AND ended_at IS NULL AND retry_at <= now() \
+        AND (starts_with(name, $4) OR $5 AND retry_at < now() - interval '10 min') ORDER BY retry_at LIMIT $3";
 
-const NOTE: &str =
-    "UPDATE pactum_participant.journal SET error = left($3, 512) WHERE resource = $1 AND name = $2";
+const NOTE: &str = concat!(
+    "UPDATE pactum_participant.journal j SET error = left($3, 512), attempts = attempts + 1, \
+     retry_at = CASE WHEN retry_at IS NOT NULL THEN ",
+    retry_at!(),
+    " END WHERE resource = $1 AND name = $2"
+);
 
 const DELETE: &str = "DELETE FROM pactum_participant.journal WHERE resource = $1 AND name IN (\
      SELECT name FROM pactum_participant.journal WHERE resource = $1 AND ended_at < now() - interval '1 s' * $2 \
@@ -115,6 +117,16 @@ pub(in crate::resource) struct Change<'a> {
     /// For a new entry: the request, and the time until the transaction's deadline.
     pub(in crate::resource) request: Option<(&'a str, Duration)>,
     pub(in crate::resource) receipt: Option<&'a str>,
+    /// Set if the writer would make the call that is then owed.
+    pub(in crate::resource) claim: Option<Claim>,
+}
+
+/// Keeps other processes from making the same call. That is only polite: calls may be repeated.
+#[derive(Clone, Copy)]
+pub(in crate::resource) struct Claim {
+    pub(in crate::resource) time: Duration,
+    /// It does not wait for an earlier claim, or for the pause after a failure.
+    pub(in crate::resource) is_urgent: bool,
 }
 
 /// An entry after a change.
@@ -123,6 +135,9 @@ pub(in crate::resource) struct Stored {
     pub(in crate::resource) key: Option<Uuid>,
     pub(in crate::resource) request: Option<String>,
     pub(in crate::resource) receipt: Option<String>,
+    pub(in crate::resource) error: Option<String>,
+    /// Whether the claim has succeeded.
+    pub(in crate::resource) is_claimed: bool,
 }
 
 /// An entry as recovery and operators see it.
@@ -138,7 +153,7 @@ pub(in crate::resource) struct Listed {
 
 impl<'a> Change<'a> {
     pub(in crate::resource) fn new(name: &'a PreparedName, key: Option<Uuid>, fact: Fact) -> Self {
-        Self { name, fact, key, request: None, receipt: None }
+        Self { name, fact, key, request: None, receipt: None, claim: None }
     }
 }
 
@@ -179,7 +194,11 @@ impl Store {
     pub(in crate::resource) async fn apply(&self, change: Change<'_>) -> Result<Option<Stored>, HookError> {
         match self.write(change).await {
             // The connection may have been dead. A fact that is applied twice changes nothing more.
-            Err(Failed::Lost(_)) => Ok(self.write(change).await?),
+            Err(Failed::Lost(_)) => {
+                // The claim that it finds may be its own.
+                let claim = change.claim.map(|claim| Claim { is_urgent: true, ..claim });
+                Ok(self.write(Change { claim, ..change }).await?)
+            }
             written => Ok(written?),
         }
     }
@@ -195,7 +214,7 @@ impl Store {
         control.conclude(stored, "writing the journal")
     }
 
-    fn statement(&self, Change { name, fact, key, request, receipt }: Change<'_>) -> Sql {
+    fn statement(&self, Change { name, fact, key, request, receipt, claim }: Change<'_>) -> Sql {
         let resource = Literal(self.name().as_str());
         let key = key.map(|key| key.to_string());
         let sql = match rules::next(None, fact) {
@@ -219,13 +238,22 @@ impl Store {
                 sql.text(") ON CONFLICT (resource, name) DO UPDATE")
             }
         };
-        let sql = sql.text(concat!(
-            " SET (state, quiet, ended_at, retry_at, error, request, receipt) = (SELECT state, quiet, \
-             CASE WHEN ended THEN coalesce(j.ended_at, now()) END, CASE WHEN owes THEN ",
-            retry_at!(),
-            " END, CASE WHEN kept THEN j.error END, CASE WHEN kept THEN j.request END, \
-             CASE WHEN kept THEN coalesce(j.receipt, "
-        ));
+        let claimed_millis = claim.map_or(0, |claim| u64::try_from(claim.time.as_millis()).unwrap_or(0));
+        let claimed_until = |sql: Sql| sql.text("now() + interval '1 ms' * ").splice(&claimed_millis);
+        let sql = sql.text(
+            " SET (state, quiet, ended_at, retry_at, attempts, error, request, receipt) = (SELECT state, quiet, \
+             CASE WHEN ended THEN coalesce(j.ended_at, now()) END, CASE WHEN NOT owes THEN NULL ",
+        );
+        let sql = if matches!(fact, Fact::Cancelled { .. }) {
+            sql.text(concat!("ELSE ", retry_at!(), " END, j.attempts + 1"))
+        } else {
+            let waits = claim.is_some_and(|claim| !claim.is_urgent);
+            let sql = sql.text(if waits { "WHEN j.retry_at > now() THEN j.retry_at ELSE " } else { "ELSE " });
+            claimed_until(sql).text(" END, j.attempts")
+        };
+        let sql = sql.text(
+            ", CASE WHEN kept THEN j.error END, CASE WHEN kept THEN j.request END, CASE WHEN kept THEN coalesce(j.receipt, ",
+        );
         let sql = transitions(optional(sql, receipt).text(") END FROM (VALUES "), fact)
             .text(") AS rule (was, was_quiet, state, quiet, ended, owes, kept) WHERE (was, was_quiet) = (j.state, j.quiet))")
             .text(" WHERE j.resource = ")
@@ -234,15 +262,24 @@ impl Store {
             .splice(name)
             .text("'");
         let sql = key.iter().fold(sql, |sql, key| sql.text(" AND j.key = ").splice(&Literal(key)));
-        sql.text(" RETURNING j.state, j.quiet::text, j.key::text, j.request, j.receipt")
+        let sql = sql.text(" RETURNING j.state, j.quiet::text, j.key::text, j.request, j.receipt, j.error, ");
+        claimed_until(sql.text("(j.retry_at = ")).text(")::text")
     }
 
     /// The cluster's entries that need a decision, oldest first.
     pub(in crate::resource) async fn undecided(&self, cluster: &Cluster) -> Result<Vec<Listed>, HookError> {
+        self.unended(cluster, State::needs_decision).await
+    }
+
+    /// Those that are decided, and whose confirm or cancel has not succeeded.
+    pub(in crate::resource) async fn owed(&self, cluster: &Cluster) -> Result<Vec<Listed>, HookError> {
+        self.unended(cluster, |state| state.owes().is_some() && state.effect().is_none()).await
+    }
+
+    async fn unended(&self, cluster: &Cluster, wanted: fn(State) -> bool) -> Result<Vec<Listed>, HookError> {
         let uptime = self.started.elapsed();
         let prefix = format!("{}{cluster}:", PreparedName::PREFIX);
-        let query =
-            sqlx::query(UNDECIDED).bind(self.name().as_str()).bind(prefix).bind(words(State::needs_decision));
+        let query = sqlx::query(UNENDED).bind(self.name().as_str()).bind(prefix).bind(words(wanted));
         let mut control = self.inner.control().await?;
         let rows = bounded(query.fetch_all(control.session())).await;
         Ok(control.conclude(
@@ -277,22 +314,23 @@ impl Store {
         })
     }
 
-    /// Takes entries whose call is due, so that other instances leave them alone for a while. Tells for each whether more
-    /// than `late_for` has passed since its deadline.
-    pub(in crate::resource) async fn claim(
+    /// The entries whose call is due. Tells for each whether more than `late_for` has passed since its deadline.
+    pub(in crate::resource) async fn due(
         &self,
+        cluster: &Cluster,
         late_for: Duration,
         limit: u32,
     ) -> Result<Vec<(PreparedName, bool)>, HookError> {
         let query =
-            sqlx::query(CLAIM).bind(self.name().as_str()).bind(late_for.as_secs_f64()).bind(i64::from(limit));
+            sqlx::query(DUE).bind(self.name().as_str()).bind(late_for.as_secs_f64()).bind(i64::from(limit));
+        let query = query.bind(PreparedName::prefix_of(cluster)).bind(!self.inner.throwaway.is_accepted());
         let mut control = self.inner.control().await?;
         let rows = bounded(query.fetch_all(control.session())).await;
         let read = |row: &PgRow| Ok((parsed(row.try_get(0)?)?, row.try_get(1)?));
         Ok(control.conclude(rows.and_then(|rows| rows.iter().map(read).collect()), "reading the journal")?)
     }
 
-    /// Keeps the last error of a branch for operators.
+    /// Keeps the last error of a branch for operators, and sets the pause before its next call.
     pub(in crate::resource) async fn note(&self, name: &PreparedName, error: &str) -> Result<(), HookError> {
         let query =
             sqlx::query(NOTE).bind(self.name().as_str()).bind(name.to_string()).bind(error.replace('\0', ""));
@@ -372,7 +410,14 @@ fn optional(sql: Sql, value: Option<&str>) -> Sql {
 
 fn stored(row: &Row) -> Result<Stored, sqlx::Error> {
     let entry = Entry { state: state(&row.get::<String>(0)?)?, quiet: row.get(1)? };
-    Ok(Stored { entry, key: row.optional(2)?, request: row.optional(3)?, receipt: row.optional(4)? })
+    Ok(Stored {
+        entry,
+        key: row.optional(2)?,
+        request: row.optional(3)?,
+        receipt: row.optional(4)?,
+        error: row.optional(5)?,
+        is_claimed: row.optional(6)? == Some(true),
+    })
 }
 
 fn state(text: &str) -> Result<State, sqlx::Error> {

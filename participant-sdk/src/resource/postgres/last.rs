@@ -6,15 +6,16 @@
 //! ```
 //! The log makes the insert, and judges the result. A branch that does not fit is prepared.
 
-use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::sync::{Arc, Once};
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use pactum_core::vote::{AbortReason, Evidence};
+use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::begin::{GRACE, LocalTransaction};
+use super::driver::SqlError;
 use super::evidence;
 use super::probe::{Probe, ask_settings_left, read_settings};
 use super::settings::{Usual, milliseconds};
@@ -25,16 +26,54 @@ use crate::resource::database::Local as _;
 use crate::resource::hooks::{BranchContext, Prepared};
 use crate::resource::limits::bounded;
 
-/// Limits how many connections of one pool wait for decisions. A quarter never do, since the other votes may need one, or wait
+/// How long finished work waits for room, before it is prepared instead.
+const ROOM_WITHIN: Duration = Duration::from_millis(250);
+
+/// Limits how many connections of one pool wait for decisions. A quarter do not, since the other votes may need one, or wait
 /// for a transaction that does.
-#[derive(Debug, Default)]
-pub(super) struct Room(OnceLock<Arc<Semaphore>>);
+///
+/// A last branch accepts work that cannot be prepared, such as a NOTIFY. Load must not make such work fail. So the limit
+/// goes away when it has done that once.
+#[derive(Debug)]
+pub(super) struct Room {
+    permits: Arc<Semaphore>,
+    size: usize,
+    lifted: Once,
+}
 
 impl Room {
+    pub(super) fn new(connections_max: u32) -> Self {
+        let size = connections_max as usize * 3 / 4;
+        Self { permits: Arc::new(Semaphore::new(size)), size, lifted: Once::new() }
+    }
+
     /// Allows one more connection to wait.
-    pub(super) fn take(&self, connections_max: impl FnOnce() -> u32) -> Option<OwnedSemaphorePermit> {
-        let room = || Arc::new(Semaphore::new(connections_max() as usize * 3 / 4));
-        Arc::clone(self.0.get_or_init(room)).try_acquire_owned().ok()
+    pub(super) fn take(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.permits).try_acquire_owned().ok()
+    }
+
+    /// The same for work that cannot be run again.
+    pub(super) async fn wait(&self) -> Option<OwnedSemaphorePermit> {
+        if self.size == 0 {
+            return None;
+        }
+        tokio::time::timeout(ROOM_WITHIN, Arc::clone(&self.permits).acquire_owned()).await.ok()?.ok()
+    }
+
+    /// A branch has found no room, and then voted no. Returns whether it would have been accepted with room, which there is
+    /// from now on.
+    pub(super) fn lift_for(&self, reason: &AbortReason) -> bool {
+        let is_cause =
+            self.size > 0 && SqlError::of(reason).is_some_and(|error| error.sqlstate() == Some("0A000"));
+        if is_cause {
+            self.lifted.call_once(|| self.permits.add_permits(Semaphore::MAX_PERMITS / 2));
+        }
+        is_cause
+    }
+
+    /// The same, with a reason for which a closure runs again.
+    pub(super) fn excuse(&self, reason: AbortReason) -> AbortReason {
+        if self.lift_for(&reason) { AbortReason { kind: AbortKind::LockTimeout, ..reason } } else { reason }
     }
 }
 

@@ -79,7 +79,7 @@ const TTL_MAX: Duration = Duration::from_hours(365 * 24);
 /// let Some(lease) = Lease::acquire(&pool, "pay-interest", Duration::from_secs(30)).await? else {
 ///     return Ok(()); // another process does it
 /// };
-/// let job = pactum.transaction(async |tx| {
+/// let job = pactum.atomic(async |tx| -> Result<_, pactum::BoxError> {
 ///     let mut bank = bank.begin(&tx).await?;
 ///     bank.check(&lease).await?;
 ///     sqlx::query("UPDATE accounts SET balance = balance * 1.01").execute(&mut *bank).await?;

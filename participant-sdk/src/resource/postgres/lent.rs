@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use sqlx::PgPool;
@@ -48,7 +49,8 @@ const ASK: &str = concat!(
     ", quote_ident(session_user), pg_has_role(session_user, $1::name, 'MEMBER')::text, ",
     session_settings!(),
     ", ",
-    session_limits!()
+    session_limits!(),
+    ", nullif(current_setting('pactum.commit_order', true), '')"
 );
 
 /// How long a join waits for the transaction's coordinator. The session's program cannot cancel this wait.
@@ -155,7 +157,7 @@ async fn join(
     let enlister = inner.enlister().ok_or(BranchError::NotStarted)?;
     let (deadline, not_begun) =
         (context.deadline(), |error| BranchError::NotBegun { message: describe(&error).into() });
-    let (settings, limits) = admit(inner, session, time_max(deadline)).await?;
+    let (settings, limits, commit_order) = admit(inner, session, time_max(deadline)).await?;
     let Ok(cluster) = timeout(COORDINATOR_WITHIN, enlister.wait_for_cluster()).await else {
         return Err(BranchError::NotEnlisted(EnlistError::NotAttached).into());
     };
@@ -174,15 +176,23 @@ async fn join(
     slot.keep();
     marked.map_err(not_begun)?;
     let branch = BranchContext { name, deadline };
-    Ok(LentBranch { inner: Arc::clone(inner), branch, enlisted: added, slot, settings, _age: age })
+    Ok(LentBranch {
+        inner: Arc::clone(inner),
+        branch,
+        enlisted: added,
+        slot,
+        settings,
+        commit_order,
+        _age: age,
+    })
 }
 
-/// Checks that a branch of this session could be ended. Returns the hash of its settings, and its time limits.
+/// Checks that a branch of this session could be ended. Returns the hash of its settings, its time limits and its commit order.
 async fn admit(
     inner: &Inner,
     session: &mut dyn Session,
     time_max: Duration,
-) -> Result<(i64, Limits), JoinError> {
+) -> Result<(i64, Limits, Option<CommitOrder>), JoinError> {
     let ending = &inner.ending().connections;
     let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
     let owner = ending.role().await.map_err(no_connection)?;
@@ -194,10 +204,11 @@ async fn admit(
             row.get::<bool>(2)?,
             row.get(3)?,
             Limits::read(&row, 4)?,
+            row.optional::<String>(7)?,
         ))
     };
     let asked = limited(time_max, asked).await;
-    let (found, login, is_member, settings, limits) =
+    let (found, login, is_member, settings, limits, order) =
         asked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })?;
     place::check(inner.ending(), &found).await.map_err(|error| JoinError::Elsewhere(error.to_string()))?;
     if !is_member && !ending.purpose().is_superuser() {
@@ -206,7 +217,10 @@ async fn admit(
             inner.name
         )));
     }
-    Ok((settings, limits))
+    let order = order.map(|order| order.parse()).transpose();
+    let order = order
+        .map_err(|error| BranchError::NotBegun { message: format!("pactum.commit_order: {error}").into() })?;
+    Ok((settings, limits, order))
 }
 
 /// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead connection.
@@ -223,6 +237,7 @@ pub struct LentBranch {
     slot: Slot,
     /// The hash of the session's settings when it joined.
     settings: i64,
+    commit_order: Option<CommitOrder>,
     _age: Age,
 }
 
@@ -238,6 +253,11 @@ impl LentBranch {
     /// How the transaction's commit must name it.
     pub fn enlisted(&self) -> &Branch {
         &self.enlisted
+    }
+
+    /// What the session's setting `pactum.commit_order` said when it joined.
+    pub fn commit_order(&self) -> Option<CommitOrder> {
+        self.commit_order
     }
 
     /// Returns once the branch can only abort. Roll the local transaction back then: no hook can reach the session.
@@ -282,6 +302,7 @@ impl LentBranch {
             settings: self.settings,
             time_max: time_max(branch.deadline),
             may_be_last: false,
+            may_stay_open: false,
         };
         let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
         probe.other_role &= !inner.ending().connections.purpose().is_superuser();

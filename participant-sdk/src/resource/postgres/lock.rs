@@ -36,8 +36,7 @@ const LOCK: &str = concat!(
     " AND NOT current_setting('transaction_read_only')::bool"
 );
 
-/// A read-only branch ends at its vote, and may hold the lock until then. The locks of a standby exclude nobody on the
-/// primary.
+/// The locks of a standby exclude nobody on the primary.
 const LOCK_SHARED: &str = concat!(
     "SELECT pg_catalog.pg_advisory_xact_lock_shared(",
     key!(),
@@ -60,9 +59,9 @@ impl<D: Driver> PostgresBranch<D> {
     /// ```no_run
     /// # async fn example(
     /// #     pactum: pactum::Pactum, bank_a: pactum::PostgresResource, bank_b: pactum::PostgresResource,
-    /// # ) -> Result<(), pactum::TransactionError> {
+    /// # ) -> Result<(), pactum::BoxError> {
     /// pactum
-    ///     .transaction(async |tx| {
+    ///     .atomic(async |tx| {
     ///         let mut a = bank_a.begin(&tx).await?;
     ///         let mut b = bank_b.begin(&tx).await?;
     ///         a.lock("accounts").await?; // everywhere in the same order
@@ -81,7 +80,7 @@ impl<D: Driver> PostgresBranch<D> {
     /// The branch must have the isolation level READ COMMITTED, which is PostgreSQL's default, and must not be read-only.
     ///
     /// # Errors
-    /// [`BranchError::Ended`] with the reason. [`Pactum::transaction`](crate::Pactum::transaction) runs again after a
+    /// [`BranchError::Ended`] with the reason. [`Pactum::atomic`](crate::Pactum::atomic) runs again after a
     /// timeout or a deadlock.
     pub async fn lock(&mut self, name: &str) -> Result<(), BranchError> {
         demand(self.local(), Statement::lock(name), NOT_LOCKED).await

@@ -9,7 +9,7 @@
 //!
 //! outbox::install(orders.own_pool()).await?; // once for each database
 //! pactum
-//!     .transaction(async |tx| {
+//!     .atomic(async |tx| -> Result<_, pactum::BoxError> {
 //!         let mut order = orders.begin(&tx).await?;
 //!         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
 //!         order.publish(Message::to("events", "orders.placed").key("lamp").body("one lamp")).await?;

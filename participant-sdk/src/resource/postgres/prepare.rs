@@ -13,13 +13,15 @@
 //! `probe.rs` has checked that the transaction is the branch's own, and nothing else has used the session since. The
 //! server parses and plans this text for every branch, and `SAVEPOINT` needs no plan.
 
+use std::sync::Arc;
+
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortReason, Evidence};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::begin::LocalTransaction;
 use super::driver::{Answer, Session};
 use super::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
+use super::last::Room;
 use super::probe::{Probe, as_owner, ask_settings_left, read_settings, settings_left};
 use super::sql::{self, Refused, Sql, abort_reason, guard, guarded_reason, is_lost, run, simple};
 use super::state::{Inner, Open};
@@ -36,22 +38,28 @@ use crate::resource::waits::SessionName;
 const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
       WHERE pid = $1 AND ($2::text IS NULL OR application_name = $2)";
 
-/// The vote of a branch whose work is finished. `last`: its connection may wait for the decision (`last.rs`).
+/// The vote of a branch whose work is finished. With `room`, its connection may wait for the decision (`last.rs`).
 pub(super) async fn prepare(
     inner: &Inner,
     branch: &BranchContext,
     open: Open,
-    last: Option<OwnedSemaphorePermit>,
+    room: Option<&Room>,
 ) -> Result<Prepared, AbortReason> {
-    if let Some(permit) = last
+    let Some(xid) = open.checked.xid else { return end_read_only(inner, open.local, open.checked).await };
+    let mut full = None;
+    if let Some(room) = room
         && let Some(reserved) = last::reserve(inner, branch, &open.checked)
     {
-        return last::vote(inner, branch, open, reserved, permit).await;
+        match room.wait().await {
+            Some(permit) => return last::vote(inner, branch, open, reserved, permit).await,
+            None => full = Some(room),
+        }
     }
-    match open.checked.xid {
-        None => end_read_only(inner, open.local, &open.checked).await,
-        Some(xid) => prepare_open(inner, branch, open.local, xid, open.checked).await,
-    }
+    let prepared = prepare_open(inner, branch, open.local, xid, open.checked).await;
+    prepared.map_err(|reason| match full {
+        Some(room) => room.excuse(reason),
+        None => reason,
+    })
 }
 
 /// The state in which the end of a branch leaves its session.
@@ -71,13 +79,29 @@ impl Then {
     }
 }
 
+/// A branch without changes may still have a NOTIFY, which no statement can tell. So it commits only after the transaction,
+/// where this process learns of that. Elsewhere it has got an xid, unless it is READ ONLY (`probe.rs`).
 async fn end_read_only(
     inner: &Inner,
     mut local: LocalTransaction,
-    probe: &Probe,
+    probe: Probe,
 ) -> Result<Prepared, AbortReason> {
+    if let Some(application) = local.application() {
+        let usual = Arc::clone(&inner.usual);
+        application.keep_reader(Box::pin(async move {
+            let sql = ask_settings_left(local.unguarded().text("COMMIT AND CHAIN"), &probe);
+            match bounded(run(local.session(), sql)).await.and_then(|answer| read_settings(&probe, &answer)) {
+                Ok(settings) => local.let_go(&usual, settings),
+                Err(error) => {
+                    tracing::warn!(branch = %local.name, %error, "a branch without changes did not end as usual");
+                    local.close();
+                }
+            }
+        }));
+        return Ok(Prepared::ReadOnly);
+    }
     let (around, name) = ((local.unguarded(), Then::Open), local.name.clone());
-    match commit_read_only(inner, local.session(), &name, around, probe).await {
+    match commit_read_only(inner, local.session(), &name, around, &probe).await {
         Ok(settings) => {
             local.let_go(&inner.usual, settings);
             Ok(Prepared::ReadOnly)
@@ -189,7 +213,11 @@ pub(super) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &s
 
 fn prepare_message(sql: Sql, then: Then, inner: &Inner, name: &PreparedName, probe: &Probe) -> Sql {
     let sql = as_owner(sql, inner, probe.other_role);
-    let sql = if inner.keeps_witness() { marker::insert(sql, name, "true").text("; ") } else { sql };
+    let sql = if inner.keeps_witness() && !probe.is_read_only {
+        marker::insert(sql, name, "true").text("; ")
+    } else {
+        sql
+    };
     // The savepoint comes after the marker, which would otherwise belong to a subtransaction.
     let sql = sql.text("SAVEPOINT pactum; PREPARE TRANSACTION '").splice(name);
     settings_left(sql.text("'").text(then.sql()).text("; ").ask("SELECT "), probe)

@@ -21,9 +21,11 @@ use crate::resource::limits::limited;
 
 /// The state of a local transaction whose work is done.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct Probe {
     /// The 64-bit xid; `None` if the branch may vote read-only.
     pub(super) xid: Option<u64>,
+    pub(super) is_read_only: bool,
     /// The server process behind the session.
     pub(super) pid: i32,
     /// The server's system identifier and timeline. They cannot change while a session can write. `None` on a
@@ -50,6 +52,8 @@ pub(super) struct Work<'a> {
     pub(super) time_max: Duration,
     /// Whether its session could wait for the decision.
     pub(super) may_be_last: bool,
+    /// Whether it could wait for the outcome after a read-only vote.
+    pub(super) may_stay_open: bool,
 }
 
 /// Why a branch must vote no.
@@ -88,7 +92,8 @@ SELECT (1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int)
             pactum_guards::place!(),
             ", set_config('statement_timeout', '0', true), \
        set_config('client_min_messages', 'warning', true), ",
-            synchronous!()
+            synchronous!(),
+            ", (current_setting('transaction_isolation') = 'repeatable read')::text"
         )
     };
 }
@@ -106,17 +111,29 @@ const PROBE_BESIDE_LOG: &str = concat!(
     waits_for_standby!()
 );
 
-/// Assigns an xid if a write through a foreign server may have left none.
-const XID_IF_FOREIGN: &str = "\
-SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_foreign_server) THEN pg_current_xact_id()::text END";
+/// Assigns an xid if `$1`; or if `$2`, and the database has foreign servers; or if the branch has more locks than a query takes.
+const XID_IF_NEEDED: &str = "\
+SELECT CASE WHEN $1::text::bool OR $2::text::bool AND EXISTS (SELECT FROM pg_catalog.pg_foreign_server) \
+    OR EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
+        AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock')) \
+    THEN pg_current_xact_id()::text END";
+
+/// Whether the branch has a lock that keeps writers out of a table.
+const HAS_TABLE_LOCK: &str = "\
+SELECT EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' \
+    AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))::text";
+
+/// The guard against COMMIT takes the snapshot (`guard.rs`).
+const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, a branch does not see what was committed while it waited for \
+    its table lock: use READ COMMITTED or SERIALIZABLE";
 
 /// Checks a local transaction whose work is done, and finds its xid. If it cannot be prepared, this fails
 /// now, and not only at Prepare.
 ///
-/// The branch may vote read-only if it has no xid, and either is still READ ONLY or the database has no
-/// foreign servers. A write through `postgres_fdw` assigns no xid (`docs/failures.md`, C9, H7, seen). In all
-/// other cases an xid is assigned here, so that the result of a PREPARE can be looked up if its answer is
-/// lost.
+/// A branch without an xid votes read-only. It gets one here, and so is prepared, if it
+/// * has an advisory or a table lock, which must last until its turn in the commit order;
+/// * may have written through `postgres_fdw`, which assigns no xid (`docs/failures.md`, C9, H7, seen);
+/// * may have sent a NOTIFY, and would have to commit before the decision.
 pub(super) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'_>) -> Result<Probe, Unfit> {
     let unfit = |reason| Unfit { reason, is_elsewhere: false };
     let owner = inner.ending().connections.role().await.map_err(|error| {
@@ -130,19 +147,28 @@ pub(super) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
         let query = if is_beside_log { PROBE_BESIDE_LOG } else { PROBE };
         let row = one_row(session, query, &[Some(&name), Some(owner.name())]).await?;
         let (mut xid, still_read_only) = (row.optional(3)?, row.get::<bool>(4)?);
-        if xid.is_none() && !(work.is_read_only && still_read_only) {
-            xid = one_row(session, XID_IF_FOREIGN, &[]).await?.optional(0)?;
-        }
         let server: Option<String> = row.optional(6)?;
+        let may_have_written = !(work.is_read_only && still_read_only);
+        // A standby assigns none. It is asked only so that a write through a foreign server fails.
+        if xid.is_none() && (server.is_some() || may_have_written) {
+            let [always, if_foreign] = [!work.may_stay_open && !still_read_only, may_have_written]
+                .map(|flag| Some(if flag { "t" } else { "f" }));
+            xid = one_row(session, XID_IF_NEEDED, &[always, if_foreign]).await?.optional(0)?;
+        }
+        let is_stale = row.get(11)?
+            && !work.is_read_only
+            && inner.is_strict()
+            && one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?;
         let place: String = row.get(7)?;
         // With a standby, a commit is certain only on a connection that shows warnings.
         let may_be_last = is_beside_log
-            && row.optional(11)? == Some(true)
-            && (!saw(&row.get::<String>(13)?) || inner.own_is_like_pool);
+            && row.optional(12)? == Some(true)
+            && (!saw(&row.get::<String>(14)?) || inner.own_is_like_pool);
         let probe = Probe {
             may_be_last_in: may_be_last.then(|| place.clone()),
-            knows_insert: may_be_last && row.get(12)?,
+            knows_insert: may_be_last && row.get(13)?,
             xid,
+            is_read_only: still_read_only,
             pid: row.get(5)?,
             server: server.and_then(|server| {
                 server.split_once(' ').map(|(system, timeline)| (system.to_owned(), timeline.to_owned()))
@@ -150,11 +176,14 @@ pub(super) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             other_role: row.get(1)?,
             settings_changed: row.get::<i64>(2)? != work.settings,
         };
-        Ok((probe, place))
+        Ok((probe, place, is_stale))
     };
     let looked = limited(work.time_max, looked).await;
-    let (probe, place) =
+    let (probe, place, is_stale) =
         looked.map_err(|error| unfit(guarded_reason("the branch cannot be prepared", &error)))?;
+    if is_stale {
+        return Err(unfit(AbortReason::new(AbortKind::LocalFailure, SNAPSHOT_BEFORE_LOCK)));
+    }
     if probe.xid.is_some()
         && let Err(error) = place::check(inner.ending(), &place).await
     {
@@ -174,6 +203,7 @@ pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
         settings: local.settings,
         time_max: local.statement_time_max(),
         may_be_last: true,
+        may_stay_open: local.application().is_some(),
     };
     check(inner, local.session(), work).await.map_err(|unfit| {
         if unfit.is_elsewhere {

@@ -199,7 +199,7 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
         "0A000" => (
             AbortKind::VotedNo,
             "the branch used what PostgreSQL cannot prepare: a temporary table, LISTEN or \
-             NOTIFY, a cursor WITH HOLD, or a foreign table",
+             NOTIFY, a cursor WITH HOLD, or a foreign table. Send a NOTIFY after the commit",
         ),
         _ if is_lost(error) => (AbortKind::LocalFailure, ""),
         _ => (AbortKind::VotedNo, ""),

@@ -7,7 +7,6 @@ use pactum_core::id::ResourceName;
 use pactum_guards::last_branch::LastBranches;
 use pactum_guards::primary::Follower;
 use sqlx::PgPool;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::connections::{Connections, Control, Task};
 use super::control::Ending;
@@ -64,8 +63,8 @@ pub(super) struct Inner {
     /// The usual settings of the pool's connections.
     pub(super) usual: Arc<settings::Usual>,
     /// For the connections that run statements, and for those of the service's pool.
-    last_sessions: Room,
-    last_connections: Room,
+    last_sessions: OnceLock<Room>,
+    last_connections: OnceLock<Room>,
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,
     pub(super) throwaway: Throwaway,
@@ -120,8 +119,8 @@ impl Inner {
             ages: Arc::default(),
             cancelling: Arc::default(),
             usual: Arc::default(),
-            last_sessions: Room::default(),
-            last_connections: Room::default(),
+            last_sessions: OnceLock::new(),
+            last_connections: OnceLock::new(),
             passed: OnceLock::new(),
             throwaway: Throwaway::default(),
             settings: Mutex::default(),
@@ -172,14 +171,18 @@ impl Inner {
         branches.is_log_at(&self.ending().connections.purpose().place()).then_some(branches)
     }
 
-    /// Allows a connection that runs statements to wait for a decision.
-    pub(super) fn last_session(&self) -> Option<OwnedSemaphorePermit> {
-        self.last_sessions.take(|| self.statement_connections_max())
+    /// How many of the connections that run statements may wait for a decision.
+    pub(super) fn last_sessions(&self) -> &Room {
+        self.last_sessions.get_or_init(|| Room::new(self.statement_connections_max()))
     }
 
-    /// The same for a connection of the service's pool.
-    pub(super) fn last_connection(&self) -> Option<OwnedSemaphorePermit> {
-        self.last_connections.take(|| self.pool.status().max)
+    /// The same for the connections of the service's pool.
+    pub(super) fn last_connections(&self) -> &Room {
+        self.last_connections.get_or_init(|| Room::new(self.pool.status().max))
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.settings().enlister.as_ref().is_some_and(Enlister::is_strict)
     }
 
     /// Whether statements run as another role than the one that ends branches.

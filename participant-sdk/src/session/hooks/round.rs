@@ -25,6 +25,7 @@ use tracing::{Instrument as _, Span};
 use super::{DynResource, Hook, run};
 use crate::observe::Observer;
 use crate::resource::BranchContext;
+use crate::session::CallContexts;
 use crate::session::Input;
 
 /// The most prepare hooks of one resource at a time. Commits and aborts are not limited, because a prepare may
@@ -52,6 +53,7 @@ pub(crate) struct Runner {
     resource: Arc<dyn DynResource>,
     prepares: Arc<Semaphore>,
     observer: Observer,
+    calls: CallContexts,
     tasks: TaskTracker,
     inputs: mpsc::Sender<Input>,
 }
@@ -60,10 +62,11 @@ impl Runner {
     pub(crate) fn new(
         resource: Arc<dyn DynResource>,
         observer: Observer,
+        calls: CallContexts,
         tasks: TaskTracker,
         inputs: mpsc::Sender<Input>,
     ) -> Self {
-        Self { resource, prepares: Arc::new(Semaphore::new(PREPARES_MAX)), observer, tasks, inputs }
+        Self { resource, prepares: Arc::new(Semaphore::new(PREPARES_MAX)), observer, calls, tasks, inputs }
     }
 
     pub(crate) fn name(&self) -> &ResourceName {
@@ -124,6 +127,12 @@ impl Runner {
     fn work(self: Arc<Self>, due: Due) -> impl Future<Output = Option<Event>> + Send + 'static {
         let Due { hook, branch, span } = due;
         let work = async move {
+            if let Some(call) = self.calls.take(branch.name.id, branch.name.branch)
+                && matches!(hook, Hook::Prepare { .. } | Hook::OnePhase { .. })
+                && let Some(objection) = Box::pin(call.objection()).await
+            {
+                return Some(Box::pin(super::refuse(&*self.resource, &hook, &branch, &objection)).await);
+            }
             let _permit = match hook {
                 Hook::Prepare { .. } | Hook::OnePhase { .. } => {
                     match Arc::clone(&self.prepares).try_acquire_owned() {

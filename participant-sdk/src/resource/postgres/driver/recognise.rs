@@ -6,11 +6,23 @@ use sqlx::error::DatabaseError;
 
 use super::error::SqlError;
 
+/// The server's words for conflicts. The errors of Diesel and SeaORM have no source, so a wrapper can hide all else.
+const CONFLICTS: [(&str, &str); 3] = [
+    ("40001", "could not serialize access due to"),
+    ("40P01", "deadlock detected"),
+    ("55P03", "canceling statement due to lock timeout"),
+];
+
 impl SqlError {
     /// The server's error, if `error` or one of its sources has one. Knows the errors of all drivers of this crate. That
-    /// of another driver must have a [`SqlError`] among its sources.
+    /// of another driver must have a [`SqlError`] among its sources. Conflicts are also known by their English text.
     pub fn find(error: &(dyn Error + 'static)) -> Option<Self> {
-        std::iter::successors(Some(error), |error| (*error).source()).find_map(Self::recognise)
+        let sources = || std::iter::successors(Some(error), |error| (*error).source());
+        sources().find_map(Self::recognise).or_else(|| {
+            let text = sources().last()?.to_string();
+            let (sqlstate, _) = CONFLICTS.iter().find(|(_, words)| text.contains(words))?;
+            Some(Self::refused(sqlstate, &text, None, None))
+        })
     }
 
     fn recognise(error: &(dyn Error + 'static)) -> Option<Self> {
@@ -18,6 +30,10 @@ impl SqlError {
         let found = found.or_else(|| {
             let error = error.downcast_ref::<Self>()?;
             Some(Self::refused(error.sqlstate()?, &error.to_string(), None, error.constraint()))
+        });
+        let found = found.or_else(|| {
+            let crate::TransactionError::Aborted { reason, .. } = error.downcast_ref()? else { return None };
+            Self::of(reason)
         });
         #[cfg(feature = "tokio-postgres")]
         let found = found.or_else(|| error.downcast_ref().map(super::with_tokio_postgres::refusal));

@@ -56,6 +56,11 @@ pub trait Pooled: Session + Any + Sync {
     fn is_interrupted(&mut self) -> bool {
         false
     }
+
+    /// Whether a nested transaction keeps the connection without borrowing it. An abort then waits for the service's closure.
+    fn is_shared(&self) -> bool {
+        false
+    }
 }
 
 /// Runs SQL on one session of the server.

@@ -113,6 +113,10 @@ impl Pooled for Taken {
         self.end_with(|transaction| Box::pin(close(transaction)));
     }
 
+    fn is_shared(&self) -> bool {
+        true
+    }
+
     fn queue_roll_back(&mut self) -> bool {
         self.rolls_back = true;
         true

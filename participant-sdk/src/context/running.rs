@@ -1,0 +1,96 @@
+//! Work that still runs in a transaction when that is to commit, such as a task that nobody waits for.
+//!
+//! It is given a moment. If it has not ended by then, or has failed, the transaction aborts. A called service has answered
+//! by that time, so its branches say so in their votes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::Context;
+
+/// A task may have sent its result, and not have ended yet.
+const PATIENCE: Duration = Duration::from_secs(1);
+const LOOK_AGAIN: Duration = Duration::from_millis(2);
+
+const STILL_RUNNING: &str =
+    "work that was given the transaction was still running at the commit: wait for its task";
+
+#[derive(Debug, Default)]
+pub(super) struct Running {
+    /// The futures of `with` that have not ended.
+    scopes: usize,
+    /// Whether these must end before the commit. Otherwise one may be around the code that commits or answers.
+    awaits_scopes: bool,
+    /// Whether the caller may have been told the branches, so that no answer can report a failure any more.
+    pub(super) is_answered: bool,
+    /// Whether a branch of this process asks for the [objection](Context::objection).
+    has_voter: bool,
+}
+
+impl Running {
+    /// The handler has returned. Returns whether work goes on that no vote would wait for.
+    pub(super) fn respond(&mut self) -> bool {
+        (self.is_answered, self.awaits_scopes) = (true, true);
+        self.scopes > 0 && !self.has_voter
+    }
+}
+
+/// Counts a future of `with`.
+pub(super) struct Scope(Context);
+
+impl Scope {
+    pub(super) fn new(context: &Context) -> Self {
+        context.lock().running.scopes += 1;
+        Self(context.clone())
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        self.0.lock().running.scopes -= 1;
+    }
+}
+
+impl Context {
+    pub(crate) fn is_answered(&self) -> bool {
+        self.lock().running.is_answered
+    }
+
+    pub(crate) fn add_voter(&self) {
+        self.lock().running.has_voter = true;
+    }
+
+    /// Work could not be added. After the answer, the caller would commit without it.
+    pub(crate) fn work_refused(&self) {
+        if self.is_answered() {
+            self.spoil("a service has begun work after its answer");
+        }
+    }
+
+    /// Waits for the work that was given the application's transaction, unless this is called from inside of it.
+    pub(crate) async fn await_work(&self) {
+        self.lock().running.awaits_scopes = Self::current().is_none_or(|current| !current.is_same(self));
+        self.objection().await;
+    }
+
+    /// Waits for work that still runs. Returns why the transaction must abort, if it must.
+    pub(crate) async fn objection(&self) -> Option<Arc<str>> {
+        let until = Instant::now() + PATIENCE;
+        loop {
+            {
+                let mut enlisted = self.lock();
+                let is_running =
+                    enlisted.joined > 0 || enlisted.running.awaits_scopes && enlisted.running.scopes > 0;
+                if is_running && Instant::now() >= until {
+                    enlisted.spoil(STILL_RUNNING.into());
+                }
+                if enlisted.spoilt || !is_running {
+                    return enlisted.broken.clone();
+                }
+            }
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! A program has the effect of nested local transactions, or an error and no effect.
+
+mod late;
+mod notify;
+mod order;
+mod runs;
+mod strict;
+
+use pactum::{BoxError, Context, Pactum, PostgresResource};
+use sqlx::Executor as _;
+
+use crate::postgres_resource::bank::{Bank, pool};
+
+const INSERT: &str = "INSERT INTO ledger VALUES (1, 0)";
+const ADD: &str = "UPDATE ledger SET amount = amount + 1";
+
+/// The places of the two databases.
+const OUTER: usize = 0;
+const INNER: usize = 1;
+
+type Done = Result<(), BoxError>;
+
+struct Shop {
+    pactum: Pactum,
+    banks: [Bank; 2],
+    resources: [PostgresResource; 2],
+}
+
+impl Shop {
+    async fn strict() -> Self {
+        Self::open(INNER, true).await
+    }
+
+    async fn lenient() -> Self {
+        Self::open(INNER, false).await
+    }
+
+    async fn open(log: usize, is_strict: bool) -> Self {
+        let banks = [Bank::open().await, Bank::open().await];
+        let embedded = Pactum::embedded_with(&banks[log].url);
+        let pactum = if is_strict { embedded.strict() } else { embedded }.start().await.unwrap();
+        let add = async |name, place: usize| pactum.postgres(name, pool(&banks[place].url, 4)).await.unwrap();
+        Self { resources: [add("orders", OUTER).await, add("stock", INNER).await], pactum, banks }
+    }
+
+    async fn send(&self, place: usize, tx: &Context, sql: &'static str) -> Done {
+        let mut branch = self.resources[place].begin(tx).await?;
+        branch.execute(sql).await?;
+        Ok(branch.enlist().await?)
+    }
+
+    /// A helper that works in the outer database.
+    async fn joined(&self, sql: &'static str) -> Done {
+        Ok(self.pactum.join(async |tx| self.send(OUTER, &tx, sql).await).await?)
+    }
+
+    async fn amounts(&self, place: usize) -> Vec<i64> {
+        sqlx::query_scalar("SELECT amount FROM ledger ORDER BY key")
+            .fetch_all(&self.banks[place].outside)
+            .await
+            .unwrap()
+    }
+
+    async fn assert_refused(&self, done: Done, words: &str) {
+        let error = done.expect_err(words).to_string();
+        assert!(error.contains(words), "{error}");
+        assert!(self.amounts(OUTER).await.is_empty() && self.amounts(INNER).await.is_empty(), "{words}");
+    }
+}

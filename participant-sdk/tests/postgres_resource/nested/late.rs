@@ -1,0 +1,53 @@
+//! Work of a called service that goes on after its answer.
+
+use pactum::{ContextLayer, WithTransaction as _};
+use tower::{Layer as _, ServiceExt as _};
+
+use super::*;
+
+const HALF: &str = "INSERT INTO ledger VALUES (2, 0)";
+
+async fn fail_half_way(shop: &Shop) {
+    let failing = shop.pactum.join(async |tx| -> Done {
+        shop.send(OUTER, &tx, HALF).await?;
+        Err("the other half fails".into())
+    });
+    failing.await.unwrap_err();
+}
+
+#[tokio::test]
+async fn work_that_a_handler_leaves_behind_is_waited_for_or_aborts() {
+    let shop = Shop::lenient().await;
+    for (writes, fails_in_time, words) in [
+        (true, true, "had joined it failed"),
+        (true, false, "still running"),
+        (false, false, "part of its work"),
+    ] {
+        let (spawn, mut spawned) = tokio::sync::mpsc::unbounded_channel();
+        let handler = tower::service_fn(async |_: http::Request<()>| {
+            if writes {
+                shop.joined(INSERT).await?;
+            }
+            spawn.send(Box::pin(fail_half_way(&shop)).with(&Context::current().unwrap())).ok();
+            Ok::<_, BoxError>(http::Response::new(()))
+        });
+        let tx = shop.pactum.begin().await.unwrap();
+        let service = ContextLayer::client().layer(ContextLayer::server().layer(handler));
+        service.oneshot(http::Request::new(())).with(&tx).await.unwrap();
+        if fails_in_time {
+            spawned.recv().await.unwrap().await;
+        }
+        shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), words).await;
+    }
+}
+
+#[tokio::test]
+async fn a_join_that_fails_after_an_answer_by_hand_aborts() {
+    let shop = Shop::lenient().await;
+    let tx = shop.pactum.begin().await.unwrap();
+    let call = Context::new(tx.id(), tx.time_left());
+    shop.joined(INSERT).with(&call).await.unwrap();
+    call.enlisted().into_iter().for_each(|branch| tx.context().record_enlisted(branch));
+    fail_half_way(&shop).with(&call).await;
+    shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), "had joined it failed").await;
+}
