@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
+use pactum::application::Commit;
 use pactum::context::{ENLISTED_HEADER, TIME_LEFT_MAX};
 use pactum::resource::postgres::{JoinError, LentBranch};
 use pactum::{
@@ -238,7 +239,7 @@ impl Session {
             drop(root);
             return self.fail_commit(refusals::aborted_for(flaw, false)).await;
         }
-        let is_aborted = branch.aborted();
+        let (is_aborted, order) = (branch.aborted(), branch.commit_order());
         let returned = match branch.prepare(&mut self.link).await {
             Ok(returned) => returned,
             Err(reason) => {
@@ -260,7 +261,7 @@ impl Session {
             self.link.relay.committed(None);
             return Continue(());
         };
-        let (ending, result) = decide(root, &context).await;
+        let (ending, result) = decide(order.into_iter().fold(root.commit(), Commit::order), &context).await;
         self.served.metrics.ended(ending);
         match result {
             Ok(warning) => self.link.relay.committed(warning.as_ref()),
@@ -337,8 +338,8 @@ async fn or_never(future: Option<impl Future<Output = ()>>) {
 }
 
 /// Commits a root whose own branch is prepared. Returns a warning for the client, or its error.
-async fn decide(root: Transaction, context: &Context) -> (Ending, Result<Option<Report>, Report>) {
-    match root.commit().await {
+async fn decide(commit: Commit, context: &Context) -> (Ending, Result<Option<Report>, Report>) {
+    match commit.await {
         Ok(outcome) if outcome.heuristic().is_some() => {
             let why =
                 "a branch has ended against the decision, or its end cannot be proved: compare the databases";

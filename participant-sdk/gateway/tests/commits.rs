@@ -298,3 +298,38 @@ async fn the_transaction_after_a_chained_rollback_is_an_ordinary_one() {
     assert_eq!(answers[11..], ["C COMMIT", "Z I"]);
     assert_eq!(stand.items().await, [vec![2], vec![]]);
 }
+
+#[tokio::test]
+async fn a_branch_without_changes_keeps_its_locks_and_cannot_notify() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    let is_free = "SELECT pg_try_advisory_xact_lock(1)";
+    let branch = b.join(&a.begin().await).await;
+    assert_eq!(b.run(is_free).await, "t");
+    b.run("COMMIT").await;
+    assert_eq!(b.run(is_free).await, "f");
+    a.include(&branch).await;
+    a.run("COMMIT").await;
+    assert_eq!(b.run(is_free).await, "t");
+
+    b.join(&a.begin().await).await;
+    b.run("NOTIFY news").await;
+    assert_eq!(b.ask("COMMIT").await, ["E 0A000", "Z I"]);
+}
+
+#[tokio::test]
+async fn a_setting_of_the_root_chooses_the_commit_order() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    for (setting, stored) in [("", "bounded"), ("unlimited", "unlimited"), ("none", "-")] {
+        a.run(&format!("SET pactum.commit_order = '{setting}'")).await;
+        let branch = b.join(&a.begin().await).await;
+        b.run("COMMIT").await;
+        a.include(&branch).await;
+        a.run("COMMIT").await;
+        let newest = "SELECT coalesce(substring(details FROM '([a-z]+):'), '-') FROM pactum.decisions ORDER BY number DESC LIMIT 1";
+        assert_eq!(a.run(newest).await, stored);
+    }
+    a.run("SET pactum.commit_order = 'sideways'; BEGIN").await;
+    assert_eq!(a.ask("SELECT pactum.begin()").await[0], "E 40000");
+}
