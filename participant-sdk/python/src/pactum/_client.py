@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextvars import Token
 from pathlib import Path
 from types import TracebackType
+from typing import Literal, get_args
 from weakref import WeakSet
 
 from ._channel import CallFailed, Target, Tls, jitter, short
@@ -36,6 +37,19 @@ _ABORT_WAIT = 5.0
 #: How long to wait for running work when the service stops.
 _CLOSE_WAIT = 10.0
 
+#: How long a branch waits for those that were begun after it, before it commits.
+CommitOrder = Literal["bounded", "unlimited", "none"]
+_ORDER_LABEL = "pactum.order"
+
+#: How a service in Rust ends its no vote if its code has sent COMMIT.
+_LONE_COMMIT = "committed alone: the local transaction was ended by its user, with COMMIT"
+
+
+def _checked(order: CommitOrder) -> CommitOrder:
+    if order not in get_args(CommitOrder):
+        raise Refused("the commit order must be bounded, unlimited or none")
+    return order
+
 
 class Pactum:
     """This process's connection to the coordinators, made by :func:`connect`."""
@@ -47,13 +61,18 @@ class Pactum:
         databases: Sequence[Postgres] = (),
         tls: Tls | None = None,
         token_file: str | Path | None = None,
+        strict: bool = False,
+        commit_order: CommitOrder = "bounded",
     ) -> None:
         if not addresses:
             raise Refused("the address of a coordinator is needed")
         ensure_not_forked()
+        self._is_strict, self._commit_order = strict, _checked(commit_order)
         self._targets = [Target(address, tls, token_file) for address in addresses]
         self._threads = Threads(64, "pactum-transaction")
         self._participant = Participant(self._targets, databases) if databases else None
+        for database in databases:
+            database._is_strict = strict
         self._coordinators = Coordinators(self._targets, self._participant.targets if self._participant else None)
         self._closed, self._process = False, os.getpid()
         if self._participant is not None:
@@ -71,9 +90,11 @@ class Pactum:
         timeout: float = 30.0,
         labels: Mapping[str, str] | None = None,
         join: bool | None = None,
+        commit_order: CommitOrder | None = None,
     ) -> Transaction:
         """See :func:`pactum.transaction`."""
-        return Transaction(self, t.BeginRequest(details=types.Details(name=name, labels=labels)), timeout, join)
+        request = t.BeginRequest(details=types.Details(name=name, labels=labels))
+        return Transaction(self, request, timeout, join, _checked(commit_order or self._commit_order))
 
     def wait_for_recovery(self, timeout: float = 30.0) -> bool:
         """Waits for the branches that were prepared when this process connected. Returns whether they have ended.
@@ -118,7 +139,10 @@ class Pactum:
 class Transaction:
     """Made by :func:`transaction`, for use with ``with`` or ``async with``."""
 
-    def __init__(self, pactum: Pactum, request: t.BeginRequest, timeout: float, join: bool | None) -> None:
+    def __init__(
+        self, pactum: Pactum, request: t.BeginRequest, timeout: float, join: bool | None, order: CommitOrder = "bounded"
+    ) -> None:
+        self._order = order
         self._pactum, self._request, self._timeout, self._join = pactum, request, timeout, join
         request.timeout.FromMilliseconds(int(timeout * 1000))
         self._owner = pactum._targets[0]
@@ -156,9 +180,9 @@ class Transaction:
             unknown = OutcomeUnknown(context.id, "its task was cancelled during the commit")
             log.error("%s", unknown)
             raise cancelled from unknown
-        except PactumError:
+        except PactumError as failed:
             # The connection was closed. That must not hide the exception of the block.
-            if error is None:
+            if error is None or isinstance(failed, HeuristicOutcome):
                 raise
 
     def _outer(self) -> Context | None:
@@ -167,9 +191,17 @@ class Transaction:
             raise PactumError("this transaction has begun before: call pactum.transaction() for each block")
         outer = active.get()
         if outer is not None and outer._ended and self._join:
-            raise PactumError("the transaction that this block would join has ended: await its task before that")
+            late = "the transaction that this block would join has ended: await its task before that"
+            outer._join_failed(Failure(late))
+            raise PactumError(late)
+        if outer is None and self._join and self._pactum._is_strict:
+            raise Refused("there is no transaction to join: a new thread does not inherit it")
         if outer is None or outer._ended:
             return None
+        if self._join is None and self._pactum._is_strict:
+            raise Refused(
+                "a transaction is open already: pass join=True to take part in it, or join=False to commit separately"
+            )
         if self._join is None:
             warnings.warn(
                 "this transaction is inside another one, and commits even if that one aborts: pass join=True to make "
@@ -192,7 +224,7 @@ class Transaction:
         context = joined or self._context
         assert context is not None
         if error is not None:
-            context._fail(Failure.of("a block of the transaction", error))
+            context._join_failed(Failure.of("a block of the transaction", error))
         if joined is not None:
             joined._joined.discard(self)
             return None
@@ -210,7 +242,7 @@ class Transaction:
         use_grpc(self._pactum)
         self._owner, id = self._pactum._coordinators.begin(self._request, min(self._timeout, _ANSWER_WAIT))
         context = Context(id, self._timeout)
-        context._is_origin = True
+        context._is_origin, context._refuses_split = True, self._pactum._is_strict
         return context
 
     def _end(self, context: Context, error: BaseException | None) -> None:
@@ -240,6 +272,7 @@ class Transaction:
 
     def _ask_to_commit(self, context: Context, branches: Sequence[types.Branch]) -> None:
         request = t.CommitRequest(id=context._id, branches=branches, details=self._request.details)
+        request.details.labels[_ORDER_LABEL] = self._order
         request.timeout.FromMilliseconds(int(context.time_left * 1000))
         targets = [self._owner, *(target for target in self._pactum.targets() if target is not self._owner)]
         until, pause, turn, problem = time.monotonic() + context.time_left + _GRACE, 0.02, 0, "its deadline has passed"
@@ -252,12 +285,19 @@ class Transaction:
             except CallFailed as error:
                 problem = str(error)
                 if error.final:
+                    if "details.labels" in problem and _ORDER_LABEL in request.details.labels:
+                        del request.details.labels[_ORDER_LABEL]
+                        turn -= 1  # A coordinator that does not know this label counts it among the 16.
+                        continue
                     if turn == 1:
                         self._abort(context, error)
                         raise Refused(f"the commit was refused: {problem}") from None
                     break
             else:
                 if settle(outcome):
+                    context._unfinished = tuple(branch.resource for branch in outcome.unfinished)
+                    for resource in context._unfinished:
+                        log.warning("transaction %s has committed, but its branch in %s is late", context.id, resource)
                     return
                 problem = types.OutcomeState.Name(outcome.state)
                 if outcome.state == types.OUTCOME_STATE_FORGOTTEN:
@@ -273,17 +313,21 @@ class Transaction:
         """Tells the owner. If that fails, the transaction aborts at its deadline."""
         branches = context._branch_set()[0][:BRANCHES_MAX]
         request = t.AbortRequest(id=context._id, branches=branches, message=short(f"{type(error).__name__}: {error}"))
+        outcome = types.Outcome()
         try:
-            self._owner.call("Abort", request, t.AbortResponse, timeout=_ABORT_WAIT)
+            outcome = self._owner.call("Abort", request, t.AbortResponse, timeout=_ABORT_WAIT).outcome
         except CallFailed as failed:
             log.warning("transaction %s aborts only at its deadline: %s", context.id, failed)
         for participant in {work.database._participant for work in list(context._work)}:
             if participant is not None:
                 participant.abandon(context._id, branches)
+        _refuse_heuristic(outcome)
 
 
-def settle(outcome: types.Outcome) -> bool:
-    """Whether a commit has succeeded. Raises if it never will, and returns false if it is undecided."""
+def _refuse_heuristic(outcome: types.Outcome) -> None:
+    """Raises if a branch has ended against the decision."""
+    if outcome.reason.message.endswith(_LONE_COMMIT) and outcome.reason.kind == types.ABORT_KIND_LOCAL_FAILURE:
+        raise HeuristicOutcome(outcome.reason.message)
     if outcome.heuristic != types.BRANCH_OUTCOME_UNSPECIFIED:
         how = types.BranchOutcome.Name(outcome.heuristic)
         if outcome.heuristic == types.BRANCH_OUTCOME_HEURISTIC_HAZARD:
@@ -292,6 +336,11 @@ def settle(outcome: types.Outcome) -> bool:
                 f"databases usually agree: do not run the work again before an operator has compared them: {how}"
             )
         raise HeuristicOutcome(f"a part of the transaction was ended by hand, against the decision: {how}")
+
+
+def settle(outcome: types.Outcome) -> bool:
+    """Whether a commit has succeeded. Raises if it never will, and returns false if it is undecided."""
+    _refuse_heuristic(outcome)
     if outcome.state == types.OUTCOME_STATE_ABORTED:
         again = outcome.reason.kind in (types.ABORT_KIND_LOCK_TIMEOUT, types.ABORT_KIND_OWNER_ENDED)
         raise Aborted(f"the transaction was aborted: {outcome.reason.message}", can_retry=again)
@@ -307,6 +356,8 @@ def connect(
     databases: Sequence[Postgres] = (),
     tls: Tls | None = None,
     token_file: str | Path | None = None,
+    strict: bool = False,
+    commit_order: CommitOrder = "bounded",
 ) -> Pactum:
     """Connects this process to the coordinators, for :func:`transaction` and :meth:`Postgres.begin`.
 
@@ -315,14 +366,25 @@ def connect(
 
     ``addresses`` look like ``http://127.0.0.1:7600``, or ``https://…`` with TLS. ``databases`` are those of this
     service that take part. ``token_file`` has a token, and is read again for each call.
+
+    New programs pass ``strict=True``. It refuses what would differ from nested local transactions: work in one database
+    that is split between two processes, ``join=True`` without a transaction, and a transaction inside another one
+    without ``join``. ``commit_order`` is the default for :func:`transaction`.
     """
     global _default
-    _default = Pactum(addresses, databases=databases, tls=tls, token_file=token_file)
+    _default = Pactum(
+        addresses, databases=databases, tls=tls, token_file=token_file, strict=strict, commit_order=commit_order
+    )
     return _default
 
 
 def transaction(
-    name: str = "", *, timeout: float = 30.0, labels: Mapping[str, str] | None = None, join: bool | None = None
+    name: str = "",
+    *,
+    timeout: float = 30.0,
+    labels: Mapping[str, str] | None = None,
+    join: bool | None = None,
+    commit_order: CommitOrder | None = None,
 ) -> Transaction:
     """Begins a transaction, for use with ``with`` or ``async with``.
 
@@ -330,7 +392,11 @@ def transaction(
     on. It also aborts if it is undecided after ``timeout`` seconds. ``name`` and ``labels`` are shown to operators.
 
     Within another transaction, ``join=True`` makes the block a part of that one: it commits with it, and an exception
-    aborts all of it. With ``join=False`` it commits or aborts alone. Without ``join`` it does so too, with a warning.
+    aborts all of it. With ``join=False`` it commits or aborts alone. Without ``join`` it is refused in strict mode,
+    and otherwise does so too, with a warning.
+
+    Databases commit in the reverse order of their first ``begin``. With the ``commit_order`` "bounded" each waits up to
+    4 s for the one before it, with "unlimited" until that has committed, and with "none" not at all.
 
     Raises at the end of the block: :class:`Aborted`, :class:`OutcomeUnknown`, :class:`Refused`, and
     :class:`HeuristicOutcome`. Without an exception it is committed, durably.
@@ -338,7 +404,7 @@ def transaction(
     if _default is None:
         ensure_not_forked()
         raise Refused("call pactum.connect first, in each process")
-    return _default.transaction(name, timeout=timeout, labels=labels, join=join)
+    return _default.transaction(name, timeout=timeout, labels=labels, join=join, commit_order=commit_order)
 
 
 @atexit.register

@@ -29,6 +29,8 @@ TIME_LEFT_MAX = 3600.0
 _CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.ASCII)
 _BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
 _NIL = bytes(16)
+#: How the id of a branch begins that stands for a remote call, and has no local transaction.
+_REMOTE = 0x7E407ECA11
 
 #: The resources of whose split work this process has warned, and how many there may be: responses can name any.
 _warned: set[str] = set()
@@ -98,6 +100,7 @@ class Context:
         #: The resources in which two processes have worked, and whether the transaction then aborts.
         self._split: list[str] = []
         self._refuses_split = False
+        self._unfinished: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, header: str) -> Context:
@@ -122,6 +125,14 @@ class Context:
     def time_left(self) -> float:
         """Seconds until the transaction is aborted if it is undecided."""
         return max(0.0, self._deadline - time.monotonic())
+
+    @property
+    def unfinished(self) -> tuple[str, ...]:
+        """After the commit: the resources whose branches had not committed in time. Usually there are none.
+
+        They will, but their work may not be visible yet, and the others may have committed before them.
+        """
+        return self._unfinished
 
     def refuse_split_work(self) -> None:
         """Makes the transaction abort if two processes work in one database, earlier or later.
@@ -214,6 +225,13 @@ class Context:
         for work in failed:
             work.fail(failure)
 
+    def _join_failed(self, failure: Failure) -> None:
+        """The same for a block with `join=True`. It counts after the response too, until the work has voted."""
+        self._fail(failure)
+        if not self._is_origin:
+            for work in list(self._work):
+                work.fail(failure)
+
     def _request_failed(self, failure: Failure) -> None:
         """The request that brought this context has failed. If it has done no work, its caller may repeat it."""
         if self._branches or self._work:
@@ -238,7 +256,7 @@ class Context:
                 self._fail(Failure(problem))
 
     def _add(self, branch: Branch) -> None:
-        if any(
+        if branch.id >> 24 != _REMOTE and any(
             known.resource == branch.resource and known.instance != branch.instance for known in self._branches.values()
         ):
             self._split.append(branch.resource)

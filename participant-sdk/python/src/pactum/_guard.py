@@ -27,6 +27,12 @@ if TYPE_CHECKING:
 #: These words at the start of a text, or after a semicolon or a comment. A match inside a string does no harm.
 _MAY_COMMIT = re.compile(r"(?:^|;|\*/|--[^\n\r]*[\n\r])\s*(?:commit|end|prepare)\b", re.IGNORECASE)
 
+#: A ROLLBACK of the whole transaction, after which the same text goes on. The rest would commit by itself.
+_GOES_ON = re.compile(
+    r"(?:^|;|\*/|--[^\n\r]*[\n\r])\s*(?:rollback|abort)(?:\s+(?:work|transaction|and|no|chain))*\s*;\s*\S",
+    re.IGNORECASE,
+)
+
 _CURSOR = "DECLARE pactum_guard_%d NO SCROLL CURSOR WITH HOLD FOR SELECT current_setting('pactum: do not commit here')"
 
 _METHODS = ("commit", "rollback", "close")
@@ -73,6 +79,8 @@ class Guard:
                 query = query.as_bytes(self._connection)
             # Otherwise it is a template string.
             query = query.decode("latin-1") if isinstance(query, bytes) else "".join(getattr(query, "strings", ()))
+        if self._work.database._is_strict and _GOES_ON.search(query):
+            self._refuse("a statement that ends the transaction")
         if _MAY_COMMIT.search(query) is None:
             return None
         self._cursors += 1

@@ -184,6 +184,7 @@ class Postgres:
         self._owners: set[str] = set()
         self._participant: Participant | None = None
         self._commits = Commits()
+        self._is_strict = False
 
     def __repr__(self) -> str:
         return f"<pactum.Postgres {self.name}>"
@@ -208,7 +209,10 @@ class Postgres:
             if (context := transaction or current()) is not None:
                 context._fail(Failure(str(error)))
             raise error
-        return BranchWork(self, participant, required(transaction))
+        context = required(transaction)
+        if self._is_strict:
+            context.refuse_split_work()
+        return BranchWork(self, participant, context)
 
     # ---- for the participant: these block ------------------------------------------------------
 

@@ -1,0 +1,63 @@
+"""Strict mode, and the commit order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import Shop
+from support import Coordinator, Database, add
+
+import pactum
+
+
+@pytest.fixture
+def strict(coordinator: Coordinator, orders: Database) -> Iterator[pactum.Postgres]:
+    database = pactum.Postgres("orders", orders.url)
+    with pactum.connect(coordinator.url, databases=[database], strict=True):
+        yield database
+
+
+def test_a_lock_in_the_outer_database_guards_the_inner_one(shop: Shop, stock: Database) -> None:
+    def count(_: int) -> None:
+        with pactum.transaction() as tx, shop.orders.begin() as order, shop.stock.begin() as shelf:
+            order.execute("update accounts set balance = balance + 1")
+            (balance,) = shelf.execute("select balance from accounts").fetchone() or ()
+            shelf.execute("update accounts set balance = %s", [balance + 1])
+        assert tx.unfinished == ()
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(count, range(60)))
+    assert stock.run("select balance from accounts") == [(1060,)]
+
+
+def test_a_block_is_joined_or_refused(strict: pactum.Postgres, orders: Database) -> None:
+    with pytest.raises(pactum.Refused, match="no transaction to join"), pactum.transaction(join=True):
+        pass
+    with pytest.raises(pactum.Refused, match="is open already"), pactum.transaction(), pactum.transaction():
+        pass
+    with pactum.transaction(), pactum.transaction(join=False), strict.begin() as order:
+        add(order, "a")
+    assert orders.keys() == ["a"]
+
+
+def test_work_in_two_processes_aborts(strict: pactum.Postgres, orders: Database) -> None:
+    with pytest.raises(pactum.Aborted, match="is split"), pactum.transaction() as tx:
+        with strict.begin() as order:
+            add(order, "a")
+        tx.header()
+        tx.record([f"{1:016x}:orders:{1:032x}:0"])
+    assert orders.keys() == []
+
+
+def test_no_statement_runs_after_a_rollback(strict: pactum.Postgres, orders: Database) -> None:
+    with pytest.raises(pactum.PactumError, match="is refused"), pactum.transaction(), strict.begin() as order:
+        order.execute("savepoint own; rollback to own; select 1")
+        order.execute("rollback; update accounts set balance = 0")
+    assert orders.run("select balance from accounts") == [(1000,)]
+
+
+def test_an_unknown_order_is_refused(shop: Shop) -> None:
+    with pytest.raises(pactum.Refused, match="bounded, unlimited or none"):
+        pactum.transaction(commit_order="sideways")  # type: ignore[arg-type]
