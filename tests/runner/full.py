@@ -50,7 +50,7 @@ LAYERS = {
         f"{FROM_SEED} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4",
     ),
     "cuts": Layer("every cut on every way", f"{SEEDED} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
-    "ways_mutant": Layer("the cuts find a fault that is put in", "tests/checks/ways_mutant"),
+    "ways_mutant": Layer("the suite finds faults that are put in", "tests/checks/ways_mutant"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} --seed $SEED -o json"),
     "last_branch_gauntlet": Layer(
         "the same with the log in a bank's database", f"{GAUNTLET} last-branch --seed $SEED -o json"

@@ -182,7 +182,7 @@ async fn service(arguments: Arguments) -> anyhow::Result<()> {
         socket.read_line(&mut line).await?;
         let entry = Entry::parse(line.trim_end()).context("the request is malformed")?;
         let debit = Entry::new(&entry.key, &entry.account, -entry.amount);
-        let moved = pactum.transaction(async |tx: Context| {
+        let moved = pactum.atomic(async |tx: Context| -> Result<_, pactum::BoxError> {
             bank::apply(&mut *from.begin(&tx).await?, &debit).await?;
             bank::apply(&mut *to.begin(&tx).await?, &entry).await?;
             Ok(())

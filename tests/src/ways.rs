@@ -1,7 +1,7 @@
 //! One suite for all ways of taking part. A way is done when it passes it.
 //!
 //! ```text
-//!  suite ── program ──▶ driver of the way ──▶ relays ──▶ two databases, the log, the coordinator
+//!  suite ── program ──▶ driver of the way ──▶ relays ──▶ the databases, the log, the coordinator
 //!    └───────────────── reads the rows and locks of the databases ──▶ verdict
 //! ```
 //! A way supplies a *driver*: a process that runs programs as a user of that way would (`driver.rs`, or
@@ -9,6 +9,7 @@
 //!
 //! * [`situations`]: what users have done or met, and what must happen then.
 //! * [`random_programs`]: the rows are those that plain local transactions give.
+//! * [`side_by_side`]: so they are if programs run at once, and a lock in one database guards the others.
 //! * [`cuts`]: each message of a transaction is lost or held, or its process is killed at it.
 
 mod cuts;
@@ -21,6 +22,7 @@ mod program;
 mod random;
 mod remote;
 mod session;
+mod side_by_side;
 mod situations;
 mod tap;
 mod through_gateway;
@@ -34,6 +36,7 @@ use serde::{Deserialize, Serialize};
 pub use self::cuts::cuts;
 use self::program::{End, Program};
 pub use self::random::random_programs;
+pub use self::side_by_side::side_by_side;
 pub use self::situations::{situations, table};
 pub(crate) use self::world::tail;
 
@@ -167,6 +170,14 @@ impl Way {
             | Self::Messages => None,
         }
     }
+}
+
+/// The names of the resources, in the order in which statements of `at_commit` run.
+const NAMES: [&str; 3] = ["first", "second", "third"];
+
+/// The first seed of random programs.
+fn seed_base() -> u64 {
+    std::env::var("PACTUM_SEED_BASE").map_or(0, |base| base.parse().expect("it is a number"))
 }
 
 /// Whether this is a run of `tests/full`.

@@ -19,6 +19,11 @@ macro_rules! suite {
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn side_by_side() {
+                Box::pin(ways::side_by_side(Way::$way)).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             $(#[$slow])?
             async fn cuts() {
                 Box::pin(ways::cuts(Way::$way)).await;

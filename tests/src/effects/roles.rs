@@ -132,7 +132,7 @@ impl Shop {
             .pactum
             .begin()
             .timeout(Duration::from_secs(3))
-            .run(async |tx| self.work(&tx, id).await)
+            .atomic(async |tx| self.work(&tx, id).await.map_err(TransactionError::Failed))
             .await;
         let answer = match &ordered {
             Ok(()) => "committed",

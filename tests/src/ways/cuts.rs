@@ -228,7 +228,8 @@ impl Cutter {
         // The databases are read one after the other, and a late commit may come between.
         let deadline = Instant::now() + SOON;
         let rows = loop {
-            let [first, second] = self.world.databases.settled().await?;
+            let rows = self.world.databases.settled().await?;
+            let [first, second] = <[_; 2]>::try_from(rows).expect("there are two databases");
             if first == second {
                 break first;
             }

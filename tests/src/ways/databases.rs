@@ -1,4 +1,4 @@
-//! The two databases of a way, read directly. Their rows and locks are the judge.
+//! The databases of a way, read directly. Their rows and locks are the judge.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,7 +15,7 @@ use crate::postgres;
 use crate::wait::SOON;
 
 /// The rows of `items` in each database, as `id amount`, followed by the other values that are not NULL.
-pub(super) type Rows = [Vec<String>; 2];
+pub(super) type Rows = Vec<Vec<String>>;
 
 const ITEMS: &str = "\
 CREATE TABLE items (
@@ -84,22 +84,34 @@ pub(super) fn name(url: &str) -> &str {
 
 pub(super) struct Databases {
     /// For the administrator.
-    pub(super) urls: [String; 2],
-    both: [Database; 2],
+    pub(super) urls: Vec<String>,
+    all: Vec<Database>,
     has_messages: bool,
 }
 
 impl Databases {
     /// Returns them, and the login that owns them.
-    pub(super) async fn create(way: Way, server: &PostgresServer) -> anyhow::Result<(Self, Login)> {
+    pub(super) async fn create(
+        way: Way,
+        server: &PostgresServer,
+        count: usize,
+    ) -> anyhow::Result<(Self, Login)> {
         let (first_url, mut first) = Database::postgres(server).await?;
         first.session().send(TENANT).await?;
         let (second_url, second) =
             if way == Way::MariaDb { Database::mysql().await? } else { Database::postgres(server).await? };
-        let mut databases =
-            Self { urls: [first_url, second_url], both: [first, second], has_messages: way == Way::Messages };
+        let mut databases = Self {
+            urls: vec![first_url, second_url],
+            all: vec![first, second],
+            has_messages: way == Way::Messages,
+        };
+        for _ in 2..count {
+            let (url, database) = Database::postgres(server).await?;
+            databases.urls.push(url);
+            databases.all.push(database);
+        }
         let login = databases.add_login("tenant").await?;
-        for (database, url) in databases.both.iter_mut().zip(&databases.urls) {
+        for (database, url) in databases.all.iter_mut().zip(&databases.urls) {
             let (name, owner) = (name(url), &login.name);
             let sql = match database {
                 Database::Postgres(_) => format!(
@@ -111,7 +123,7 @@ impl Databases {
         }
         if way.has_last_branch() {
             let grant = |what| format!("ALTER DEFAULT PRIVILEGES GRANT ALL ON {what} TO {};", login.name);
-            databases.both[0].session().send(&["SCHEMAS", "TABLES"].map(grant).concat()).await?;
+            databases.all[0].session().send(&["SCHEMAS", "TABLES"].map(grant).concat()).await?;
         }
         for url in databases.urls.iter().filter(|_| databases.has_messages) {
             messages::install(&PgPool::connect(&login.url(url)).await?).await?;
@@ -149,8 +161,8 @@ impl Databases {
     }
 
     async fn send_to_servers(&mut self, postgres: &str, mysql: &str) -> anyhow::Result<()> {
-        let [first, second] = &mut self.both;
-        first.session().send(postgres).await?;
+        self.all[0].session().send(postgres).await?;
+        let second = &mut self.all[1];
         if matches!(second, Database::Mysql(_)) {
             second.session().send(mysql).await?;
         }
@@ -159,7 +171,7 @@ impl Databases {
 
     /// Changes the types of three columns. The narrow ones round or refuse many values.
     pub(super) async fn set_columns(&mut self, is_wide: bool) -> anyhow::Result<()> {
-        for database in &mut self.both {
+        for database in &mut self.all {
             let (alter, to, time) = match database {
                 Database::Postgres(_) => ("ALTER", "TYPE", "TIMESTAMP"),
                 Database::Mysql(_) => ("MODIFY", "", "DATETIME(6)"),
@@ -177,7 +189,7 @@ impl Databases {
     /// Waits until no branch is open or prepared and all messages have arrived, and returns the rows.
     pub(super) async fn settled(&mut self) -> anyhow::Result<Rows> {
         let deadline = tokio::time::Instant::now() + SOON;
-        for database in &mut self.both {
+        for database in &mut self.all {
             while let Err(error) = database.is_free().await {
                 ensure!(tokio::time::Instant::now() < deadline, "a lock is left: {error}");
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -193,12 +205,12 @@ impl Databases {
     }
 
     async fn rows(&mut self) -> anyhow::Result<Rows> {
-        Ok([self.both[0].rows().await?, self.both[1].rows().await?])
+        Ok(futures::future::try_join_all(self.all.iter_mut().map(Database::rows)).await?)
     }
 
-    /// Sends a statement to both.
+    /// Sends a statement to all.
     pub(super) async fn send(&mut self, sql: &str) -> anyhow::Result<()> {
-        for database in &mut self.both {
+        for database in &mut self.all {
             database.session().send(sql).await?;
         }
         Ok(())
@@ -216,15 +228,55 @@ impl Databases {
     async fn perform(&mut self, program: &Program) -> anyhow::Result<Rows> {
         let (declared, begun): (Vec<_>, Vec<_>) = program.parts.iter().partition(|part| part.declared);
         for part in begun.into_iter().chain(declared) {
-            self.both[part.database].session().perform_part(part).await?;
+            self.all[part.database].session().perform_part(part).await?;
         }
         ensure!(!program.fails);
-        for database in &mut self.both {
+        for database in &mut self.all {
             if matches!(database, Database::Postgres(_)) {
                 database.session().send("SET CONSTRAINTS ALL IMMEDIATE").await?;
             }
         }
         self.rows().await
+    }
+}
+
+/// Takes jobs from one database, and reads the others. It does not use Pactum.
+pub(super) struct Worker(Vec<Database>);
+
+impl Worker {
+    pub(super) async fn connect(databases: &Databases) -> anyhow::Result<Self> {
+        let mut all = Vec::new();
+        for url in &databases.urls {
+            all.push(if url.starts_with("mysql:") {
+                Database::Mysql(MySqlConnection::connect(url).await?)
+            } else {
+                Database::Postgres(PgConnection::connect(url).await?)
+            });
+        }
+        Ok(Self(all))
+    }
+
+    /// Each job of the outer database must have its row in the inner one. Returns how many there are.
+    pub(super) async fn look(&mut self, outer: usize, inner: usize) -> anyhow::Result<usize> {
+        let jobs: Vec<i32> = match &mut self.0[outer] {
+            Database::Postgres(connection) => {
+                sqlx::query_scalar("SELECT id FROM items WHERE id > 0 FOR UPDATE SKIP LOCKED")
+                    .fetch_all(connection)
+                    .await?
+            }
+            // MariaDB 10.5 has no SKIP LOCKED.
+            Database::Mysql(connection) => {
+                sqlx::query_scalar("SELECT id FROM items WHERE id > 0").fetch_all(connection).await?
+            }
+        };
+        let rows = self.0[inner].rows().await?;
+        for job in &jobs {
+            ensure!(
+                rows.iter().any(|row| row.starts_with(&format!("{job} "))),
+                "a worker has taken job {job} before its rows were there"
+            );
+        }
+        Ok(jobs.len())
     }
 }
 

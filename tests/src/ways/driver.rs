@@ -1,4 +1,4 @@
-//! The driver of all ways in Rust: a service with two databases.
+//! The driver of all ways in Rust: a service with two or three databases.
 //!
 //! A driver gets its `Setup` as an argument, and prints `ready`. It then reads `Order`s and prints an `Answer` to each
 //! `Run`, all as lines of JSON. It ends with its standard input.
@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use pactum::resource::postgres::driver::Driver;
-use pactum::{Certainty, Context, Lease, Pactum, PostgresResource, Statement, TransactionError};
+use pactum::{
+    Certainty, Context, Lease, Pactum, PostgresResource, Statement, TransactionError, WithTransaction as _,
+};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted};
 use pactum_relay::Relay;
 use serde::{Deserialize, Serialize};
@@ -18,43 +20,44 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use super::Way;
 use super::messages::{self, Consumer};
 use super::pools::Database;
-use super::program::{Answer, End, Part, Program};
+use super::program::{Answer, Code, End, Part, Program};
 use super::remote::Remote;
 use super::session::Session;
 use super::through_gateway;
 use super::value::Value;
+use super::{NAMES, Way};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Setup {
     pub(super) way: Way,
     /// The coordinator's URL, or the log's if it is embedded.
     pub(super) coordinator: String,
-    pub(super) databases: [String; 2],
+    pub(super) databases: Vec<String>,
+    pub(super) is_strict: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
     Run(Program),
-    /// Runs them all at once. The answer is that of the first one that does not commit.
+    /// Runs them all at once. The answer is a list.
     Together(Vec<Program>),
     /// Drops the future of the running program, if there is one.
     Drop,
     /// Gives the pools the URLs for their next connections.
-    Connect([String; 2]),
+    Connect(Vec<String>),
 }
 
 enum Driven {
-    Sdk(Box<Service>),
+    Sdk(&'static Service),
     Gateway(Box<through_gateway::Service>),
 }
 
 struct Service {
     setup: Setup,
     pactum: Pactum,
-    databases: [Database; 2],
+    databases: Vec<Database>,
     lost_lease: Lease,
     _relays: Vec<Relay>,
 }
@@ -85,8 +88,7 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
                 Order::Run(program) => program,
                 Order::Together(programs) => {
                     let answers = futures::future::join_all(programs.iter().map(|it| service.run(it))).await;
-                    let other = answers.into_iter().find(|answer| *answer != Answer::Committed);
-                    println!("{}", serde_json::to_string(&other.unwrap_or(Answer::Committed))?);
+                    println!("{}", serde_json::to_string(&answers)?);
                     continue;
                 }
                 Order::Drop => continue,
@@ -108,33 +110,35 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
 impl Driven {
     async fn start(setup: Setup) -> anyhow::Result<Self> {
         let pactum = if setup.way.is_embedded() {
-            Pactum::embedded(&setup.coordinator).await?
+            let embedded = Pactum::embedded_with(&setup.coordinator);
+            if setup.is_strict { embedded.strict() } else { embedded }.start().await?
         } else {
             // It would find a way around the relay.
-            Pactum::builder([&setup.coordinator]).discovery(false).connect().await?
+            let builder = Pactum::builder([&setup.coordinator]).discovery(false);
+            if setup.is_strict { builder.strict() } else { builder }.connect().await?
         };
         if setup.way == Way::Gateway {
             return Ok(Self::Gateway(Box::new(
                 through_gateway::Service::start(&pactum, &setup.databases).await?,
             )));
         }
-        let [first, second] = &setup.databases;
-        let add = |name, url| Database::add(&pactum, setup.way, name, url);
-        let first = add("first", first).await?;
-        let pool = first.own_pool().context("the first must be PostgreSQL")?;
-        let second = if setup.way == Way::Journal {
-            Database::Remote(Remote::add(&pactum, pool, second).await?)
-        } else {
-            add("second", second).await?
-        };
-        let (lost_lease, databases, mut relays) = (lost_lease(pool).await?, [first, second], Vec::new());
+        let mut databases = vec![Database::add(&pactum, setup.way, NAMES[0], &setup.databases[0]).await?];
+        let pool = databases[0].own_pool().context("the first must be PostgreSQL")?.clone();
+        for (name, url) in NAMES.into_iter().zip(&setup.databases).skip(1) {
+            databases.push(if setup.way == Way::Journal && name == NAMES[1] {
+                Database::Remote(Remote::add(&pactum, &pool, url).await?)
+            } else {
+                Database::add(&pactum, setup.way, name, url).await?
+            });
+        }
+        let (lost_lease, mut relays) = (lost_lease(&pool).await?, Vec::new());
         for pool in databases.iter().filter_map(Database::own_pool).filter(|_| setup.way == Way::Messages) {
             relays.push(Relay::start(&pactum, pool, "suite", Consumer(pool.clone())).await?);
         }
-        Ok(Self::Sdk(Box::new(Service { setup, pactum, databases, lost_lease, _relays: relays })))
+        Ok(Self::Sdk(Box::leak(Box::new(Service { setup, pactum, databases, lost_lease, _relays: relays }))))
     }
 
-    fn connect_to(&self, urls: &[String; 2]) -> anyhow::Result<()> {
+    fn connect_to(&self, urls: &[String]) -> anyhow::Result<()> {
         match self {
             Self::Sdk(service) => Ok(service
                 .databases
@@ -154,7 +158,7 @@ impl Driven {
 }
 
 impl Service {
-    async fn run(&self, program: &Program) -> Answer {
+    async fn run(&'static self, program: &Program) -> Answer {
         if self.setup.way == Way::Http {
             return self.run_over_http(program).await;
         }
@@ -165,26 +169,28 @@ impl Service {
         let work = async |tx| {
             self.reserve(&tx, program).await?;
             for part in &program.parts {
-                self.work(&tx, part, part.end).await?;
+                self.work_by_code(&tx, part, part.end).await?;
             }
             ensure!(!program.fails, "the program fails");
             Ok(())
         };
         let begin = self.pactum.begin().timeout(program.timeout);
-        let ended = if self.setup.way == Way::Diesel {
-            // Diesel's errors have no source, so a conflict shows only in this form.
+        let ended = if self.setup.is_strict {
             let typed = |error: anyhow::Error| {
                 error.downcast().unwrap_or_else(|own| TransactionError::Failed(own.into()))
             };
-            begin.run_retrying(work).await.map_err(typed)
+            begin.atomic(work).await.map_err(typed)
         } else {
             // Through anyhow's box, which hides the error that it wraps.
+            #[expect(deprecated, reason = "released programs use it")]
             begin.run(async |tx| Ok(work(tx).await?)).await
         };
         match ended {
             Ok(()) => Answer::Committed,
             Err(error @ TransactionError::Heuristic { .. }) => panic!("no operator is at work: {error:?}"),
-            Err(error) if error.certainty() == Certainty::DidNotHappen => Answer::Failed(error.to_string()),
+            Err(error) if error.certainty() == Certainty::DidNotHappen => {
+                Answer::Failed(format!("{:#}", anyhow::Error::new(error)))
+            }
             Err(error) => Answer::Unknown(error.to_string()),
         }
     }
@@ -204,6 +210,22 @@ impl Service {
             remote.work(tx, program).await
         } else {
             Ok(())
+        }
+    }
+
+    async fn work_by_code(&'static self, tx: &Context, part: &Part, end: End) -> anyhow::Result<()> {
+        let owned = part.clone();
+        let helper =
+            Box::pin(self.pactum.join_once(move |tx| async move { self.work(&tx, &owned, end).await }))
+                .with(tx);
+        match part.runs_in {
+            Code::Program => self.work(tx, part, end).await,
+            Code::Helper => helper.await,
+            Code::Task => tokio::spawn(helper).await?,
+            Code::HelperBesideBranch => {
+                let _open = self.databases[part.database].open(tx).await?;
+                helper.await
+            }
         }
     }
 
@@ -286,7 +308,7 @@ impl Service {
     }
 
     /// As `docs/http.md` describes it.
-    async fn run_over_http(&self, program: &Program) -> Answer {
+    async fn run_over_http(&'static self, program: &Program) -> Answer {
         let begun = match self.post("begin", &json!({ "timeout_seconds": program.timeout.as_secs() })).await {
             Ok(begun) => begun,
             Err(error) => return Answer::Failed(error.to_string()),
@@ -296,7 +318,7 @@ impl Service {
             (Vec::new(), program.fails.then(|| String::from("the program fails")));
         for part in &program.parts {
             let call = Context::parse(header).expect("it is a context");
-            let worked = self.work(&call, part, part.end.without_closure()).await;
+            let worked = self.work_by_code(&call, part, part.end.without_closure()).await;
             let branches = EnlistedHeader { branches: call.enlisted(), more: false, too_many: false };
             enlisted.extend(format_enlisted(&branches));
             if let Err(error) = worked {

@@ -66,7 +66,7 @@ impl Event {
 }
 
 async fn commit(world: &mut World, program: &Program) -> anyhow::Result<()> {
-    ensure!(world.compare(program).await?, "it should commit");
+    ensure!(world.compare(program).await? == Answer::Committed, "it should commit");
     Ok(())
 }
 
@@ -111,9 +111,9 @@ async fn new_login(world: &mut World) -> anyhow::Result<()> {
 
 /// For a while only the wrong databases can be asked to commit.
 async fn twin(world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
-    let (mut others, login) = Databases::create(world.way(), server).await?;
+    let (mut others, login) = Databases::create(world.way(), server, 2).await?;
     let before = others.settled().await?;
-    let _twin = world.start_other(others.urls.each_ref().map(|url| login.url(url))).await?;
+    let _twin = world.start_other(others.urls.iter().map(|url| login.url(url)).collect()).await?;
     commit(world, &Program::transfer(1)).await?;
     let (expected, held) = world.run_until(&Program::transfer(2), COMMIT).await?;
     world.kill().await?;
@@ -135,7 +135,7 @@ async fn firewall(world: &mut World) -> anyhow::Result<()> {
 
 async fn pooler(world: &mut World, server: &PostgresServer, mode: PoolMode) -> anyhow::Result<()> {
     let pooler = PgBouncer::start(server, mode, &[("ignore_startup_parameters", "extra_float_digits")])?;
-    let urls = world.databases.urls.each_ref().map(|url| pooler.url(super::databases::name(url)));
+    let urls = world.databases.urls.iter().map(|url| pooler.url(super::databases::name(url))).collect();
     let started = world.restart_with(urls).await;
     if mode == PoolMode::Session {
         started?;

@@ -7,7 +7,7 @@ use diesel_async::pooled_connection::{AsyncDieselConnectionManager, ManagerConfi
 use diesel_async::{AsyncConnection as _, AsyncPgConnection};
 use futures::future::BoxFuture;
 use pactum::resource::MysqlResource;
-use pactum::{Pactum, PostgresResource};
+use pactum::{Context, Pactum, PostgresResource};
 use sea_orm::DatabaseConnection;
 use sqlx::{MySqlPool, PgPool};
 use tokio::task::JoinHandle;
@@ -74,6 +74,18 @@ impl Database {
             Self::Diesel(pactum.postgres_with(name, pool, url).await?, address)
         } else {
             Self::Postgres(pactum.postgres(name, PgPool::connect(url).await?).await?)
+        })
+    }
+
+    /// A branch that stays open until it is dropped.
+    pub(super) async fn open(&self, tx: &Context) -> anyhow::Result<Box<dyn Send>> {
+        Ok(match self {
+            Self::Postgres(resource) => Box::new(resource.begin(tx).await?),
+            Self::Mysql(resource, _) => Box::new(resource.begin(tx).await?),
+            Self::TokioPostgres(resource, _) => Box::new(resource.begin(tx).await?),
+            Self::SeaOrm(resource) => Box::new(resource.begin(tx).await?),
+            Self::Diesel(resource, _) => Box::new(resource.begin(tx).await?),
+            Self::Remote(_) => Box::new(()),
         })
     }
 

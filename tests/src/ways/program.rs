@@ -22,7 +22,7 @@ pub(super) struct Program {
 /// One `begin` or `at_commit`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// 0 or 1.
+    /// Its place among the databases.
     pub(super) database: usize,
     pub(super) statements: Vec<Sql>,
     pub(super) end: End,
@@ -30,6 +30,19 @@ pub(super) struct Part {
     pub(super) declared: bool,
     /// It checks a lease that it has lost.
     pub(super) lost_lease: bool,
+    pub(super) runs_in: Code,
+}
+
+/// The code that does a part. A way without helpers does all in the program itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Code {
+    Program,
+    /// A function that joins the transaction.
+    Helper,
+    /// The same in a task, for which the program waits.
+    Task,
+    /// A helper that is called while the program has a branch of that database open.
+    HelperBesideBranch,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +118,14 @@ impl Program {
 impl Part {
     pub(super) fn new(database: usize, statements: impl IntoIterator<Item = Sql>) -> Self {
         let statements = statements.into_iter().collect();
-        Self { database, statements, end: End::Drop, declared: false, lost_lease: false }
+        Self {
+            database,
+            statements,
+            end: End::Drop,
+            declared: false,
+            lost_lease: false,
+            runs_in: Code::Program,
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 
 use super::Way;
-use super::program::{End, Guard, Part, Program, Sql};
+use super::program::{Answer, End, Guard, Part, Program, Sql};
 use super::value::Value;
 use super::world::World;
 use crate::dice::Dice;
@@ -21,7 +21,7 @@ const COLUMNS: [&str; 6] = ["large", "price", "moment", "ratio", "note", "data"]
 pub async fn random_programs(way: Way) {
     let seeds = if super::is_full_scale() { 1000 } else { 40 };
     let mut world = World::start(way).await.expect("the way starts");
-    let base: u64 = std::env::var("PACTUM_SEED_BASE").map_or(0, |base| base.parse().expect("it is a number"));
+    let base = super::seed_base();
     // The schema repeats after two rounds.
     let first = base - base % (2 * ROUND);
     for seed in first..first + seeds {
@@ -46,7 +46,7 @@ async fn run(world: &mut World, way: Way, seed: u64) -> anyhow::Result<bool> {
     let mut program = programs.find(|program| way.lacks(program).is_none()).expect("there is no end");
     // This decides the order in the local transactions.
     program.parts.iter_mut().for_each(|part| part.declared |= way.declares());
-    world.compare(&program).await
+    Ok(world.compare(&program).await? == Answer::Committed)
 }
 
 fn program(dice: &mut Dice) -> Program {

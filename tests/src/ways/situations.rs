@@ -2,19 +2,37 @@
 
 use std::fmt::Write as _;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail};
 use pactum_postgres_server::PostgresServer;
 
 use super::Way;
 use super::events::Event;
-use super::program::{End, Flaw, Guard, Part, Program, Sql};
+use super::program::{Answer, End, Flaw, Guard, Part, Program, Sql};
 use super::world::World;
 use crate::postgres;
 
+/// How a program ends.
+#[derive(Clone, Copy, Debug)]
+enum Ending {
+    Commits,
+    /// With an error that has one of these texts. Ways have their own words for the same reason.
+    Fails(&'static [&'static str]),
+}
+use Ending::{Commits, Fails};
+
+const DUPLICATE: Ending = Fails(&["once_id_key"]);
+const NOT_HANDED_OVER: Ending = Fails(&[
+    "without enlist()",
+    "before its work was done",
+    "had not committed",
+    "future was dropped",
+    "was not named",
+]);
+
 struct Situation {
     title: &'static str,
-    /// Programs that run one after the other, and whether each commits. Their rows must be those of local transactions.
-    runs: Vec<(Program, bool)>,
+    /// Programs that run one after the other, and how each ends. Their rows must be those of local transactions.
+    runs: Vec<(Program, Ending)>,
     /// Programs that then run at once, and all commit.
     together: Vec<Program>,
     event: Option<Event>,
@@ -26,7 +44,7 @@ fn all() -> Vec<Situation> {
     [of_programs(), of_sessions(), of_crowds(), of_events()].into_iter().flatten().collect()
 }
 
-fn of(title: &'static str, runs: &[(Program, bool)]) -> Situation {
+fn of(title: &'static str, runs: &[(Program, Ending)]) -> Situation {
     Situation { title, runs: runs.to_vec(), together: Vec::new(), event: None, not_on: None }
 }
 
@@ -52,35 +70,45 @@ fn of_programs() -> Vec<Situation> {
     let forgotten = |database| Part { end: End::Forget, ..Part::new(database, [Sql::insert(2)]) };
     let not_handed_over = [0, 1].into_iter().flat_map(|database| {
         let other = alone(1 - database, Sql::insert(1));
-        [other, transfer(), Program::new([])].map(|program| (program.and(forgotten(database)), false))
+        [other, transfer(), Program::new([])]
+            .map(|program| (program.and(forgotten(database)), NOT_HANDED_OVER))
     });
     vec![
-        of("a transfer", &[(transfer(), true)]),
-        of("only one database is used", &[0, 1].map(|database| (alone(database, Sql::insert(1)), true))),
-        of("one database is only read", &[(reads(0), true), (reads(1), true)]),
+        of("a transfer", &[(transfer(), Commits)]),
+        of("only one database is used", &[0, 1].map(|database| (alone(database, Sql::insert(1)), Commits))),
+        of("one database is only read", &[(reads(0), Commits), (reads(1), Commits)]),
         of("work is begun and not handed over", &not_handed_over.collect::<Vec<_>>()),
-        of("the program returns an error", &[(Flaw::Error.transfer(1), false)]),
-        of("a statement changes no row", &[(Flaw::WrongCount.transfer(1), false)]),
-        of("a deferred constraint fails", &[(Flaw::DeferredConstraint.transfer(1), false)]),
-        of("a lease was lost", &[(Flaw::LostLease.transfer(1), false)]),
-        of("a failed statement is ignored", &[(transfer().and(fails(0, Guard::Caught)), false)]),
+        of("the program returns an error", &[(Flaw::Error.transfer(1), Fails(&["the program fails"]))]),
+        of("a statement changes no row", &[(Flaw::WrongCount.transfer(1), Fails(&["0 rows"]))]),
+        of("a deferred constraint fails", &[(Flaw::DeferredConstraint.transfer(1), DUPLICATE)]),
+        of("a lease was lost", &[(Flaw::LostLease.transfer(1), Fails(&["lease"]))]),
+        of(
+            "a failed statement is ignored",
+            &[(
+                transfer().and(fails(0, Guard::Caught)),
+                Fails(&["transaction is aborted", "statement had failed", "after a failed one"]),
+            )],
+        ),
         of(
             "a savepoint undoes a failed statement",
-            &[(in_both(transfer(), &|at| fails(at, Guard::Savepoint)), true)],
+            &[(in_both(transfer(), &|at| fails(at, Guard::Savepoint)), Commits)],
         ),
-        of("a second `begin` changes a row of the first", &[(in_both(transfer(), &second(End::Drop)), true)]),
-        of("the same after `enlist`", &[(in_both(enlisted, &second(End::Enlist)), true)]),
-        of("more begins than the pool has connections", &[(many, true)]),
+        of(
+            "a second `begin` changes a row of the first",
+            &[(in_both(transfer(), &second(End::Drop)), Commits)],
+        ),
+        of("the same after `enlist`", &[(in_both(enlisted, &second(End::Enlist)), Commits)]),
+        of("more begins than the pool has connections", &[(many, Commits)]),
         of(
             "the only `begin` of a database is left",
-            &[(alone(0, Sql::insert(1)).and(only_left(1)), true), (Program::new([only_left(0)]), true)],
+            &[(alone(0, Sql::insert(1)).and(only_left(1)), Commits), (Program::new([only_left(0)]), Commits)],
         ),
-        of("a second `begin` is left", &[(in_both(transfer(), &second(End::Leave)), true)]),
-        of("the same after it failed, and a third follows", &[(in_both(left, &second(End::Drop)), true)]),
-        of("`at_commit` changes a row of a `begin`", &[(transfer().and(declared()), true)]),
+        of("a second `begin` is left", &[(in_both(transfer(), &second(End::Leave)), Commits)]),
+        of("the same after it failed, and a third follows", &[(in_both(left, &second(End::Drop)), Commits)]),
+        of("`at_commit` changes a row of a `begin`", &[(transfer().and(declared()), Commits)]),
         of(
             "a conflict is wrapped by anyhow, and repeated",
-            &[(conflict(1, 0), true), (conflict(2, 1), true)],
+            &[(conflict(1, 0), Commits), (conflict(2, 1), Commits)],
         ),
     ]
 }
@@ -93,19 +121,20 @@ fn of_sessions() -> Vec<Situation> {
         program
     };
     // The first database prepares, and the second refuses to.
-    let refused =
-        |program: Program| (program.and(Part::new(1, [Sql::new("INSERT INTO once VALUES (1), (1)")])), false);
+    let refused = |program: Program| {
+        (program.and(Part::new(1, [Sql::new("INSERT INTO once VALUES (1), (1)")])), DUPLICATE)
+    };
     // More than a pool has connections. The role `tenant` may not use `tries`.
     let checked = |id| Program::transfer(id).and(Part::new(0, [Sql::new("SELECT last_value FROM tries")]));
     let followed =
-        |first| [first].into_iter().chain((2..14).map(|id| (checked(id), true))).collect::<Vec<_>>();
+        |first| [first].into_iter().chain((2..14).map(|id| (checked(id), Commits))).collect::<Vec<_>>();
     let no_role = "an XA branch belongs to no role";
     vec![
         of("`search_path` is set in a branch that aborts", &followed(refused(set(1, "search_path", false))))
             .not_on(Way::MariaDb, "it needs a deferred constraint, which MariaDB does not have"),
         of("the same with `SET ROLE`", &followed(refused(set(1, "role", false))))
             .not_on(Way::MariaDb, no_role),
-        of("work under `SET LOCAL ROLE`", &[refused(set(1, "role", true)), (set(1, "role", true), true)])
+        of("work under `SET LOCAL ROLE`", &[refused(set(1, "role", true)), (set(1, "role", true), Commits)])
             .not_on(Way::MariaDb, no_role),
     ]
 }
@@ -166,8 +195,13 @@ impl Situation {
 
     async fn run(&self, world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
         world.databases.send("DELETE FROM items WHERE id <> 0").await?;
-        for (program, commits) in &self.runs {
-            ensure!(world.compare(program).await? == *commits, "it should commit: {commits}");
+        for (program, ending) in &self.runs {
+            match (world.compare(program).await?, ending) {
+                (Answer::Committed, Commits) => {}
+                (Answer::Failed(why), Fails(reasons))
+                    if reasons.iter().any(|reason| why.contains(reason)) => {}
+                (answer, _) => bail!("the answer is {answer:?}, and should be {ending:?}"),
+            }
         }
         if !self.together.is_empty() {
             world.commit_together(self.together.clone()).await?;

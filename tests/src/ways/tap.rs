@@ -14,6 +14,8 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::dice::Dice;
+
 /// How long a server is away.
 const AWAY: Duration = Duration::from_secs(1);
 
@@ -103,6 +105,8 @@ struct State {
     /// The cut at the next message with this command.
     aim: Option<(Command, Cut)>,
     commands: BTreeSet<Command>,
+    /// Chooses messages that arrive late.
+    delays: Option<Dice>,
 }
 
 impl Tap {
@@ -131,6 +135,19 @@ impl Tap {
     /// Plans to lose the next message that has this text, in any case.
     pub(super) fn lose(&self, text: &'static str) {
         self.lock().text = Some(text);
+    }
+
+    /// Delays single messages from now on, and above all the commits of prepared branches.
+    pub(super) fn delay(&self, dice: Dice) {
+        self.lock().delays = Some(dice);
+    }
+
+    fn delay_of(&self, message: &[u8]) -> Option<Duration> {
+        let mut state = self.lock();
+        let dice = state.delays.as_mut()?;
+        let text = String::from_utf8_lossy(message);
+        let percent = if text.contains("COMMIT PREPARED") || text.contains("XA COMMIT") { 40 } else { 1 };
+        dice.chance(percent).then(|| dice.time(5..60))
     }
 
     /// Closes the present connections.
@@ -260,6 +277,9 @@ impl Route {
             }
             let (message, receiver) =
                 if from_client { (&up[..length], &mut server) } else { (&down[..length], &mut client) };
+            if let Some(delay) = self.tap.delay_of(message) {
+                sleep(delay).await;
+            }
             let is_numbered = from_client || self.link == Link::Coordinator;
             let Some((cut, done)) = is_numbered.then(|| self.tap.see(self, from_client, message)).flatten()
             else {

@@ -2,6 +2,7 @@
 //!
 //! The database of a program's first part is the root. All parts of one database share its transaction.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,11 +13,10 @@ use pactum_gateway::{Database, Gateway};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection as _, PgPool, PgTransaction};
 
+use super::NAMES;
 use super::program::{Answer, End, Program};
 use super::session::Session;
 use crate::gateway::{self, BEGIN, INCLUDE, JOIN, call, is_unknown, sqlstate};
-
-const NAMES: [&str; 2] = ["first", "second"];
 
 /// How often a transaction is run that ends with SQLSTATE 40001.
 const RUNS_MAX: usize = 20;
@@ -27,13 +27,17 @@ const PING_WITHIN: Duration = Duration::from_secs(2);
 pub(super) struct Service {
     _gateway: Gateway,
     address: SocketAddr,
-    databases: [Database; 2],
-    pools: [PgPool; 2],
+    databases: Vec<Database>,
+    pools: Vec<PgPool>,
 }
 
 impl Service {
-    pub(super) async fn start(pactum: &Pactum, urls: &[String; 2]) -> anyhow::Result<Self> {
-        let databases = [Database::new(NAMES[0], &urls[0])?, Database::new(NAMES[1], &urls[1])?];
+    pub(super) async fn start(pactum: &Pactum, urls: &[String]) -> anyhow::Result<Self> {
+        let databases = NAMES
+            .iter()
+            .zip(urls)
+            .map(|(name, url)| Database::new(name, url))
+            .collect::<Result<Vec<_>, _>>()?;
         let (gateway, address) = gateway::start(pactum, &databases, Observer::default()).await?;
         let pool = |place: usize| {
             let options = PgPoolOptions::new().test_before_acquire(false).before_acquire(|connection, _| {
@@ -44,10 +48,15 @@ impl Service {
             gateway::through(address, NAMES[place], &urls[place])
                 .map(|through| options.connect_lazy_with(through))
         };
-        Ok(Self { _gateway: gateway, address, databases, pools: [pool(0)?, pool(1)?] })
+        Ok(Self {
+            _gateway: gateway,
+            address,
+            databases,
+            pools: (0..urls.len()).map(pool).collect::<Result<_, _>>()?,
+        })
     }
 
-    pub(super) fn connect_to(&self, urls: &[String; 2]) -> anyhow::Result<()> {
+    pub(super) fn connect_to(&self, urls: &[String]) -> anyhow::Result<()> {
         for (place, url) in urls.iter().enumerate() {
             self.databases[place].set_login(url)?;
             self.pools[place].set_connect_options(gateway::through(self.address, NAMES[place], url)?);
@@ -82,19 +91,19 @@ impl Service {
         let first = program.parts.first().map_or(0, |part| part.database);
         let mut root = self.pools[first].begin().await?;
         let context = call(&mut root, BEGIN, &program.timeout.as_secs().to_string()).await?;
-        let (mut other, mut forgotten, mut enlisted) = (None, Vec::new(), Vec::new());
+        let (mut others, mut forgotten, mut enlisted) = (BTreeMap::new(), Vec::new(), Vec::new());
         for part in &program.parts {
             let is_forgotten = part.end == End::Forget;
-            if is_forgotten || (part.database != first && other.is_none()) {
+            if is_forgotten || (part.database != first && !others.contains_key(&part.database)) {
                 let mut joined = self.pools[part.database].begin().await?;
                 enlisted.push(call(&mut joined, JOIN, &context).await?);
-                if is_forgotten { forgotten.push(joined) } else { other = Some(joined) }
+                if is_forgotten {
+                    forgotten.push(joined);
+                } else {
+                    others.insert(part.database, joined);
+                }
             }
-            let joined = if is_forgotten {
-                forgotten.last_mut()
-            } else {
-                other.as_mut().filter(|_| part.database != first)
-            };
+            let joined = if is_forgotten { forgotten.last_mut() } else { others.get_mut(&part.database) };
             let mut session = Session::Postgres(joined.unwrap_or(&mut root));
             if part.end == End::Leave {
                 session.send("SAVEPOINT part").await?;
@@ -106,10 +115,12 @@ impl Service {
                 session.send("ROLLBACK TO part").await?;
             }
         }
-        if let Some(other) = other {
+        for other in others.into_values() {
             other.commit().await?;
         }
         ensure!(!program.fails, "the program fails");
+        // The order of the joins counts, and not this one.
+        enlisted.sort();
         if !enlisted.is_empty() {
             call(&mut root, INCLUDE, &enlisted.join(",")).await?;
         }

@@ -57,7 +57,17 @@ impl World {
 
     /// The same with the databases on this server.
     pub(super) async fn start_on(way: Way, server: &PostgresServer) -> anyhow::Result<Self> {
-        let (databases, login) = Databases::create(way, server).await?;
+        Self::start_with(way, server, 2, false).await
+    }
+
+    /// The same with so many databases, and perhaps in strict mode.
+    pub(super) async fn start_with(
+        way: Way,
+        server: &PostgresServer,
+        count: usize,
+        is_strict: bool,
+    ) -> anyhow::Result<Self> {
+        let (databases, login) = Databases::create(way, server, count).await?;
         let log_servers = (way == Way::Majority).then(LogServers::start);
         let log = match &log_servers {
             Some(servers) => servers.url(),
@@ -76,15 +86,18 @@ impl World {
         };
         let (direct, log) = (log.clone(), relayed(Link::Log, &log).await);
         let coordinator = if way.is_embedded() { None } else { Some(process::coordinator(&log, None).await) };
-        let [first, second] = &databases.urls.each_ref().map(|url| login.url(url));
-        let setup = Setup {
+        let mut setup = Setup {
             way,
+            is_strict,
             coordinator: match &coordinator {
                 Some(coordinator) => relayed(Link::Coordinator, &coordinator.url()).await,
                 None => log,
             },
-            databases: [relayed(Link::Database, first).await, relayed(Link::Database, second).await],
+            databases: Vec::new(),
         };
+        for url in &databases.urls {
+            setup.databases.push(relayed(Link::Database, &login.url(url)).await);
+        }
         let driver_log = NamedTempFile::new()?;
         let driver = start_driver(&setup, &driver_log).await?;
         Ok(Self {
@@ -158,9 +171,8 @@ impl World {
         Ok(())
     }
 
-    /// Runs a program without cuts. It must commit exactly if plain transactions would, and give the same rows. Returns
-    /// whether it has committed.
-    pub(super) async fn compare(&mut self, program: &Program) -> anyhow::Result<bool> {
+    /// Runs a program without cuts. It must commit exactly if plain transactions would, and give the same rows.
+    pub(super) async fn compare(&mut self, program: &Program) -> anyhow::Result<Answer> {
         let before = self.databases.settled().await?;
         let expected = self.databases.locally(program).await?;
         let answer = self.run(program, &[]).await?.answer;
@@ -172,17 +184,36 @@ impl World {
             is_true && rows == expected,
             "the answer is {answer:?}, with the rows {rows:?}; locally it commits: {commits}, with {expected:?}\n{program:?}"
         );
-        Ok(commits)
+        Ok(answer)
     }
 
     /// Runs the programs at once. All must commit.
     pub(super) async fn commit_together(&mut self, programs: Vec<Program>) -> anyhow::Result<()> {
         let all = Program::new(programs.iter().flat_map(|program| program.parts.clone()));
         let expected = self.databases.locally(&all).await?.context("they cannot commit")?;
-        self.driver.order(&Order::Together(programs))?;
-        let answer = self.answer().await?;
-        ensure!(answer == Answer::Committed, "{answer:?}");
+        let answers = self.run_together(&programs).await?;
+        ensure!(answers.iter().all(|answer| *answer == Answer::Committed), "{answers:?}");
         self.expect(&expected).await
+    }
+
+    /// Runs the programs at once, and returns their answers. If the tap loses a message, the coordinator is killed at it.
+    pub(super) async fn run_together(&mut self, programs: &[Program]) -> anyhow::Result<Vec<Answer>> {
+        self.driver.order(&Order::Together(programs.to_vec()))?;
+        loop {
+            let strike = tokio::select! {
+                told = timeout(SOON, self.driver.report()) => return told??.context("the driver has ended"),
+                Some(strike) = self.strikes.recv() => strike,
+            };
+            super::count("ways", "kills_side_by_side", 1);
+            let Some(coordinator) = &self.coordinator else {
+                self.kill().await?;
+                drop(strike);
+                self.driver = self.start_other(self.urls()).await?;
+                return Ok(vec![Answer::Unknown(String::from("it was killed")); programs.len()]);
+            };
+            coordinator.kill().await;
+            coordinator.restart(None).await;
+        }
     }
 
     /// Runs a transfer again until it commits. A failed one must have changed nothing.
@@ -253,19 +284,19 @@ impl World {
     }
 
     /// The same with other URLs of the databases.
-    pub(super) async fn restart_with(&mut self, databases: [String; 2]) -> anyhow::Result<()> {
+    pub(super) async fn restart_with(&mut self, databases: Vec<String>) -> anyhow::Result<()> {
         self.kill().await?;
         self.driver = self.start_other(databases).await?;
         Ok(())
     }
 
     /// Starts one more driver, with these databases under the same names.
-    pub(super) async fn start_other(&self, databases: [String; 2]) -> anyhow::Result<Child> {
+    pub(super) async fn start_other(&self, databases: Vec<String>) -> anyhow::Result<Child> {
         start_driver(&Setup { databases, ..self.setup.clone() }, &self.driver_log).await
     }
 
-    fn urls(&self) -> [String; 2] {
-        self.setup.databases.each_ref().map(|url| self.login.url(url))
+    fn urls(&self) -> Vec<String> {
+        self.setup.databases.iter().map(|url| self.login.url(url)).collect()
     }
 
     /// Panics with the error, and the last lines that the driver has logged.
