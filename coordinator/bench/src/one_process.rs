@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use pactum::resource::{PostgresResource, Statement};
-use pactum::{BoxError, Certainty, Context, Pactum};
+use pactum::{BoxError, Certainty, CommitOrder, Context, Pactum};
 use pactum_terminal::{Context as _, Failure};
 
 use super::bank::{Change, Transfers, UPDATE, pool};
@@ -23,7 +23,13 @@ pub(super) struct Service {
 impl Service {
     /// Starts the coordinator, and connects to the banks.
     pub(super) async fn open(work: &OneProcessWork) -> Result<Self, Failure> {
-        let pactum = Pactum::embedded(work.log.as_str()).await.context("the service could not be started")?;
+        let order = if work.is_unordered { CommitOrder::None } else { CommitOrder::Bounded };
+        let pactum = Pactum::embedded_with(work.log.as_str())
+            .strict()
+            .commit_order(order)
+            .start()
+            .await
+            .context("the service could not be started")?;
         let mut banks = Vec::new();
         for (name, url) in ["bank-1", "bank-2"].into_iter().zip(&work.banks) {
             // Statements have connections of their own.
@@ -92,11 +98,13 @@ impl Worker for Transferring {
             }
             Ok(())
         };
-        let done = self.pactum.transaction(moving).await;
+        let done: Result<(), BoxError> = self.pactum.atomic(moving).await;
         if let Some(conflicts) = &mut self.conflicts {
             conflicts.repeated_runs += runs.into_inner().saturating_sub(1);
             if let Err(error) = &done
-                && error.certainty() == Certainty::DidNotHappen
+                && error
+                    .downcast_ref::<pactum::TransactionError>()
+                    .is_none_or(|error| error.certainty() == Certainty::DidNotHappen)
             {
                 conflicts.failed += 1;
                 conflicts.first_failure.get_or_insert_with(|| error.to_string());

@@ -265,6 +265,8 @@ pub(super) struct OneProcessWork {
     pub(super) connections: u32,
     /// How the service does it.
     pub(super) way: Way,
+    /// Whether both banks commit at once.
+    pub(super) is_unordered: bool,
     /// Hot rows: all transfers share this many accounts of each bank.
     pub(super) accounts: Option<u32>,
 }

@@ -28,7 +28,17 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     let beside = report["beside"].as_array().unwrap();
     let kinds =
         |rows: &[Value]| rows.iter().map(|row| row["kind"].as_str().unwrap().to_owned()).collect::<Vec<_>>();
-    assert_eq!(kinds(runs), ["transfer", "one-process", "one-process-sqlx", "readme", "readme-at-commit"]);
+    assert_eq!(
+        kinds(runs),
+        [
+            "transfer",
+            "one-process",
+            "one-process-sqlx",
+            "one-process-unordered",
+            "readme",
+            "readme-at-commit"
+        ]
+    );
     let drawn = std::fs::read_to_string(&chart).unwrap();
     let drawn = roxmltree::Document::parse(&drawn).unwrap();
     let named =
@@ -55,7 +65,7 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     }
 
     let baselines: Vec<&str> = runs.iter().map(|row| row["compared_with"].as_str().unwrap()).collect();
-    assert_eq!(baselines, [by_hand[0], by_hand[0], by_hand[0], by_hand[4], by_hand[5]]);
+    assert_eq!(baselines, [by_hand[0], by_hand[0], by_hand[0], by_hand[0], by_hand[4], by_hand[5]]);
     for row in runs {
         // There is one round, so the ratio is that of the rates.
         let baseline = beside.iter().find(|other| other["kind"] == row["compared_with"]).unwrap();

@@ -425,3 +425,23 @@ fn what_is_not_meant_is_refused_and_no_password_is_shown() {
     assert!(!stderr(&refused).contains("canary"), "{}", stderr(&refused));
     assert_exit(&run(&["branch", "list", "--database", "sqlite:x"]), 2);
 }
+
+#[test]
+fn an_outer_branch_is_not_committed_before_an_inner_one() {
+    let scene = Scene::new();
+    let transaction = scene.name().id.gid;
+    let names = [1, 2, 3].map(|number| {
+        let name = scene.name_of(transaction, number.into());
+        scene.prepare(&name, number);
+        name
+    });
+    scene.decide_nested(&names);
+    scene.owner_ends();
+    let [outer, middle, inner] = names.each_ref().map(ToString::to_string);
+    let refused = scene.finish(&[&outer]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("it commits after the branch in"));
+    assert!(!refused.status.success() && scene.is_prepared(&names[0]));
+    assert!(scene.finish(&[&middle, "--out-of-order"]).status.success());
+    let printed = String::from_utf8(scene.finish(&["--all"]).stdout).unwrap();
+    assert!(printed.find(&inner).unwrap() < printed.find(&outer).unwrap(), "{printed}");
+}

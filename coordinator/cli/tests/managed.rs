@@ -78,12 +78,12 @@ async fn work(pactum: &Pactum, pools: &[PgPool; 2]) {
     let orders = pactum.postgres("orders", pools[0].clone()).await.unwrap();
     let stock = pactum.postgres("stock", pools[1].clone()).await.unwrap();
     for commits in [false, true] {
-        let done = pactum.transaction(async |tx| {
+        let done = pactum.atomic(async |tx| {
             for database in [&orders, &stock] {
                 let mut branch = database.begin(&tx).await?;
                 sqlx::query("INSERT INTO rows VALUES (1)").execute(&mut *branch).await?;
             }
-            if commits { Ok(()) } else { Err("the service gives up".into()) }
+            if commits { Ok(()) } else { Err(pactum::BoxError::from("the service gives up")) }
         });
         assert_eq!(done.await.map_err(|error| error.to_string()).is_ok(), commits);
     }

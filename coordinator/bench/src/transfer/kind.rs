@@ -12,6 +12,8 @@ pub(crate) enum Kind {
     OneProcess,
     /// Pactum in one process, with work on sqlx connections.
     OneProcessSqlx,
+    /// The same without the commit order.
+    Unordered,
     /// Hand-written, with a durable decision before phase 2.
     Safe,
     /// The same, with decisions in groups.
@@ -20,22 +22,23 @@ pub(crate) enum Kind {
     Unsafe,
     /// One local transaction in one database.
     OneDatabase,
-    /// The README's program: the log in the first bank, and work on sqlx connections at one bank after the other.
+    /// The README's program: the log in the second bank, and work on sqlx connections at one bank after the other.
     Readme,
-    /// Hand-written, with the decision in the first bank, and work at one bank after the other.
+    /// Hand-written, with the decision in the second bank, and work at one bank after the other.
     ReadmeByHand,
     /// The README's program with statements that run at the commit.
     ReadmeAtCommit,
-    /// Hand-written, with the decision in the first bank, and work at both banks at once.
+    /// Hand-written, with the decision in the second bank, and work at both banks at once.
     InBankByHand,
 }
 
 impl Kind {
     /// All kinds, in the order of a round. Kinds that are compared run close to each other.
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Pactum,
         Self::OneProcess,
         Self::OneProcessSqlx,
+        Self::Unordered,
         Self::Safe,
         Self::SafeGrouped,
         Self::Unsafe,
@@ -55,6 +58,7 @@ impl Kind {
             Self::Pactum => "transfer",
             Self::OneProcess => "one-process",
             Self::OneProcessSqlx => "one-process-sqlx",
+            Self::Unordered => "one-process-unordered",
             Self::Safe => "hand-written-safe",
             Self::SafeGrouped => "hand-written-grouped",
             Self::Unsafe => "hand-written-unsafe",
@@ -69,7 +73,7 @@ impl Kind {
     /// The hand-written code that does the same. `None` unless Pactum makes the transfers.
     pub(crate) fn baseline(self, hot: bool) -> Option<Self> {
         match self {
-            Self::Pactum | Self::OneProcess | Self::OneProcessSqlx => Some(Self::Safe),
+            Self::Pactum | Self::OneProcess | Self::OneProcessSqlx | Self::Unordered => Some(Self::Safe),
             Self::ReadmeAtCommit if !hot => Some(Self::InBankByHand),
             Self::Readme | Self::ReadmeAtCommit => Some(Self::ReadmeByHand),
             Self::Safe
@@ -81,7 +85,7 @@ impl Kind {
         }
     }
 
-    /// Whether the decisions are in the first bank's database.
+    /// Whether the decisions are in the second bank's database.
     pub(crate) fn decides_in_bank(self) -> bool {
         matches!(self, Self::Readme | Self::ReadmeByHand | Self::ReadmeAtCommit | Self::InBankByHand)
     }

@@ -41,7 +41,7 @@ impl<'a> Stand<'a> {
         let place = Place::make(LogKind::Postgres, plan.log_delay);
         let (place, one, other) = tokio::try_join!(place, Bank::open(most), Bank::open(most))?;
         execute(&place.url(), DECISIONS).await?;
-        execute(&one.url(), DECISIONS).await?;
+        execute(&other.url(), DECISIONS).await?;
         let urls = vec![one.url(), other.url(), place.url()];
         let load = Process::start("load", &Orders::Load).await?;
         let mut stand = Self { plan, place, banks: [one, other], load, urls, delay: None };
@@ -98,8 +98,8 @@ impl<'a> Stand<'a> {
     async fn empty(&self, kind: Kind) -> Result<Option<i64>, Failure> {
         if kind.decides_in_bank() {
             // No checkpoint: after one, the first change of each page of accounts would write the whole page.
-            forget(&self.banks[0].url()).await?;
-            execute(&self.banks[0].url(), FORGET).await?;
+            forget(&self.banks[1].url()).await?;
+            execute(&self.banks[1].url(), FORGET).await?;
             return Ok(None);
         }
         self.place.empty().await?;
@@ -112,13 +112,14 @@ impl<'a> Stand<'a> {
         let (kind, connections, accounts) = (case.kind, pool_size(case.in_flight), self.plan.accounts);
         let banks = [wires.sql(self.urls[0].clone()).await?, wires.sql(self.urls[1].clone()).await?];
         let log =
-            if kind.decides_in_bank() { banks[0].clone() } else { wires.sql(self.urls[2].clone()).await? };
+            if kind.decides_in_bank() { banks[1].clone() } else { wires.sql(self.urls[2].clone()).await? };
         let in_one_process = |way| {
             Work::OneProcess(OneProcessWork {
                 banks: banks.clone(),
                 log: log.clone(),
                 connections,
                 way,
+                is_unordered: kind == Kind::Unordered,
                 accounts,
             })
         };
@@ -129,7 +130,7 @@ impl<'a> Stand<'a> {
                 return Ok((Work::Transfer(work), Some(system)));
             }
             Kind::OneProcess | Kind::ReadmeAtCommit => in_one_process(Way::Statements),
-            Kind::OneProcessSqlx => in_one_process(Way::Sqlx),
+            Kind::OneProcessSqlx | Kind::Unordered => in_one_process(Way::Sqlx),
             Kind::Readme => in_one_process(Way::SqlxInTurn),
             Kind::Safe | Kind::SafeGrouped | Kind::Unsafe | Kind::ReadmeByHand | Kind::InBankByHand => {
                 Work::HandWritten(HandWrittenWork {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pactum_coordinator::decision_log::{AuditEntry, AuditPage, DecisionLog, HeuristicRecord, Proposal};
 use pactum_coordinator::open_log;
+use pactum_core::commit_order::{CommitOrder, Nesting};
 use pactum_core::id::{
     Branch, BranchId, Gid, Incarnation, InstanceId, PreparedName, ResourceName, TransactionId,
 };
@@ -131,6 +132,18 @@ impl Scene {
             details: Arc::default(),
         };
         self.write(record, 1);
+    }
+
+    /// Of branches that were begun in this order.
+    pub(crate) fn decide_nested(&self, names: &[PreparedName]) {
+        let mut details = pactum_core::outcome::Details::default();
+        Nesting::new(CommitOrder::Bounded, names.iter().map(|name| name.branch)).store(&mut details);
+        let decided = |name| DecidedBranch { branch: Self::branch(name), evidence: self.evidence(name) };
+        let (branches, details) = (names.iter().map(decided).collect(), Arc::new(details));
+        self.write(
+            DecisionRecord { id: names[0].id, decision: Decision::Commit, reason: None, branches, details },
+            1,
+        );
     }
 
     pub(crate) fn decide_abort(&self, name: &PreparedName) {
