@@ -89,6 +89,7 @@ paths:
                 labels: {$ref: "#/components/schemas/Labels"}
                 timeout_seconds: {$ref: "#/components/schemas/Timeout"}
                 wait: {$ref: "#/components/schemas/Wait"}
+                order: {$ref: "#/components/schemas/Order"}
       responses:
         "200": {$ref: "#/components/responses/Outcome"}
         "307": {$ref: "#/components/responses/Elsewhere"}
@@ -109,6 +110,7 @@ paths:
                 transaction: {$ref: "#/components/schemas/Transaction"}
                 enlisted: {$ref: "#/components/schemas/Enlisted"}
                 wait: {$ref: "#/components/schemas/Wait"}
+                order: {$ref: "#/components/schemas/Order"}
       responses:
         "200": {$ref: "#/components/responses/Outcome"}
         "307": {$ref: "#/components/responses/Elsewhere"}
@@ -178,6 +180,11 @@ components:
       enum: [finished, decision]
       default: finished
       description: Answer when all branches have finished (at most 5 s after the decision), or when the decision is durable.
+    Order:
+      type: string
+      enum: [bounded, unlimited, none]
+      default: bounded
+      description: Branches commit in the reverse order of their begin. Each waits for the one before it up to 4 s, without a limit, or not at all.
     State:
       type: string
       enum: [pending, committed, aborted, unknown, no_record, forgotten]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pactum::resource::BranchError;
 use pactum::testing::{self, Fault};
 use pactum::{
     BoxError, Certainty, CommitError, Context, Pactum, PostgresResource, Standing, Statement,
@@ -36,33 +37,45 @@ async fn migrate(orders: &PgPool, stock: &PgPool) -> sqlx::Result<()> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("an earlier request with this id has committed")]
-struct Repeated;
+enum OrderError {
+    #[error("an earlier request with this id has committed")]
+    Repeated,
+    #[error(transparent)]
+    Database(#[from] sqlx::Error),
+    #[error(transparent)]
+    Branch(#[from] BranchError),
+    #[error(transparent)]
+    Pactum(#[from] TransactionError),
+}
 
-async fn add_order(shop: &Shop, tx: &Context, id: i64, item: &str) -> Result<(), BoxError> {
+async fn add_order(shop: &Shop, tx: &Context, id: i64, item: &str) -> Result<(), OrderError> {
     let mut order = shop.orders.begin(tx).await?;
     let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2) ON CONFLICT (id) DO NOTHING");
     if insert.bind(id).bind(item).execute(&mut *order).await?.rows_affected() == 0 {
-        return Err(Repeated.into()); // aborts all of this request, also its payments and messages
+        return Err(OrderError::Repeated); // aborts all of this request, also its payments and messages
     }
     Ok(())
 }
 
-async fn order(shop: &Shop, id: i64, item: &str) -> Result<(), TransactionError> {
-    let ordered = shop.pactum.begin().name("order").label("id", id).run(async |tx| {
+async fn order(shop: &Shop, id: i64, item: &str) -> Result<(), OrderError> {
+    let ordered = shop.pactum.begin().name("order").label("id", id).atomic(async |tx| {
         add_order(shop, &tx, id, item).await?;
         let take = Statement::new("UPDATE items SET pieces = pieces - 1 WHERE name = $1").bind(item);
         shop.stock.at_commit(&tx, take.rows(1)).await?; // aborts unless one row is changed
         Ok(())
     });
     match ordered.await {
-        Err(TransactionError::Failed(error)) if error.is::<Repeated>() => Ok(()),
+        Err(OrderError::Repeated) => Ok(()),
         result => result,
     }
 }
 
 async fn answer(shop: &Shop, id: i64, item: &str) -> &'static str {
-    let Err(error) = order(shop, id, item).await else { return "ordered" };
+    let error = match order(shop, id, item).await {
+        Ok(()) => return "ordered",
+        Err(OrderError::Pactum(error)) => error,
+        Err(_) => return "try again",
+    };
     if error.sql_error().is_some_and(|error| error.constraint() == Some("items_pieces_check")) {
         return "sold out";
     }
@@ -84,7 +97,7 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     let orders = PgPool::connect(&server.create_database("orders")?).await?;
     let stock = PgPool::connect(&server.create_database("stock")?).await?;
 
-    let (pactum, faults) = testing::start().await?;
+    let (pactum, faults) = testing::start_strict().await?;
     let shop = open(pactum, &orders, &stock).await?;
     let lamps = || sqlx::query_scalar::<_, i64>("SELECT pieces FROM items WHERE name = 'lamp'");
 
@@ -102,6 +115,13 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     assert_eq!(answer(&shop, 2, "desk").await, "sold out");
     faults.next_commit(Fault::Abort);
     assert_eq!(answer(&shop, 1, "lamp").await, "ordered", "this must not deny the order");
+
+    let tx = shop.pactum.begin().await?;
+    let mut shelf = shop.stock.begin(tx.context()).await?;
+    sqlx::query("UPDATE items SET pieces = pieces + 1").execute(&mut *shelf).await?;
+    shelf.enlist().await?;
+    tx.commit().or_fail().await?;
+    assert_eq!(lamps().fetch_one(&stock).await?, 10);
     shop.pactum.shutdown().await;
     Ok(())
 }
@@ -114,7 +134,7 @@ async fn a_request_that_is_sent_three_times_is_charged_once() -> Result<(), BoxE
     let server = PostgresServer::start_with(&[("fsync", "off")])?;
     let orders = PgPool::connect(&server.create_database("orders")?).await?;
     let stock = PgPool::connect(&server.create_database("stock")?).await?;
-    let shop = open(testing::start().await?.0, &orders, &stock).await?;
+    let shop = open(testing::start_strict().await?.0, &orders, &stock).await?;
     journal::install(&orders).await?;
     let payments = Journaled::builder("payments", orders.clone())
         .reserve(|_, cents: u64| async move { Ok(Reservation::Reserved(cents)) })
@@ -123,9 +143,9 @@ async fn a_request_that_is_sent_three_times_is_charged_once() -> Result<(), BoxE
         .build()?;
     shop.pactum.attach(payments.clone()).await?;
     let request = || {
-        shop.pactum.transaction(async |tx| {
+        shop.pactum.atomic(async |tx| -> Result<_, BoxError> {
             payments.reserve(&tx, 4_900).await?;
-            add_order(&shop, &tx, 1, "lamp").await
+            Ok(add_order(&shop, &tx, 1, "lamp").await?)
         })
     };
     drop((tokio::join!(request(), request()), request().await));

@@ -24,7 +24,7 @@ async fn main() -> anyhow::Result<()> {
         .await?;
 
     let bank = PostgresResource::new("bank-a", database.clone())?;
-    let participant = Participant::builder([coordinator]).resource(bank.clone()).start().await?;
+    let participant = Participant::builder([coordinator]).strict().resource(bank.clone()).start().await?;
     participant.attached().await;
     let service = Router::new()
         .route("/", get(balance))

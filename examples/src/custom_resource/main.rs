@@ -36,7 +36,7 @@ async fn main() -> anyhow::Result<()> {
     let place = tempfile::tempdir()?;
     let (coordinator, mut votes) = start_coordinator(&place.path().join("decisions.db")).await?;
     let url = coordinator.public_url();
-    let pactum = Pactum::connect(&url).await?;
+    let pactum = Pactum::connect_strict(&url).await?;
 
     let (left_root, right_root) = (place.path().join("left"), place.path().join("right"));
     let left = FileResource::open("left", &left_root, usize::MAX)?;
@@ -134,7 +134,7 @@ async fn attach(
             tell.send(*gid).ok(); // the receiver may be gone
         }
     });
-    let builder = Participant::builder([coordinator]).resource(files.clone()).observer(observer);
+    let builder = Participant::builder([coordinator]).strict().resource(files.clone()).observer(observer);
     let participant = builder.start().await?;
     timeout(PATIENCE, participant.attached()).await.context("the coordinator was not reached")?;
     Ok((participant, ended))

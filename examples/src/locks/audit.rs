@@ -6,7 +6,7 @@
 mod databases;
 
 use pactum::resource::BeginOptions;
-use pactum::{BoxError, Pactum, PostgresResource, TransactionError};
+use pactum::{BoxError, Pactum, PostgresResource};
 use sqlx::{PgConnection, PgPool};
 
 use self::databases::Databases;
@@ -21,8 +21,8 @@ struct Banks {
 }
 
 impl Banks {
-    async fn transfer(&self) -> Result<(), TransactionError> {
-        let transfer = self.pactum.transaction(async |tx| {
+    async fn transfer(&self) -> Result<(), BoxError> {
+        let transfer = self.pactum.atomic(async |tx| {
             let mut a = self.a.begin(&tx).await?;
             a.lock(LOCK).await?;
             let mut b = self.b.begin(&tx).await?;
@@ -34,8 +34,8 @@ impl Banks {
         transfer.await
     }
 
-    async fn total(&self, locked: bool) -> Result<i64, TransactionError> {
-        let audit = self.pactum.transaction(async |tx| {
+    async fn total(&self, locked: bool) -> Result<i64, BoxError> {
+        let audit = self.pactum.atomic(async |tx| {
             let mut a = self.a.begin_with(&tx, BeginOptions::new().read_only()).await?;
             let mut b = self.b.begin_with(&tx, BeginOptions::new().read_only()).await?;
             if locked {
@@ -56,13 +56,13 @@ async fn balance(bank: &mut PgConnection) -> Result<i64, sqlx::Error> {
 async fn main() -> Result<(), BoxError> {
     let databases = Databases::open().await?;
     let [a, b] = &databases.urls;
-    let pactum = Pactum::embedded(a).await?;
+    let pactum = Pactum::embedded_strict(a).await?;
     let a = pactum.postgres("bank-a", PgPool::connect(a).await?).await?;
     let b = pactum.postgres("bank-b", PgPool::connect(b).await?).await?;
     let banks = Banks { pactum, a, b };
 
     tokio::select! {
-        error = transfer_until_an_error(&banks) => return Err(error.into()),
+        error = transfer_until_an_error(&banks) => return Err(error),
         done = audit(&banks) => done?,
     }
 
@@ -70,7 +70,7 @@ async fn main() -> Result<(), BoxError> {
     databases.close().await
 }
 
-async fn transfer_until_an_error(banks: &Banks) -> TransactionError {
+async fn transfer_until_an_error(banks: &Banks) -> BoxError {
     loop {
         if let Err(error) = banks.transfer().await {
             return error;
@@ -78,7 +78,7 @@ async fn transfer_until_an_error(banks: &Banks) -> TransactionError {
     }
 }
 
-async fn audit(banks: &Banks) -> Result<(), TransactionError> {
+async fn audit(banks: &Banks) -> Result<(), BoxError> {
     while banks.total(false).await? == 2000 {}
     println!("without the lock: soon a wrong total");
     for _ in 0..100 {

@@ -28,11 +28,11 @@ async fn pay_interest(urls: &[String; 2], compute: impl Future<Output = i64>) ->
     // This may take longer than the lease lasts. `Lease::hold` would renew it, unless the process is paused.
     let interest = compute.await;
 
-    let pactum = Pactum::embedded(&urls[0]).await?;
+    let pactum = Pactum::embedded_strict(&urls[0]).await?;
     let a = pactum.postgres("bank-a", pool).await?;
     let b = pactum.postgres("bank-b", PgPool::connect(&urls[1]).await?).await?;
     let paid = pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> Result<_, BoxError> {
             let mut a = a.begin(&tx).await?;
             a.check(&lease).await?; // fails if another process has taken over; until the commit, none can
             let mut b = b.begin(&tx).await?;

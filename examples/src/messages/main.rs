@@ -18,7 +18,7 @@ use self::databases::Databases;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let plain = |error: Box<dyn std::error::Error>| anyhow::anyhow!("{error:?}");
+    let plain = anyhow::Error::from_boxed;
     let (databases, broker) = (Databases::open(Vec::new(), false).await.map_err(plain)?, Broker::nats()?);
     let [orders, stock] = databases.urls();
     let nats = async_nats::connect(broker.address()).await?;
@@ -26,7 +26,7 @@ async fn main() -> anyhow::Result<()> {
         stream::Config { name: "orders".into(), subjects: vec!["orders.>".into()], ..Default::default() };
     let events = jetstream::new(nats.clone()).create_stream(events).await?;
 
-    let pactum = Pactum::embedded(orders).await?;
+    let pactum = Pactum::embedded_strict(stock).await?;
     let pool = PgPool::connect(orders).await?;
     outbox::install(&pool).await?;
     let relay = Relay::start(&pactum, &pool, "events", Nats::new(nats)).await?;
@@ -34,7 +34,7 @@ async fn main() -> anyhow::Result<()> {
     let stock = pactum.postgres("stock", PgPool::connect(stock).await?).await?;
 
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> anyhow::Result<_> {
             let mut order = orders.begin(&tx).await?;
             sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
             order.publish(Message::to("events", "orders.placed").key("customer-7").body("lamp")).await?;
@@ -67,7 +67,7 @@ async fn bill(
     let id = message.headers.as_ref().and_then(|headers| headers.get(Outgoing::ID_HEADER));
     let (id, item) = (id.ok_or_else(|| anyhow::anyhow!("it has no id"))?, str::from_utf8(&message.payload)?);
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> anyhow::Result<_> {
             let mut branch = billing.begin(&tx).await?;
             if branch.first_time("billing", id).await? {
                 sqlx::query("INSERT INTO invoices VALUES ($1)").bind(item).execute(&mut *branch).await?;

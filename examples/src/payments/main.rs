@@ -7,10 +7,8 @@
 mod databases;
 mod provider;
 
-use std::error::Error;
-
 use pactum::journal::{self, Confirmation, Journaled, Reservation};
-use pactum::{Certainty, Pactum};
+use pactum::{BoxError, Certainty, Pactum, TransactionError};
 use pactum_process::Child;
 use reqwest::{Client, StatusCode};
 use sqlx::PgPool;
@@ -19,7 +17,7 @@ use self::databases::Databases;
 use self::provider::Hold;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), BoxError> {
     if std::env::args().nth(1).is_some_and(|role| role == "provider") {
         return Ok(provider::serve().await?);
     }
@@ -28,7 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let http: &Client = Box::leak(Box::new(Client::builder().no_proxy().build()?));
     let [orders, stock] = databases.urls();
 
-    let pactum = Pactum::embedded(orders).await?;
+    let pactum = Pactum::embedded_strict(stock).await?;
     let pool = PgPool::connect(orders).await?;
     journal::install(&pool).await?;
     let payments = Journaled::builder("payments", pool.clone())
@@ -59,7 +57,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // The first is sent twice, the second is declined, and the third is not in stock.
     for (request, pieces, cents) in [(1, 1, 4_900), (1, 1, 4_900), (2, 3, 14_700), (3, 20, 9_800)] {
-        let ordered = pactum.transaction(async |tx| {
+        let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
             let mut order = orders.begin(&tx).await?;
             let name = sqlx::query("INSERT INTO requests VALUES ($1) ON CONFLICT DO NOTHING").bind(request);
             if name.execute(&mut *order).await?.rows_affected() == 0 {
@@ -74,9 +72,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
         });
         match ordered.await {
             Ok(()) => println!("{cents} cents: ordered"),
-            Err(error) if error.certainty() == Certainty::DidNotHappen => println!("{cents} cents: failed"),
-            // The outcome is unknown, or the order stands and its hold had expired.
-            Err(error) => println!("{cents} cents: do not order again: {error}"),
+            Err(error) => match error.downcast_ref().map(TransactionError::certainty) {
+                None | Some(Certainty::DidNotHappen) => println!("{cents} cents: failed"),
+                // The outcome is unknown, or the order stands and its hold had expired.
+                Some(_) => println!("{cents} cents: do not order again: {error}"),
+            },
         }
     }
 

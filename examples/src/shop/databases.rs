@@ -3,7 +3,7 @@
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError};
 use sqlx::{Connection as _, MySqlConnection, PgConnection};
 
-type Error = Box<dyn std::error::Error>;
+type Error = pactum::BoxError;
 
 const ORDERS: &str = "CREATE TABLE IF NOT EXISTS orders (item text)";
 const STOCK: &str = "CREATE TABLE IF NOT EXISTS items (name text PRIMARY KEY, pieces bigint CHECK (pieces >= 0)); \

@@ -5,23 +5,23 @@
 
 mod databases;
 
-use pactum::Pactum;
+use pactum::{BoxError, Pactum};
 use sqlx::PgPool;
 
 use self::databases::Databases;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), BoxError> {
     let databases = Databases::open(std::env::args().skip(1).collect(), false).await?;
     let [orders, stock] = databases.urls();
 
-    // The decisions are stored in a database that the service has anyway.
-    let pactum = Pactum::embedded(orders).await?;
+    // The decisions are stored in a database that the service has anyway: best the one that it begins last.
+    let pactum = Pactum::embedded_strict(stock).await?;
     let orders = pactum.postgres("orders", PgPool::connect(orders).await?).await?;
     let stock = pactum.postgres("stock", PgPool::connect(stock).await?).await?;
 
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> Result<_, BoxError> {
             let mut order = orders.begin(&tx).await?; // an ordinary sqlx connection, in a transaction
             sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
             let mut shelf = stock.begin(&tx).await?;

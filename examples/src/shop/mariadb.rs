@@ -5,22 +5,22 @@
 
 mod databases;
 
-use pactum::Pactum;
+use pactum::{BoxError, Pactum};
 use sqlx::{MySqlPool, PgPool};
 
 use self::databases::Databases;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), BoxError> {
     let databases = Databases::open(std::env::args().skip(1).collect(), true).await?;
     let [orders, stock] = databases.urls();
 
-    let pactum = Pactum::embedded(orders).await?;
+    let pactum = Pactum::embedded_strict(orders).await?;
     let orders = pactum.postgres("orders", PgPool::connect(orders).await?).await?;
     let stock = pactum.mysql("stock", MySqlPool::connect(stock).await?).await?;
 
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> Result<_, BoxError> {
             let mut order = orders.begin(&tx).await?;
             sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
             let mut shelf = stock.begin(&tx).await?;

@@ -11,7 +11,7 @@ use diesel::{ExpressionMethods, QueryDsl};
 use diesel_async::pooled_connection::AsyncDieselConnectionManager;
 use diesel_async::pooled_connection::deadpool::{BuildError, Pool};
 use diesel_async::{AsyncPgConnection, RunQueryDsl};
-use pactum::Pactum;
+use pactum::{BoxError, Pactum};
 
 use self::schema::{items, orders};
 
@@ -25,16 +25,16 @@ fn pool(url: &str) -> Result<Pool<AsyncPgConnection>, BuildError> {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), BoxError> {
     let databases = Databases::open(std::env::args().skip(1).collect(), false).await?;
     let [orders, stock] = databases.urls();
 
-    let pactum = Pactum::embedded(orders).await?;
+    let pactum = Pactum::embedded_strict(stock).await?;
     let orders = pactum.postgres_with("orders", pool(orders)?, orders).await?;
     let stock = pactum.postgres_with("stock", pool(stock)?, stock).await?;
 
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> Result<_, BoxError> {
             let mut order = orders.begin(&tx).await?; // an AsyncPgConnection, in a transaction
             diesel::insert_into(orders::table).values(orders::item.eq("lamp")).execute(&mut *order).await?;
             let mut shelf = stock.begin(&tx).await?;

@@ -8,23 +8,23 @@ mod entities;
 
 use self::databases::Databases;
 
-use pactum::Pactum;
+use pactum::{BoxError, Pactum};
 use sea_orm::sea_query::{Expr, ExprTrait};
 use sea_orm::{ActiveModelTrait, ColumnTrait, Database, EntityTrait, QueryFilter, Set};
 
 use self::entities::{item, order};
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), BoxError> {
     let databases = Databases::open(std::env::args().skip(1).collect(), false).await?;
     let [orders, stock] = databases.urls();
 
-    let pactum = Pactum::embedded(orders).await?;
+    let pactum = Pactum::embedded_strict(stock).await?;
     let orders = pactum.sea_orm("orders", Database::connect(orders).await?).await?;
     let stock = pactum.sea_orm("stock", Database::connect(stock).await?).await?;
 
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> Result<_, BoxError> {
             let order = orders.begin(&tx).await?; // a DatabaseTransaction
             order::ActiveModel { item: Set("lamp".into()) }.insert(&*order).await?;
             let shelf = stock.begin(&tx).await?;

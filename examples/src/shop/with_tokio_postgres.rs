@@ -8,24 +8,24 @@ mod databases;
 use self::databases::Databases;
 
 use deadpool_postgres::{Manager, Pool};
-use pactum::Pactum;
+use pactum::{BoxError, Pactum};
 use tokio_postgres::NoTls;
 
-fn pool(url: &str) -> Result<Pool, Box<dyn std::error::Error>> {
+fn pool(url: &str) -> Result<Pool, BoxError> {
     Ok(Pool::builder(Manager::new(url.parse()?, NoTls)).build()?)
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), BoxError> {
     let databases = Databases::open(std::env::args().skip(1).collect(), false).await?;
     let [orders, stock] = databases.urls();
 
-    let pactum = Pactum::embedded(orders).await?;
+    let pactum = Pactum::embedded_strict(stock).await?;
     let orders = pactum.postgres_with("orders", pool(orders)?, orders).await?;
     let stock = pactum.postgres_with("stock", pool(stock)?, stock).await?;
 
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> Result<_, BoxError> {
             let order = orders.begin(&tx).await?; // a client of the pool, in a transaction
             order.execute("INSERT INTO orders VALUES ($1)", &[&"lamp"]).await?;
             let shelf = stock.begin(&tx).await?;

@@ -73,7 +73,7 @@ impl Shop {
         let channel =
             async |address: &str| Endpoint::from_shared(format!("http://{address}"))?.connect().await;
         Ok(Self {
-            pactum: Pactum::connect(coordinator).await?,
+            pactum: Pactum::connect_strict(coordinator).await?,
             inventory: InventoryServiceClient::new(layer.layer(channel(inventory).await?)),
             ledger: LedgerServiceClient::new(layer.layer(channel(ledger).await?)),
         })

@@ -45,7 +45,7 @@ pub(crate) async fn run(environment: Environment) -> anyhow::Result<()> {
             Box::pin(async move { reserve_whole(connection, payload).await })
         });
     // The participant connects to the coordinator, so this service needs no open port for it.
-    let builder = Participant::builder([environment.coordinator]).resource(resource.clone());
+    let builder = Participant::builder([environment.coordinator]).strict().resource(resource.clone());
     let participant = builder.start().await?;
     service::attached(&participant).await?;
     let server = InventoryServiceServer::new(Inventory { resource });

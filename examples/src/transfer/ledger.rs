@@ -40,7 +40,7 @@ pub(crate) async fn run(environment: Environment) -> anyhow::Result<()> {
         .operation(CHARGE, |connection, payload| {
             Box::pin(async move { charge_whole(connection, payload).await })
         });
-    let builder = Participant::builder([environment.coordinator]).resource(resource.clone());
+    let builder = Participant::builder([environment.coordinator]).strict().resource(resource.clone());
     let participant = builder.start().await?;
     service::attached(&participant).await?;
     let server = LedgerServiceServer::new(Ledger { resource });

@@ -2,17 +2,17 @@
 use std::env::{args, var};
 
 use pactum::context::CONTEXT_HEADER;
-use pactum::{BoxError, Certainty, Pactum};
+use pactum::{BoxError, Certainty, Pactum, TransactionError};
 use sqlx::PgPool;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let item = args().nth(1).ok_or("name an item")?;
-    let pactum = Pactum::connect(var("COORDINATOR")?).await?;
+    let pactum = Pactum::connect_strict(var("COORDINATOR")?).await?;
     let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
     let (http, take) = (reqwest::Client::new(), format!("http://{}/take/{item}", var("STOCK_SERVICE")?));
 
-    let ordered = pactum.transaction(async |tx| {
+    let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
         let mut order = orders.begin(&tx).await?;
         sqlx::query("INSERT INTO orders VALUES ($1)").bind(&item).execute(&mut *order).await?;
 
@@ -25,8 +25,10 @@ async fn main() -> Result<(), BoxError> {
     });
     match ordered.await {
         Ok(()) => println!("{item}: ordered"),
-        Err(error) if error.certainty() == Certainty::DidNotHappen => println!("{item}: {error}"),
-        Err(error) => println!("{item}: not known yet: {error}"),
+        Err(error) => match error.downcast_ref().map(TransactionError::certainty) {
+            None | Some(Certainty::DidNotHappen) => println!("{item}: {error}"),
+            Some(_) => println!("{item}: not known yet: {error}"),
+        },
     }
     pactum.shutdown().await;
     Ok(())

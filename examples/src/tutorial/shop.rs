@@ -1,17 +1,17 @@
 // src/bin/shop.rs
 use std::env::{args, var};
 
-use pactum::{BoxError, Certainty, Pactum};
+use pactum::{BoxError, Certainty, Pactum, TransactionError};
 use sqlx::PgPool;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let item = args().nth(1).ok_or("name an item")?;
-    let pactum = Pactum::embedded(var("ORDERS")?).await?;
+    let pactum = Pactum::embedded_strict(var("ORDERS")?).await?;
     let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
     let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
 
-    let ordered = pactum.transaction(async |tx| {
+    let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
         let mut order = orders.begin(&tx).await?;
         sqlx::query("INSERT INTO orders VALUES ($1)").bind(&item).execute(&mut *order).await?;
 
@@ -24,8 +24,10 @@ async fn main() -> Result<(), BoxError> {
     });
     match ordered.await {
         Ok(()) => println!("{item}: ordered"),
-        Err(error) if error.certainty() == Certainty::DidNotHappen => println!("{item}: {error}"),
-        Err(error) => println!("{item}: not known yet: {error}"),
+        Err(error) => match error.downcast_ref().map(TransactionError::certainty) {
+            None | Some(Certainty::DidNotHappen) => println!("{item}: {error}"),
+            Some(_) => println!("{item}: not known yet: {error}"),
+        },
     }
     pactum.shutdown().await;
     Ok(())

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let stock = PostgresResource::new("stock", PgPool::connect(&var("STOCK")?).await?)?;
-    let mut participant = Participant::builder([var("COORDINATOR")?]).resource(stock.clone());
+    let mut participant = Participant::builder([var("COORDINATOR")?]).strict().resource(stock.clone());
     if var("CRASH").is_ok() {
         // Only for step 5.
         participant = participant.observer(Observer::new(|step| {
