@@ -18,6 +18,7 @@
 mod layer;
 mod running;
 mod split;
+mod uses;
 
 use std::fmt;
 use std::future::Future;
@@ -39,6 +40,7 @@ pub use self::layer::{
 };
 use self::running::{Running, Scope};
 use self::split::Splits;
+use self::uses::Uses;
 use crate::lone_commit::Watch;
 pub(crate) use pactum_proto::headers::is_traceparent;
 use pactum_proto::headers::{self, EnlistedHeader};
@@ -110,6 +112,7 @@ struct Enlisted {
     read: bool,
     running: Running,
     splits: Splits,
+    uses: Uses,
     /// The branches of this process that could commit alone.
     watches: Vec<Watch>,
 }
@@ -490,7 +493,9 @@ impl<F: Future> Future for InTransaction<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<F::Output> {
         let this = self.project();
         let output = task::ready!(this.scoped.poll(cx));
-        *this.counted = None;
+        if let Some(scope) = this.counted.take() {
+            scope.finish();
+        }
         Poll::Ready(output)
     }
 }

@@ -90,7 +90,7 @@
 //! * a `COMMIT` of your own in a branch;
 //! * work that would not see earlier writes of its transaction;
 //! * [`Pactum::join`] without a transaction, and one transaction inside another;
-//! * a commit while a task that was given the transaction still runs.
+//! * a commit while a task that was given the transaction still runs, or after it was cancelled.
 //!
 //! Start with [`Pactum::connect_strict`] or `Pactum::embedded_strict`, or call `strict()` on a builder.
 //!

@@ -11,6 +11,7 @@ mod names;
 mod own;
 mod relay;
 pub mod scan;
+mod snapshot;
 pub(crate) mod wire;
 
 pub use self::block::Role;

@@ -154,6 +154,13 @@ impl Session {
                 return Break(refusals::escaped());
             }
             Event::Clear => return self.clear().await,
+            Event::FirstStatement => {
+                if let Some(open) = &self.open
+                    && let Err(error) = open.branch.restart(&mut self.link).await
+                {
+                    return Break(refusals::not_joined(&error));
+                }
+            }
             Event::Replied(_) => {}
         }
         Continue(())
@@ -199,6 +206,9 @@ impl Session {
             Err(error) => return Err(refusals::other_login(&error.to_string()).into()),
         };
         self.link.relay.joined(if root.is_some() { Role::Root } else { Role::Joined });
+        if branch.keeps_snapshot() {
+            self.link.relay.took_snapshot(branch.is_serializable());
+        }
         let enlisted = branch.enlisted().clone();
         self.open =
             Some(Open { branch, context, root, _counted: self.served.metrics.open(&self.shared.branches) });

@@ -328,8 +328,40 @@ async fn a_setting_of_the_root_chooses_the_commit_order() {
         a.include(&branch).await;
         a.run("COMMIT").await;
         let newest = "SELECT coalesce(substring(details FROM '([a-z]+):'), '-') FROM pactum.decisions ORDER BY number DESC LIMIT 1";
-        assert_eq!(a.run(newest).await, stored);
+        assert_eq!(
+            sqlx::query_scalar::<_, String>(newest).fetch_one(&stand.direct[0]).await.unwrap(),
+            stored
+        );
     }
     a.run("SET pactum.commit_order = 'sideways'; BEGIN").await;
     assert_eq!(a.ask("SELECT pactum.begin()").await[0], "E 40000");
+}
+
+#[tokio::test]
+async fn a_branch_takes_its_snapshot_at_its_first_statement() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    for (level, count) in [("repeatable read", "1"), ("serializable", "2")] {
+        b.run(&format!("BEGIN ISOLATION LEVEL {level}")).await;
+        let branch = b.run(&format!("SELECT pactum.join('{}')", a.begin().await)).await;
+        stand.send(1, &format!("INSERT INTO items VALUES ({count})")).await;
+        assert_eq!(b.run("SELECT count(*) FROM items").await, count);
+        assert_eq!(b.run("SHOW transaction_isolation").await, level);
+        b.run("COMMIT").await;
+        a.include(&branch).await;
+        a.run("COMMIT").await;
+    }
+
+    // Work from before the call stays.
+    b.run("BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK items; INSERT INTO items VALUES (3)").await;
+    let branch = b.run(&format!("SELECT pactum.join('{}')", a.begin().await)).await;
+    b.run("COMMIT").await;
+    a.include(&branch).await;
+    a.run("COMMIT").await;
+    assert_eq!(stand.items().await[1], [1, 2, 3]);
+
+    a.run("SET default_transaction_isolation = 'repeatable read'").await;
+    a.begin().await;
+    a.run("LOCK items").await;
+    assert_eq!(a.ask("COMMIT").await[0], "E 40000");
 }

@@ -8,7 +8,7 @@ use std::future::Future;
 
 use super::Pactum;
 use super::gates::Site;
-use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs};
+use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs, give_up};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
 use crate::error::{AsError, BoxError, TransactionError};
@@ -139,7 +139,12 @@ async fn repeat<T, E, W: Future<Output = Result<T, E>>, F: FnMut(Context) -> W>(
     let mut runs = Runs::new(begin, max, Site::of::<F, W>())?;
     loop {
         let transaction = runs.begin().await?;
-        let result = inside(transaction.context(), &mut work).await;
+        let result = tokio::select! {
+            biased;
+            result = inside(transaction.context(), &mut work) => Some(result),
+            () = runs.time_is_up() => None,
+        };
+        let Some(result) = result else { return Err(give_up(transaction).await) };
         let failure = result.as_ref().err().map(judge);
         match runs.end(transaction, failure).await {
             Next::Return => return Ok(result),

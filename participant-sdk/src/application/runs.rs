@@ -11,7 +11,7 @@
 
 use std::error::Error;
 use std::fmt::Display;
-use std::future::{Ready, ready};
+use std::future::{Ready, pending, ready};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
+use pactum_core::vote::{AbortKind, AbortReason};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
@@ -120,6 +121,11 @@ impl Runs {
         })
     }
 
+    /// Returns when the total timeout has passed.
+    pub(super) fn time_is_up(&self) -> BoxFuture<'static, ()> {
+        self.until.map_or_else(|| pending().boxed(), |until| tokio::time::sleep_until(until).boxed())
+    }
+
     fn time_left(&self) -> Duration {
         self.until.map_or(Duration::MAX, |until| until.saturating_duration_since(tokio::time::Instant::now()))
     }
@@ -217,6 +223,19 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
         }
         Ok(_) | Err(_) => (None, failure.again),
     }
+}
+
+/// Ends a run that the total timeout has cut short.
+pub(super) fn give_up(transaction: Transaction) -> BoxFuture<'static, TransactionError> {
+    Box::pin(async move {
+        let (id, why) = (transaction.id(), "its total timeout has passed");
+        let failure = Failure::last(&why);
+        let (error, _) = abort(transaction, &failure).await;
+        error.unwrap_or_else(|| TransactionError::Aborted {
+            id,
+            reason: AbortReason::new(AbortKind::Deadline, why),
+        })
+    })
 }
 
 impl Failure {

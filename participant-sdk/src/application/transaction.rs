@@ -46,8 +46,8 @@ impl Begin {
 
     details_options!();
 
-    /// Limits all runs of a closure together, and the pauses between them. Without it, each run gets the whole
-    /// [`timeout`](Self::timeout).
+    /// Limits all runs of a closure together, and the pauses between them. A closure that still runs then is dropped.
+    /// Without it, each run gets the whole [`timeout`](Self::timeout).
     pub fn total_timeout(mut self, timeout: Duration) -> Self {
         self.total_timeout = Some(timeout);
         self

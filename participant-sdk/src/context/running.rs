@@ -38,18 +38,32 @@ impl Running {
 }
 
 /// Counts a future of `with`.
-pub(super) struct Scope(Context);
+pub(super) struct Scope {
+    context: Context,
+    /// How often connections had been used at its start. `None` after it has run to its end.
+    uses: Option<usize>,
+}
 
 impl Scope {
     pub(super) fn new(context: &Context) -> Self {
-        context.lock().running.scopes += 1;
-        Self(context.clone())
+        let mut enlisted = context.lock();
+        enlisted.running.scopes += 1;
+        Self { context: context.clone(), uses: Some(enlisted.uses.count) }
+    }
+
+    pub(super) fn finish(mut self) {
+        self.uses = None;
     }
 }
 
 impl Drop for Scope {
     fn drop(&mut self) {
-        self.0.lock().running.scopes -= 1;
+        let mut enlisted = self.context.lock();
+        enlisted.running.scopes -= 1;
+        if self.uses.is_some_and(|before| before != enlisted.uses.count) {
+            enlisted
+                .spoil("work that was given the transaction was cancelled half-way, or has panicked".into());
+        }
     }
 }
 

@@ -47,15 +47,6 @@ impl Context {
         self.change(|enlisted| enlisted.found_split(resource, cause))
     }
 
-    /// Notes that a branch works while earlier statements wait for the commit.
-    pub(crate) fn found_waiting_statements(&self, resource: &ResourceName) {
-        let problem = format!(
-            "work in {resource} would not see the statements that were given to at_commit before: call at_commit after \
-             all other work there"
-        );
-        self.lock().spoil(problem.into());
-    }
-
     /// Changes the branches, and warns of new split work outside of the lock.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Enlisted) -> T) -> T {
         let (value, unreported) = {

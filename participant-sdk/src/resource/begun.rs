@@ -150,6 +150,12 @@ impl<L> BegunBranches<L> {
         self.lock().iter().any(|(name, entry)| name.id == id && entry.writes())
     }
 
+    /// Whether the service still uses such a branch.
+    pub(crate) fn has_open_writer(&self, id: TransactionId) -> bool {
+        let is_open = |entry: &Entry<L>| matches!(entry.work, Work::Unfinished(Unfinished::InProgress));
+        self.lock().iter().any(|(name, entry)| name.id == id && entry.is_shared_writer && is_open(entry))
+    }
+
     /// Drops finished work that was not asked to vote. The branch then votes no.
     pub(crate) fn abandon(&self, name: &PreparedName) {
         let dropped = match self.lock().get_mut(name).map(|entry| &mut entry.work) {

@@ -123,6 +123,12 @@ impl<D: Database> Branch<D> {
         global: Option<(Context, Enlister)>,
     ) -> Self {
         *local.user() = global.as_ref().map(|(context, _)| context.clone());
+        if let Some((context, enlister)) = &global
+            && enlister.is_strict()
+            && !local.options().separate
+        {
+            context.note_begin(local.name().branch);
+        }
         if let Some(reporter) = local.reporter() {
             place.watch(reporter.watch());
             global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
@@ -135,14 +141,14 @@ impl<D: Database> Branch<D> {
         self.work.take().inspect(|work| work.local.report(State::Unchecked))
     }
 
-    /// The service uses the connection. In strict mode, no statements of its transaction may be waiting for the commit.
+    /// The service uses the connection.
     fn note_use(&self) {
         if let (Some((context, enlister)), Some(work)) = (&self.global, &self.work)
             && enlister.is_strict()
             && !work.local.options().separate
-            && self.database.has_statements(context.id())
         {
-            context.found_waiting_statements(self.database.name());
+            let has_statements = self.database.has_statements(context.id());
+            context.note_use(self.database.name(), work.local.name().branch, has_statements);
         }
     }
 

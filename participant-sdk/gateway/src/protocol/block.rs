@@ -3,6 +3,7 @@
 //! ReadyForQuery tells it exactly. In a pipeline there is none between two statements, so their tags count too.
 
 use super::scan::Function;
+use super::snapshot::Snapshot;
 use super::wire::Report;
 
 /// What a local transaction is in a global one.
@@ -41,6 +42,7 @@ pub(super) struct Block {
     /// Whether work may have been rolled back that belongs to an included branch.
     is_half_undone: bool,
     pub(super) role: Option<Role>,
+    pub(super) snapshot: Snapshot,
     /// Why its global transaction has aborted. The client gets this instead of any error.
     pub(super) doom: Option<Report>,
     /// Whether it still has the work and the locks of that transaction.
@@ -102,7 +104,7 @@ impl Block {
             (_, true) => {
                 Some("it was rolled back to a savepoint after pactum.include, which cannot be undone")
             }
-            (_, false) => None,
+            (_, false) => self.snapshot.flaw(),
         }
     }
 

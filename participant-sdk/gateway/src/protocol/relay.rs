@@ -54,6 +54,8 @@ pub enum Event {
     Clear,
     /// The gateway's own message is answered.
     Replied(Reply),
+    /// After [`Relay::took_snapshot`]: the branch has no work yet, and its first statement has arrived.
+    FirstStatement,
 }
 
 /// The client's message that waits for an answer to its event.
@@ -148,6 +150,15 @@ impl Relay {
                 return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
             }
             let Some((kind, length)) = wire::head(&self.from_client)? else { break };
+            if self.block.snapshot.must_be_renewed && b"QPBF".contains(&kind) && !self.flow.is_deaf() {
+                if !self.settle() {
+                    break;
+                }
+                self.block.snapshot.must_be_renewed = false;
+                if self.block.status == Status::Open {
+                    return Ok(Some(Event::FirstStatement));
+                }
+            }
             let needed = looked_at(kind, length)?;
             if self.from_client.len() < HEAD + needed {
                 break;
@@ -190,6 +201,9 @@ impl Relay {
                 self.block.ready(body);
                 Event::Replied(reply)
             }));
+        }
+        if owner == Owner::Client && b"CsV".contains(&kind) {
+            self.block.snapshot.ran(body);
         }
         let end = match kind {
             b'C' => self.block.completed(body),
@@ -356,8 +370,14 @@ impl Relay {
         self.block.role = Some(role);
     }
 
+    /// The new branch keeps one snapshot for all its statements.
+    pub fn took_snapshot(&mut self, is_serializable: bool) {
+        self.block.snapshot.taken(self.block.role == Some(Role::Joined), is_serializable);
+    }
+
     /// Gives the held call its result, which must have no quote or backslash.
     pub fn answer(&mut self, value: &str) {
+        self.block.snapshot.answers_call = true;
         if self.called == Function::Include.name() {
             self.block.includes();
         }

@@ -41,7 +41,8 @@ impl<D: Driver> PostgresResource<D> {
     ///
     /// If a statement fails, the transaction aborts, and [`TransactionError::sql_error`](crate::TransactionError::sql_error)
     /// has the database's error. If the transaction has also
-    /// [begun](Self::begin) work in this database, the statements run after that work, on its connection.
+    /// [begun](Self::begin) work in this database, the statements run after that work, on its connection. In
+    /// [strict mode](crate#strict-mode), drop that branch before this call, and use no connection after it.
     ///
     /// The statements of several databases run one database after the other, in the order of the resources' names. So
     /// transactions that use only `at_commit` cause no deadlock across databases, in whatever order they call it.
@@ -102,6 +103,9 @@ fn declare<'a>(
             context.record_declared(added).then_some(()).ok_or_else(BranchError::ended)
         };
         branch.enlisted.get_or_try_init(enlist).await?;
+        if enlister.is_strict() {
+            context.note_statements(&inner.name, inner.begun.has_open_writer(context.id()));
+        }
         inner.declared.add(&branch.key, statements).then_some(()).ok_or_else(BranchError::ended)
     })
 }

@@ -40,7 +40,7 @@ use crate::resource::erased::DynResource;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::limited;
-use crate::resource::options::BeginOptions;
+use crate::resource::options::{BeginOptions, Isolation};
 
 /// Where the session leads, its login, whether that may act as the role `$1`, and its settings.
 const ASK: &str = concat!(
@@ -50,7 +50,7 @@ const ASK: &str = concat!(
     session_settings!(),
     ", ",
     session_limits!(),
-    ", nullif(current_setting('pactum.commit_order', true), '')"
+    ", nullif(current_setting('pactum.commit_order', true), ''), upper(current_setting('transaction_isolation'))"
 );
 
 /// How long a join waits for the transaction's coordinator. The session's program cannot cancel this wait.
@@ -157,7 +157,7 @@ async fn join(
     let enlister = inner.enlister().ok_or(BranchError::NotStarted)?;
     let (deadline, not_begun) =
         (context.deadline(), |error| BranchError::NotBegun { message: describe(&error).into() });
-    let (settings, limits, commit_order) = admit(inner, session, time_max(deadline)).await?;
+    let admitted = admit(inner, session, time_max(deadline)).await?;
     let Ok(cluster) = timeout(COORDINATOR_WITHIN, enlister.wait_for_cluster()).await else {
         return Err(BranchError::NotEnlisted(EnlistError::NotAttached).into());
     };
@@ -167,32 +167,40 @@ async fn join(
     let name = PreparedName { cluster, id: context.id(), branch: BranchId::new(rand::random()) };
     // Before the coordinator knows the branch, since a hook may come at once.
     let (mut slot, age) = (inner.early.open(name.clone()), inner.ages.begin(&name));
-    let sql = Sql::default().text(forbid_commit!("send COMMIT as a statement of its own"));
-    let sql = begin::name_and_limit(sql, true, BeginOptions::new(), &name, context.time_left(), limits);
-    let marking = limited(time_max(deadline), run(session, sql));
-    let adding = timeout(COORDINATOR_WITHIN, enlister.add(context, &inner.name, name.branch));
+    let branch = BranchContext { name, deadline };
+    let marking = mark(session, "", &branch, admitted.limits);
+    let adding = timeout(COORDINATOR_WITHIN, enlister.add(context, &inner.name, branch.name.branch));
     let (added, marked) = tokio::join!(adding, marking);
     let added = added.unwrap_or(Err(EnlistError::Unanswered)).map_err(BranchError::NotEnlisted)?;
     slot.keep();
     marked.map_err(not_begun)?;
-    let branch = BranchContext { name, deadline };
-    Ok(LentBranch {
-        inner: Arc::clone(inner),
-        branch,
-        enlisted: added,
-        slot,
-        settings,
-        commit_order,
-        _age: age,
-    })
+    Ok(LentBranch { inner: Arc::clone(inner), branch, enlisted: added, slot, admitted, _age: age })
 }
 
-/// Checks that a branch of this session could be ended. Returns the hash of its settings, its time limits and its commit order.
-async fn admit(
-    inner: &Inner,
+/// Gives the transaction its guard, name and time limits, after the commands in `start`.
+async fn mark(
     session: &mut dyn Session,
-    time_max: Duration,
-) -> Result<(i64, Limits, Option<CommitOrder>), JoinError> {
+    start: &'static str,
+    branch: &BranchContext,
+    limits: Limits,
+) -> Result<(), sqlx::Error> {
+    let left = branch.deadline.saturating_duration_since(Instant::now());
+    let sql = Sql::default().text(start).text(forbid_commit!("send COMMIT as a statement of its own"));
+    let sql = begin::name_and_limit(sql, true, BeginOptions::new(), &branch.name, left, limits);
+    limited(time_max(branch.deadline), run(session, sql)).await.map(drop)
+}
+
+/// A session, as it was when it joined.
+struct Admitted {
+    /// The hash of its settings.
+    settings: i64,
+    limits: Limits,
+    commit_order: Option<CommitOrder>,
+    isolation: Isolation,
+}
+
+/// Checks that a branch of this session could be ended.
+async fn admit(inner: &Inner, session: &mut dyn Session, time_max: Duration) -> Result<Admitted, JoinError> {
     let ending = &inner.ending().connections;
     let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
     let owner = ending.role().await.map_err(no_connection)?;
@@ -205,10 +213,11 @@ async fn admit(
             row.get(3)?,
             Limits::read(&row, 4)?,
             row.optional::<String>(7)?,
+            row.get::<String>(8)?,
         ))
     };
     let asked = limited(time_max, asked).await;
-    let (found, login, is_member, settings, limits, order) =
+    let (found, login, is_member, settings, limits, order, level) =
         asked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })?;
     place::check(inner.ending(), &found).await.map_err(|error| JoinError::Elsewhere(error.to_string()))?;
     if !is_member && !ending.purpose().is_superuser() {
@@ -218,9 +227,11 @@ async fn admit(
         )));
     }
     let order = order.map(|order| order.parse()).transpose();
-    let order = order
+    let commit_order = order
         .map_err(|error| BranchError::NotBegun { message: format!("pactum.commit_order: {error}").into() })?;
-    Ok((settings, limits, order))
+    let isolation =
+        [Isolation::RepeatableRead, Isolation::Serializable].into_iter().find(|it| it.sql() == level);
+    Ok(Admitted { settings, limits, commit_order, isolation: isolation.unwrap_or(Isolation::ReadCommitted) })
 }
 
 /// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead connection.
@@ -235,9 +246,7 @@ pub struct LentBranch {
     branch: BranchContext,
     enlisted: Branch,
     slot: Slot,
-    /// The hash of the session's settings when it joined.
-    settings: i64,
-    commit_order: Option<CommitOrder>,
+    admitted: Admitted,
     _age: Age,
 }
 
@@ -257,7 +266,28 @@ impl LentBranch {
 
     /// What the session's setting `pactum.commit_order` said when it joined.
     pub fn commit_order(&self) -> Option<CommitOrder> {
-        self.commit_order
+        self.admitted.commit_order
+    }
+
+    /// Whether all its statements see one snapshot, which the join has taken at the latest.
+    pub fn keeps_snapshot(&self) -> bool {
+        self.admitted.isolation != Isolation::ReadCommitted
+    }
+
+    /// Whether its isolation level is SERIALIZABLE.
+    pub fn is_serializable(&self) -> bool {
+        self.admitted.isolation == Isolation::Serializable
+    }
+
+    /// Begins the local transaction again, with a new snapshot. It must have no work yet.
+    ///
+    /// # Errors
+    /// The session must be closed.
+    pub fn restart<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
+        Box::pin(async move {
+            let marked = mark(session, "ROLLBACK AND CHAIN; ", &self.branch, self.admitted.limits).await;
+            marked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })
+        })
     }
 
     /// Returns once the branch can only abort. Roll the local transaction back then: no hook can reach the session.
@@ -290,7 +320,9 @@ impl LentBranch {
                 Err(reason) => (Err(reason), None),
             };
             *vote = Some(result.clone());
-            result.map(|_| Returned { has_other_settings: settings.is_some_and(|now| now != self.settings) })
+            result.map(|_| Returned {
+                has_other_settings: settings.is_some_and(|now| now != self.admitted.settings),
+            })
         })
     }
 
@@ -299,10 +331,11 @@ impl LentBranch {
         let work = Work {
             name: &branch.name,
             is_read_only: false,
-            settings: self.settings,
+            settings: self.admitted.settings,
             time_max: time_max(branch.deadline),
             may_be_last: false,
             may_stay_open: false,
+            was_begun_early: false,
         };
         let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
         probe.other_role &= !inner.ending().connections.purpose().is_superuser();

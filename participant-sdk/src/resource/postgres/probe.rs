@@ -43,6 +43,7 @@ pub(super) struct Probe {
 
 /// What is known of a local transaction from its begin.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct Work<'a> {
     pub(super) name: &'a PreparedName,
     pub(super) is_read_only: bool,
@@ -54,6 +55,8 @@ pub(super) struct Work<'a> {
     pub(super) may_be_last: bool,
     /// Whether it could wait for the outcome after a read-only vote.
     pub(super) may_stay_open: bool,
+    /// Whether another branch was used between its begin and its first statement.
+    pub(super) was_begun_early: bool,
 }
 
 /// Why a branch must vote no.
@@ -124,8 +127,8 @@ SELECT EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pi
     AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))::text";
 
 /// The guard against COMMIT takes the snapshot (`guard.rs`).
-const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, a branch does not see what was committed while it waited for \
-    its table lock: use READ COMMITTED or SERIALIZABLE";
+const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, a branch takes its snapshot at its begin, so no later lock guards \
+    it: begin it after the work in other databases and use no table lock, or choose another level";
 
 /// Checks a local transaction whose work is done, and finds its xid. If it cannot be prepared, this fails
 /// now, and not only at Prepare.
@@ -158,7 +161,7 @@ pub(super) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
         let is_stale = row.get(11)?
             && !work.is_read_only
             && inner.is_strict()
-            && one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?;
+            && (work.was_begun_early || one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?);
         let place: String = row.get(7)?;
         // With a standby, a commit is certain only on a connection that shows warnings.
         let may_be_last = is_beside_log
@@ -197,13 +200,15 @@ pub(super) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
 /// The same for a connection of the service's pool.
 pub(super) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
     local.end_part().await?;
+    let name = &local.name.clone();
     let work = Work {
-        name: &local.name.clone(),
+        name,
         is_read_only: local.is_read_only(),
         settings: local.settings,
         time_max: local.statement_time_max(),
         may_be_last: true,
         may_stay_open: local.application().is_some(),
+        was_begun_early: local.user().as_ref().is_some_and(|user| user.was_begun_early(name.branch)),
     };
     check(inner, local.session(), work).await.map_err(|unfit| {
         if unfit.is_elsewhere {

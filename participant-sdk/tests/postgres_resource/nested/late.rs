@@ -51,3 +51,20 @@ async fn a_join_that_fails_after_an_answer_by_hand_aborts() {
     fail_half_way(&shop).with(&call).await;
     shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), "had joined it failed").await;
 }
+
+#[tokio::test]
+async fn work_that_is_cancelled_half_way_aborts() {
+    let shop = Shop::strict().await;
+    let done = shop.pactum.atomic(async |tx| {
+        let (reached, half_way) = tokio::sync::oneshot::channel();
+        let work = async {
+            reached.send(shop.send(OUTER, &tx, INSERT).await).unwrap();
+            std::future::pending().await
+        };
+        tokio::select! {
+            done = work.with(&tx) => done,
+            done = half_way => done?,
+        }
+    });
+    shop.assert_refused(done.await, "cancelled half-way").await;
+}

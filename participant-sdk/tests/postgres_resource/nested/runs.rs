@@ -21,6 +21,9 @@ async fn a_total_timeout_covers_all_runs() {
     done.await.unwrap_err();
     // The wait for a lock is rounded down, so a short second run may fit.
     assert!(runs.into_inner() <= 2);
+
+    let endless = shop.pactum.begin().total_timeout(total / 20).atomic(|_| std::future::pending::<Done>());
+    assert!(endless.await.unwrap_err().to_string().contains("total timeout"));
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ async fn work_that_would_miss_own_writes_aborts_even_if_the_error_is_ignored() {
         orders.at_commit(&tx, Statement::new(INSERT)).await?;
         shop.joined(ADD).await
     });
-    shop.assert_refused(done.await, "given to at_commit before").await;
+    shop.assert_refused(done.await, "given to at_commit").await;
     let twice = shop.pactum.submit().operation("orders", "insert", "").operation("orders", "add", "");
     shop.assert_refused(twice.or_fail().await.map_err(Into::into), "two for one resource").await;
 }
@@ -100,4 +100,43 @@ async fn a_table_lock_that_comes_after_the_snapshot_is_refused() {
     shop.assert_refused(run("LOCK ledger; INSERT INTO ledger VALUES (1, 0)").await, "under REPEATABLE READ")
         .await;
     run(INSERT).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_snapshot_that_is_older_than_the_outer_lock_is_refused() {
+    let shop = Shop::strict().await;
+    let run = |is_early: bool| {
+        let [orders, stock] = &shop.resources;
+        shop.pactum.atomic(async move |tx| -> Done {
+            let mut order = orders.begin(&tx).await?;
+            order.execute(INSERT).await?;
+            let mut shelf = stock.begin_with(&tx, BeginOptions::new().repeatable_read()).await?;
+            if is_early {
+                order.execute(ADD).await?;
+            }
+            shelf.execute(INSERT).await?;
+            order.execute(ADD).await?;
+            Ok(())
+        })
+    };
+    shop.assert_refused(run(true).await, "under REPEATABLE READ").await;
+    run(false).await.unwrap();
+}
+
+#[tokio::test]
+async fn at_commit_cannot_stand_for_a_lock_or_inside_a_savepoint() {
+    let shop = Shop::strict().await;
+    let orders = &shop.resources[OUTER];
+    let as_lock = shop.pactum.atomic(async |tx| {
+        orders.at_commit(&tx, Statement::new(ADD)).await?;
+        shop.send(INNER, &tx, INSERT).await
+    });
+    shop.assert_refused(as_lock.await, "at_commit after all other work").await;
+    let in_savepoint = shop.pactum.atomic(async |tx| {
+        let mut order = orders.begin(&tx).await?;
+        let savepoint = sqlx::Connection::begin(&mut *order).await?;
+        orders.at_commit(&tx, Statement::new(INSERT)).await?;
+        Ok(savepoint.rollback().await?)
+    });
+    shop.assert_refused(in_savepoint.await, "still in use").await;
 }

@@ -1,0 +1,54 @@
+//! Above READ COMMITTED, a transaction takes its snapshot at its first query. A helper's `pactum.join` would take it before the
+//! program has its lock in the root. So a branch without work begins again at the program's first statement.
+
+/// What the client has run in its transaction, apart from BEGIN and the calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Work {
+    #[default]
+    Nothing,
+    /// Nothing, and only a lock could protect its reads.
+    NothingUnderRepeatableRead,
+    /// A LOCK came first. Without the guard against COMMIT, the snapshot would be taken after it.
+    LateLock,
+    Other,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Snapshot {
+    work: Work,
+    /// The next result is that of a call.
+    pub(super) answers_call: bool,
+    pub(super) must_be_renewed: bool,
+}
+
+impl Snapshot {
+    /// A call has taken the snapshot, unless earlier work has.
+    pub(super) fn taken(&mut self, is_inner: bool, is_serializable: bool) {
+        if self.work == Work::Nothing {
+            self.must_be_renewed = is_inner;
+            if !is_serializable {
+                self.work = Work::NothingUnderRepeatableRead;
+            }
+        }
+    }
+
+    /// A statement of the client has a result. The tag is empty for a suspended portal or a function call.
+    pub(super) fn ran(&mut self, tag: &[u8]) {
+        if std::mem::take(&mut self.answers_call) || matches!(tag, b"BEGIN\0" | b"START TRANSACTION\0") {
+            return;
+        }
+        self.must_be_renewed = false;
+        self.work = match (self.work, tag) {
+            (Work::NothingUnderRepeatableRead, b"SET\0" | b"SAVEPOINT\0") | (Work::LateLock, _) => self.work,
+            (Work::NothingUnderRepeatableRead, b"LOCK TABLE\0") => Work::LateLock,
+            _ => Work::Other,
+        };
+    }
+
+    /// Why the branch cannot commit.
+    pub(super) fn flaw(&self) -> Option<&'static str> {
+        (self.work == Work::LateLock).then_some(
+            "under REPEATABLE READ, its snapshot is older than its table lock: lock before the call, or choose another level",
+        )
+    }
+}
