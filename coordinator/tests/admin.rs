@@ -53,6 +53,38 @@ async fn a_transaction_is_shown_by_a_part_of_its_gid_with_what_it_waits_for() {
 }
 
 #[tokio::test]
+async fn operators_see_a_branch_that_waits_for_its_turn_and_one_that_has_not_waited() {
+    let node = Node::start().await;
+    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    for (order, overtaken) in [("unlimited", 0), ("bounded", 1)] {
+        let id = node.draw().await;
+        let (outer, inner) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+        let labels = [("pactum.order".to_owned(), order.to_owned())].into();
+        let request = v1::CommitRequest {
+            id: Some(id.clone()),
+            branches: vec![outer.clone(), inner.clone()],
+            wait: v1::Wait::Decision.into(),
+            details: Some(v1::Details { labels, ..v1::Details::default() }),
+            timeout: None,
+        };
+        let mut application = node.application();
+        tokio::join!(application.commit(request), a.vote_commit(), b.vote_commit()).0.unwrap();
+        if overtaken == 0 {
+            let shown = inspect(&node, &hex(&id.gid)).await.unwrap();
+            assert!(shown.waits_for.contains("bank-a (commits after bank-b"), "{}", shown.waits_for);
+            b.ack_commit(&id, &inner).await;
+            a.ack_commit(&id, &outer).await;
+        } else {
+            a.ack_commit(&id, &outer).await;
+            b.ack_commit(&id, &inner).await;
+        }
+        let counted = format!("pactum_commits_out_of_order_total {overtaken}\n");
+        crate::common::until("the count", async || node.coordinator.metrics().contains(&counted)).await;
+    }
+    node.end().await;
+}
+
+#[tokio::test]
 async fn a_part_that_fits_several_is_refused() {
     let node = Node::start().await;
     let mut a = node.participant("bank-a").await;

@@ -113,8 +113,6 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     assert_eq!(lamps().fetch_one(&stock).await?, 9);
 
     assert_eq!(answer(&shop, 2, "desk").await, "sold out");
-    faults.next_commit(Fault::Abort);
-    assert_eq!(answer(&shop, 1, "lamp").await, "ordered", "this must not deny the order");
 
     let tx = shop.pactum.begin().await?;
     let mut shelf = shop.stock.begin(tx.context()).await?;
@@ -122,6 +120,9 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     shelf.enlist().await?;
     tx.commit().or_fail().await?;
     assert_eq!(lamps().fetch_one(&stock).await?, 10);
+
+    faults.next_commit(Fault::Abort);
+    assert_eq!(answer(&shop, 1, "lamp").await, "ordered", "this must not deny the order");
     shop.pactum.shutdown().await;
     Ok(())
 }

@@ -8,9 +8,10 @@ use pactum::Lease;
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer};
 use sqlx::{Connection as _, MySqlConnection, PgConnection, PgPool};
 
+use super::messages;
 use super::program::Program;
 use super::session::Session;
-use super::{Way, messages};
+use super::way::Way;
 use crate::postgres;
 use crate::wait::SOON;
 

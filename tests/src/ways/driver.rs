@@ -175,7 +175,8 @@ impl Service {
             Ok(())
         };
         let begin = self.pactum.begin().timeout(program.timeout);
-        let ended = if self.setup.is_strict {
+        // Diesel's errors have no source, so only `atomic` finds a conflict that has a text of its own.
+        let ended = if self.setup.is_strict || self.setup.way == Way::Diesel {
             let typed = |error: anyhow::Error| {
                 error.downcast().unwrap_or_else(|own| TransactionError::Failed(own.into()))
             };

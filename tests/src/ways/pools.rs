@@ -13,8 +13,8 @@ use sqlx::{MySqlPool, PgPool};
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, Config, NoTls};
 
-use super::Way;
 use super::remote::Remote;
+use super::way::Way;
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
 

@@ -13,9 +13,9 @@ use pactum_gateway::{Database, Gateway};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection as _, PgPool, PgTransaction};
 
-use super::NAMES;
 use super::program::{Answer, End, Program};
 use super::session::Session;
+use super::way::NAMES;
 use crate::gateway::{self, BEGIN, INCLUDE, JOIN, call, is_unknown, sqlstate};
 
 /// How often a transaction is run that ends with SQLSTATE 40001.

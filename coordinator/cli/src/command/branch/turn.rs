@@ -71,7 +71,8 @@ fn refusal(inner: &DecidedBranch) -> Refusal {
         code: ErrorCode::ConfirmationNeeded,
         why: format!("it commits after the branch in {resource}, which may still be prepared"),
         next: format!(
-            "finish the database of {resource} first; if nothing is prepared there, or it is down, add --out-of-order"
+            "finish the database of {resource} first; if nothing is prepared there, add --out-of-order; otherwise that \
+             option can lose updates"
         ),
     }
 }
