@@ -492,7 +492,9 @@ impl<F: Future> Future for InTransaction<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<F::Output> {
         let this = self.project();
+        let watch = this.counted.as_mut().map(Scope::watch);
         let output = task::ready!(this.scoped.poll(cx));
+        drop(watch);
         if let Some(scope) = this.counted.take() {
             scope.finish();
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Context;
+use super::uses::UseWatch;
 
 /// A task may have sent its result, and not have ended yet.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -40,19 +41,23 @@ impl Running {
 /// Counts a future of `with`.
 pub(super) struct Scope {
     context: Context,
-    /// How often connections had been used at its start. `None` after it has run to its end.
-    uses: Option<usize>,
+    /// Whether it has used a connection in strict mode, and has not run to its end.
+    is_half_done: bool,
 }
 
 impl Scope {
     pub(super) fn new(context: &Context) -> Self {
-        let mut enlisted = context.lock();
-        enlisted.running.scopes += 1;
-        Self { context: context.clone(), uses: Some(enlisted.uses.count) }
+        context.lock().running.scopes += 1;
+        Self { context: context.clone(), is_half_done: false }
+    }
+
+    /// Keep the result while the future is polled.
+    pub(super) fn watch(&mut self) -> UseWatch<'_> {
+        UseWatch::new(&mut self.is_half_done)
     }
 
     pub(super) fn finish(mut self) {
-        self.uses = None;
+        self.is_half_done = false;
     }
 }
 
@@ -60,7 +65,7 @@ impl Drop for Scope {
     fn drop(&mut self) {
         let mut enlisted = self.context.lock();
         enlisted.running.scopes -= 1;
-        if self.uses.is_some_and(|before| before != enlisted.uses.count) {
+        if self.is_half_done {
             enlisted
                 .spoil("work that was given the transaction was cancelled half-way, or has panicked".into());
         }

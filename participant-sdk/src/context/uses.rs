@@ -1,13 +1,37 @@
 //! The order in which a strict program uses its connections. It shows work that would happen at another time than in nested
 //! local transactions.
 
+use std::cell::Cell;
+
 use pactum_core::id::{BranchId, ResourceName};
 
 use super::Context;
 
+thread_local! {
+    /// How often this thread has used a connection.
+    static COUNT: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Sets a flag if this thread uses a connection before the watch is dropped, which a panic does too.
+pub(super) struct UseWatch<'a> {
+    before: usize,
+    has_used: &'a mut bool,
+}
+
+impl<'a> UseWatch<'a> {
+    pub(super) fn new(has_used: &'a mut bool) -> Self {
+        Self { before: COUNT.get(), has_used }
+    }
+}
+
+impl Drop for UseWatch<'_> {
+    fn drop(&mut self) {
+        *self.has_used |= COUNT.get() != self.before;
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Uses {
-    pub(super) count: usize,
     /// The branches that were begun since the last use.
     unused: Vec<BranchId>,
     /// Between the begin and the first use of these, another branch was used.
@@ -23,9 +47,9 @@ impl Context {
 
     /// `has_statements`: the resource has some of `at_commit`, perhaps from an earlier call.
     pub(crate) fn note_use(&self, resource: &ResourceName, branch: BranchId, has_statements: bool) {
+        COUNT.set(COUNT.get().wrapping_add(1));
         let mut enlisted = self.lock();
         let uses = &mut enlisted.uses;
-        uses.count += 1;
         uses.begun_early.extend(uses.unused.drain(..).filter(|unused| *unused != branch));
         if has_statements || uses.has_statements {
             let problem = format!(
