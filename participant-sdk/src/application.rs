@@ -166,7 +166,7 @@ impl Pactum {
         })
     }
 
-    /// How many closures have lost a deadlock and now wait for their next run, because others lose them too. For your metrics.
+    /// How many calls wait because their closure often ends in deadlocks. For your metrics.
     pub fn held_back(&self) -> usize {
         self.shared.gates.waiting()
     }

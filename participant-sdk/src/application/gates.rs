@@ -1,12 +1,11 @@
-//! Limits how many closures run again at once, after they have lost a deadlock. A first run is never held back: it may need
-//! other rows.
+//! Limits how many closures run at once, for as long as one deadlock follows another.
 //!
 //! The more transactions wait for the same rows, the more of them are in a circle, until hardly any commits. Those that wait
 //! here hold no lock and no connection.
 //!
 //! * Each closure in the program's text has its own gate, so that others are not held up.
-//! * There is no limit until two deadlocks follow each other closely. Each further one cuts it, and runs without one raise
-//!   it. It goes away when there was none for a while.
+//! * There is no limit until many deadlocks follow each other closely. Each further one cuts it, and runs without one raise it.
+//! * New calls may need other rows. So the limit goes away as soon as no closure runs, or none has lost for a moment.
 //! * The oldest closure comes first, so a repeated run does not queue again.
 //! * A gate never blocks. Running closures may be slow, or wait for one that is still here. So the limit rises whenever none
 //!   has ended for a while.
@@ -22,11 +21,14 @@ use tokio::time::{Instant, timeout};
 /// Deadlocks are frequent if fewer runs than this end between two of them.
 const RUNS_BETWEEN_MAX: usize = 100;
 
+/// So many frequent deadlocks set a limit.
+const SERIES_MIN: usize = 8;
+
 /// After this many runs without a deadlock the limit grows by an eighth. It settles where a few runs in a hundred are lost.
 const RUNS_PER_GROWTH: usize = 24;
 
-/// After this time without a deadlock, and with nobody waiting, there is no limit.
-const CALM: Duration = Duration::from_secs(10);
+/// After this time without a deadlock there is no limit.
+const CALM: Duration = Duration::from_millis(500);
 
 /// If no run ends for this long, more are let in.
 const STANDSTILL_MAX: Duration = Duration::from_millis(250);
@@ -58,6 +60,8 @@ struct State {
     last_deadlock: Option<Instant>,
     /// The runs that have ended since then.
     calm_runs: usize,
+    /// How many deadlocks have followed each other closely.
+    series: usize,
     /// Since when closures wait and nothing has moved.
     still_since: Option<Instant>,
     /// How many were let in at the standstill, since the last run has ended.
@@ -103,11 +107,9 @@ impl Ticket {
     }
 
     /// Lets a run in, unless it would have to wait.
-    fn try_enter(&self) -> Option<Place> {
+    pub(super) fn try_enter(&self) -> Option<Place> {
         let mut state = self.state();
-        if state.limit.is_some() && state.waiting.is_empty() && state.is_calm() {
-            state.limit = None;
-        }
+        state.open_if_over();
         if !state.has_room() {
             return None;
         }
@@ -133,6 +135,7 @@ impl Ticket {
             if began.elapsed() >= patience {
                 state.call(self.number);
             }
+            state.open_if_over();
             state.relieve();
         }
         place
@@ -145,7 +148,9 @@ impl Place {
         let mut state = self.0.state();
         let was_open = state.limit.is_none();
         if was_deadlock {
-            if !state.is_calm() && state.calm_runs < RUNS_BETWEEN_MAX {
+            let is_frequent = !state.is_calm() && state.calm_runs < RUNS_BETWEEN_MAX;
+            state.series = if is_frequent { state.series.saturating_add(1) } else { 1 };
+            if is_frequent && (state.series >= SERIES_MIN || !was_open) {
                 let used = state.limit.unwrap_or(usize::MAX).min(state.running);
                 state.limit = Some((used * 3 / 4).max(1));
             }
@@ -160,7 +165,7 @@ impl Place {
             drop(state);
             tracing::warn!(
                 closure = self.0.site.0,
-                "a closure often ends in deadlocks, so its repeated runs wait for each other: use the databases in the \
+                "a closure often ends in deadlocks, so its calls wait for each other: use the databases in the \
                  same order everywhere"
             );
         }
@@ -182,6 +187,13 @@ impl Drop for Place {
 impl State {
     fn is_calm(&self) -> bool {
         self.last_deadlock.is_none_or(|last| last.elapsed() >= CALM)
+    }
+
+    fn open_if_over(&mut self) {
+        if self.limit.is_some() && (self.running == 0 || self.is_calm()) {
+            (self.limit, self.series) = (None, 0);
+            self.fill();
+        }
     }
 
     fn has_room(&self) -> bool {
@@ -230,12 +242,13 @@ mod tests {
         (0..100).map_while(|_| gates.ticket(site).try_enter()).collect::<Vec<_>>().len()
     }
 
-    /// Of so many running closures, so many are lost to deadlocks.
-    fn after_deadlocks(running: usize, lost: usize) -> Gates {
+    /// So many runs are lost to deadlocks, beside others that go on.
+    fn after_deadlocks(others: usize, lost: usize) -> (Gates, Vec<Place>) {
         let gates = Gates::default();
-        let places: Vec<Place> = (0..running).map(|_| gates.ticket(SITE).try_enter().unwrap()).collect();
-        places.into_iter().take(lost).for_each(|place| place.leave(true));
-        gates
+        let mut places: Vec<Place> =
+            (0..others + lost).map(|_| gates.ticket(SITE).try_enter().unwrap()).collect();
+        places.drain(..lost).for_each(|place| place.leave(true));
+        (gates, places)
     }
 
     fn commit(gates: &Gates, runs: usize) {
@@ -244,23 +257,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_frequent_deadlocks_set_a_limit_and_only_for_their_site() {
-        let rare = after_deadlocks(9, 1);
+        let (rare, _running) = after_deadlocks(9, SERIES_MIN - 1);
         commit(&rare, RUNS_BETWEEN_MAX);
         rare.ticket(SITE).try_enter().unwrap().leave(true);
         assert_eq!(room(&rare, SITE), 100);
-        let gates = after_deadlocks(9, 3);
+        let (gates, mut running) = after_deadlocks(7, SERIES_MIN);
+        running.truncate(2);
         assert_eq!((room(&gates, SITE), room(&gates, Site("other", 0))), (4, 100));
         commit(&gates, RUNS_PER_GROWTH);
         assert_eq!(room(&gates, SITE), 5);
         tokio::time::sleep(CALM).await;
         assert_eq!(room(&gates, SITE), 100);
+        assert_eq!(room(&after_deadlocks(0, 50).0, SITE), 100, "they are over");
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_comes_first_and_a_cancelled_one_leaves_nothing() {
-        let gates = after_deadlocks(2, 2);
-        let [running, repeated, cancelled, new] = [(); 4].map(|()| gates.ticket(SITE));
-        let running = running.try_enter().unwrap();
+        let (gates, running) = after_deadlocks(1, SERIES_MIN);
+        let [repeated, cancelled, new] = [(); 3].map(|()| gates.ticket(SITE));
         let mut waiting = [&new, &cancelled, &repeated].map(|ticket| ticket.enter(LONG).boxed());
         assert!(waiting.iter_mut().all(|waiting| waiting.now_or_never().is_none()));
         let [mut new, cancelled, repeated] = waiting;
@@ -270,21 +284,20 @@ mod tests {
         // It was called, and has not noticed.
         drop(cancelled);
         drop(new.now_or_never().unwrap());
-        assert_eq!(room(&gates, SITE), 1);
+        assert_eq!(room(&gates, SITE), 100, "none runs");
     }
 
     #[tokio::test(start_paused = true)]
     async fn closures_that_wait_for_each_other_are_all_let_in() {
-        let gates = after_deadlocks(2, 2);
+        let (gates, _running) = after_deadlocks(1, SERIES_MIN);
         let tickets: Vec<Ticket> = (0..100).map(|_| gates.ticket(SITE)).collect();
         let all = join_all(tickets.iter().map(|ticket| ticket.enter(LONG)));
-        timeout(STANDSTILL_MAX * 8, all).await.unwrap();
+        timeout(CALM + STANDSTILL_MAX, all).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn nobody_waits_much_longer_than_its_patience() {
-        let gates = after_deadlocks(2, 2);
-        let _running = gates.ticket(SITE).try_enter().unwrap();
+        let (gates, _running) = after_deadlocks(1, SERIES_MIN);
         timeout(STANDSTILL_MAX / 2, gates.ticket(SITE).enter(STANDSTILL_MAX / 4)).await.unwrap();
     }
 }

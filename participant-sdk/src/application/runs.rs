@@ -57,7 +57,7 @@ pub(super) struct Runs {
     may_repeat: bool,
     /// `None` inside another transaction, which must not wait at a gate with its locks.
     ticket: Option<Ticket>,
-    /// That of the present run, if an earlier one has lost a deadlock.
+    /// That of the present run.
     place: Option<Place>,
     /// The gid and the deadline of the first run, once it has ended.
     first: Option<(Gid, Instant)>,
@@ -140,16 +140,19 @@ impl Runs {
     /// Begins the transaction of the next run.
     pub(super) fn begin(&mut self) -> Either<Ready<Begun>, BoxFuture<'_, Begun>> {
         // Usually a coordinator is connected, and there is nothing to wait for and no box.
-        if self.pause.is_none()
-            && let Some(begun) = self.next().begin_admitted(self.running.clone(), None).now_or_never()
-        {
-            return Either::Left(ready(begun));
+        if self.pause.is_none() {
+            self.place = self.ticket.as_ref().and_then(Ticket::try_enter);
+            if self.place.is_some() == self.ticket.is_some()
+                && let Some(begun) = self.next().begin_admitted(self.running.clone(), None).now_or_never()
+            {
+                return Either::Left(ready(begun));
+            }
         }
         Either::Right(Box::pin(async move {
             if let Some(pause) = self.pause {
                 tokio::time::sleep(pause).await;
             }
-            if let (Some(ticket), Some(_)) = (&self.ticket, self.age) {
+            if let (Some(ticket), None) = (&self.ticket, &self.place) {
                 self.place = Some(ticket.enter(self.begin.details.timeout.min(self.time_left() / 2)).await);
             }
             self.next().begin_admitted(self.running.clone(), self.age).await
