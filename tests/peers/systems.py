@@ -18,7 +18,7 @@ import processes
 from processes import LIMIT, Failure
 
 HERE = Path(__file__).resolve().parent
-# The rows whose decisions are in the first bank's database.
+# The rows whose decisions are in the second bank's database.
 IN_BANK = ("pactum-readme", "pactum-readme-at-commit", "hand-written-readme")
 PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK)
 JAVA = ("narayana", "atomikos", "bitronix")
@@ -170,7 +170,7 @@ class Pactum(System):
         # As `pool_size` in coordinator/bench/src/bank.rs.
         connections = min(in_flight + in_flight // 4, CONNECTIONS_MAX) + 2
         if name in IN_BANK:
-            log = banks[0]
+            log = banks[1]
         if name == "pactum":
             coordinator = start("coordinator", {"coordinator": {"log": log, "prepare_record_after": None}})
             url, resources = f"http://{coordinator.ready['public']}", ["bank-1", "bank-2"]

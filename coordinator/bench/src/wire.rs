@@ -266,6 +266,7 @@ pub(super) struct OneProcessWork {
     /// How the service does it.
     pub(super) way: Way,
     /// Whether both banks commit at once.
+    #[serde(default)]
     pub(super) is_unordered: bool,
     /// Hot rows: all transfers share this many accounts of each bank.
     pub(super) accounts: Option<u32>,
