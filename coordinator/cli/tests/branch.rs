@@ -445,3 +445,17 @@ fn an_outer_branch_is_not_committed_before_an_inner_one() {
     let printed = String::from_utf8(scene.finish(&["--all"]).stdout).unwrap();
     assert!(printed.find(&inner).unwrap() < printed.find(&outer).unwrap(), "{printed}");
 }
+
+#[test]
+fn the_list_knows_that_a_branch_waits_for_one_that_it_does_not_show() {
+    let scene = Scene::new();
+    let transaction = scene.name().id.gid;
+    let mut names = [1, 2].map(|number| scene.name_of(transaction, number));
+    // So it is out of sight, like one in another database.
+    names[1].cluster = "0123abcd".parse().unwrap();
+    scene.prepare(&names[0], 1);
+    scene.prepare(&names[1], 2);
+    scene.decide_nested(&names);
+    scene.owner_ends();
+    assert!(scene.list()[0]["finish"].to_string().contains("it commits after the branch in"));
+}

@@ -168,6 +168,7 @@ impl Finish {
             }
             chosen.retain(|(_, _, plan)| !matches!(plan, Plan::Leave(_)));
         }
+        chosen.sort_by_key(super::turn::place);
         if !self.out_of_order {
             site.keep_order(&mut chosen).await;
         }

@@ -30,7 +30,7 @@ impl List {
         if let Err(trouble) = site.database.examine(&mut found).await {
             output.note(format_args!("the locks of the branches cannot be read: {}", trouble.text()));
         }
-        let rows: Vec<_> = found
+        let mut rows: Vec<_> = found
             .into_iter()
             .zip(known)
             .map(|(branch, known)| {
@@ -38,6 +38,7 @@ impl List {
                 (branch, known, plan)
             })
             .collect();
+        site.keep_order(&mut rows).await;
         let views = || {
             rows.iter()
                 .map(|(branch, known, plan)| BranchView::new(site.database.name(), branch, known, plan))

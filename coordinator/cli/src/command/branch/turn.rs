@@ -27,10 +27,16 @@ fn turn(known: &Known) -> Option<&Turn> {
     Some(turn).filter(|turn| !turn.inside.is_empty())
 }
 
+/// Sorts inner branches first.
+pub(super) fn place((_, known, _): &Planned) -> Option<usize> {
+    turn(known).map(|turn| turn.inside.len())
+}
+
 impl Site {
-    /// Puts inner branches first, and leaves those prepared whose turn has not come.
+    /// Leaves those prepared whose turn does not come, if all are finished by their [`place`].
     pub(super) async fn keep_order(&mut self, chosen: &mut [Planned]) {
-        chosen.sort_by_key(|(_, known, _)| turn(known).map(|turn| turn.inside.len()));
+        let mut chosen: Vec<&mut Planned> = chosen.iter_mut().collect();
+        chosen.sort_by_key(|planned| place(planned));
         let waiting = chosen.iter().filter(|(_, known, _)| turn(known).is_some());
         let owners: BTreeSet<_> = waiting.map(|(branch, ..)| branch.name.id.incarnation).collect();
         let (Log::Open { log, .. }, false) = (&self.log, owners.is_empty()) else { return };
@@ -43,7 +49,7 @@ impl Site {
             .map(|entry| entry.draft.target)
             .collect();
         for (branch, known, plan) in
-            chosen.iter_mut().filter(|(.., plan)| *plan == Plan::AsDecided(Decision::Commit))
+            chosen.into_iter().filter(|(.., plan)| *plan == Plan::AsDecided(Decision::Commit))
         {
             let is_owned = matches!(owners.get(&branch.name.id.incarnation), Some(Owner::Alive { .. }));
             let has_waited = is_owned && turn(known).is_some_and(|turn| turn.order == CommitOrder::Bounded);
