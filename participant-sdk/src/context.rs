@@ -19,28 +19,26 @@ mod layer;
 mod running;
 mod split;
 mod uses;
+mod with;
 
 use std::fmt;
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{self, Poll};
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 use http::header::HeaderMap;
 use pactum_core::id::{Branch, TransactionId};
-use pin_project_lite::pin_project;
 use tokio::sync::oneshot;
-use tokio::task::futures::TaskLocalFuture;
 
 pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
-use self::running::{Running, Scope};
+use self::running::Running;
 use self::split::Splits;
 use self::uses::Uses;
+pub use self::with::{InTransaction, WithTransaction};
 use crate::lone_commit::Watch;
 pub(crate) use pactum_proto::headers::is_traceparent;
 use pactum_proto::headers::{self, EnlistedHeader};
@@ -459,52 +457,6 @@ impl fmt::Debug for Context {
             .field("time_left", &self.time_left())
             .field("enlisted", &self.lock().branches.len())
             .finish_non_exhaustive()
-    }
-}
-
-/// Runs a future inside a transaction: `client.reserve(request).with(&tx).await?`.
-///
-/// Calls that the future makes through [`ContextLayer::client`] carry the transaction and report the branches
-/// that enlisted. If such a call fails or is dropped, its work may or may not be part of the transaction. You
-/// can abort, or repeat the call: the coordinator aborts if commit does not name every branch.
-pub trait WithTransaction: Future + Sized {
-    /// Runs this future inside the transaction (or a service's [`Context`]).
-    fn with(self, transaction: &impl AsRef<Context>) -> InTransaction<Self> {
-        let context = transaction.as_ref().clone();
-        InTransaction { counted: Some(Scope::new(&context)), scoped: CURRENT.scope(context, self) }
-    }
-}
-
-impl<F: Future> WithTransaction for F {}
-
-pin_project! {
-    /// The future of [`WithTransaction::with`].
-    #[must_use = "futures do nothing unless awaited"]
-    pub struct InTransaction<F> {
-        #[pin]
-        scoped: TaskLocalFuture<Context, F>,
-        counted: Option<Scope>,
-    }
-}
-
-impl<F: Future> Future for InTransaction<F> {
-    type Output = F::Output;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<F::Output> {
-        let this = self.project();
-        let watch = this.counted.as_mut().map(Scope::watch);
-        let output = task::ready!(this.scoped.poll(cx));
-        drop(watch);
-        if let Some(scope) = this.counted.take() {
-            scope.finish();
-        }
-        Poll::Ready(output)
-    }
-}
-
-impl<F> fmt::Debug for InTransaction<F> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("InTransaction").finish_non_exhaustive()
     }
 }
 

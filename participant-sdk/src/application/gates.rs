@@ -290,6 +290,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn closures_that_wait_for_each_other_are_all_let_in() {
         let (gates, _running) = after_deadlocks(1, SERIES_MIN);
+        let _relieved = gates.ticket(SITE).enter(LONG).await;
+        assert_eq!(room(&gates, SITE), 0, "a standstill ends while the limit holds");
         let tickets: Vec<Ticket> = (0..100).map(|_| gates.ticket(SITE)).collect();
         let all = join_all(tickets.iter().map(|ticket| ticket.enter(LONG)));
         timeout(CALM + STANDSTILL_MAX, all).await.unwrap();
