@@ -16,6 +16,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::link::Socket;
+use crate::protocol::message::Encryption;
 use crate::protocol::wire;
 use crate::tls::Tls;
 
@@ -172,10 +173,14 @@ impl Server {
         SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
         socket.write_all([8, SSL_REQUEST].map(i32::to_be_bytes).as_flattened()).await?;
-        match socket.read_u8().await? {
-            b'S' => Ok(Box::new(tls.connect(host, socket).await?)),
-            b'N' if matches!(options.get_ssl_mode(), PgSslMode::Prefer) => Ok(Box::new(socket)),
-            _ => Err(io::Error::other("the server has no TLS, and sslmode requires it")),
+        match socket.read_u8().await?.into() {
+            Encryption::Accepted => Ok(Box::new(tls.connect(host, socket).await?)),
+            Encryption::Declined if matches!(options.get_ssl_mode(), PgSslMode::Prefer) => {
+                Ok(Box::new(socket))
+            }
+            Encryption::Declined | Encryption::Other(_) => {
+                Err(io::Error::other("the server has no TLS, and sslmode requires it"))
+            }
         }
     }
 }

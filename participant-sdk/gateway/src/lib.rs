@@ -16,6 +16,8 @@
 //! * `login`: the start of a connection. `database` and `tls`: connections to a server.
 //! * `gateway`: listening and draining. `metrics`, `monitor` and `watch`: what operators see.
 
+#![allow(clippy::wildcard_enum_match_arm, reason = "most types of messages are only passed on")]
+
 mod database;
 mod gateway;
 mod link;

@@ -14,6 +14,7 @@ use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFutur
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::poll_read_buf;
 
+use crate::protocol::message::Field;
 use crate::protocol::{BUFFER_MAX, Event, Fault, Relay, Reply, Report};
 
 /// A connection by TCP, TLS or a Unix socket.
@@ -166,7 +167,8 @@ impl Link {
         };
         self.is_lost = false;
         let Some(error) = reply.error else { return Ok(reply) };
-        let [sqlstate, message, hint, constraint] = [b'C', b'M', b'H', b'n'].map(|code| error.field(code));
+        let [sqlstate, message, hint, constraint] =
+            [Field::Sqlstate, Field::Message, Field::Hint, Field::Constraint].map(|code| error.field(code));
         self.error.get_or_insert(error);
         let (sqlstate, message) = (sqlstate.unwrap_or_default(), message.unwrap_or_default());
         Err(SqlError::refused(&sqlstate, &message, hint.as_deref(), constraint.as_deref()))

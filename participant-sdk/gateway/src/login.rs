@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::database::{CANCEL_REQUEST, Cancel, SSL_REQUEST, Server};
 use crate::link::{Link, Socket};
+use crate::protocol::message::{Backend, Encryption, Field, Frontend};
 use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
 use crate::refusals;
@@ -96,7 +97,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, mut client: Box<dyn Socket>, arri
         }
         Err(Failed::Refused(error)) => {
             shared.metrics.refused();
-            tracing::info!(error = error.field(b'M'), "a connection is refused");
+            tracing::info!(error = error.field(Field::Message), "a connection is refused");
             let mut message = BytesMut::new();
             error.fatal().put(&mut message);
             timeout(START_WITHIN, client.write_all(&message)).await.ok();
@@ -117,7 +118,7 @@ async fn start(client: &mut dyn Socket) -> Result<Vec<u8>, Failed> {
         if !matches!(Reader(&body).number(), Some(SSL_REQUEST | GSS_REQUEST)) {
             return Ok(body);
         }
-        client.write_all(b"N").await?;
+        client.write_u8(Encryption::Declined.into()).await?;
     }
     Err(Fault(String::from("encryption was requested again")).into())
 }
@@ -168,8 +169,8 @@ async fn log_in(
     send(&mut *server, start).await.map_err(unreachable)?;
     let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
     loop {
-        let (kind, mut body) = receive(&mut *server).await.map_err(unreachable)??;
-        let request = Reader(&body).number().filter(|_| kind == b'R');
+        let (kind, mut body) = receive::<Backend>(&mut *server).await.map_err(unreachable)??;
+        let request = Reader(&body).number().filter(|_| kind == Backend::Authentication);
         match request {
             Some(OK) if !is_proved => return Err(trusted().into()),
             Some(SASL) => body = without_binding(&body),
@@ -182,22 +183,22 @@ async fn log_in(
         }
         wire::put(&mut shown, kind, &[&body]);
         let is_question = matches!(request, Some(PASSWORD | MD5 | SASL | SASL_CONTINUE));
-        if is_question || matches!(kind, b'E' | b'Z' | b'N') {
+        if is_question || matches!(kind, Backend::Error | Backend::ReadyForQuery | Backend::Notice) {
             send(client, &shown.split()).await?;
         }
         match kind {
-            b'K' => key = body,
-            b'S' if !chosen.database.accepts(&body) => {
+            Backend::KeyData => key = body,
+            Backend::ParameterStatus if !chosen.database.accepts(&body) => {
                 let problem = format!("database {} has no primary at the moment", chosen.name());
                 return Err(Report::error("57P03", &problem).into());
             }
-            b'Z' if is_proved => return Ok((server, key)),
-            b'E' | b'Z' => return Err(Failed::Over),
-            b'R' if is_question => {
-                let (b'p', answer) = receive(client).await?? else {
+            Backend::ReadyForQuery if is_proved => return Ok((server, key)),
+            Backend::Error | Backend::ReadyForQuery => return Err(Failed::Over),
+            Backend::Authentication if is_question => {
+                let (Frontend::Password, answer) = receive(client).await?? else {
                     return Err(Fault(String::from("a password was expected")).into());
                 };
-                wire::put(&mut shown, b'p', &[&answer]);
+                wire::put(&mut shown, Frontend::Password, &[&answer]);
                 send(&mut *server, &shown.split()).await.map_err(unreachable)?;
                 is_proved = true;
             }
@@ -227,7 +228,7 @@ async fn send(to: &mut dyn Socket, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Reads exactly one message.
-async fn receive(from: &mut dyn Socket) -> io::Result<Result<(u8, Vec<u8>), Fault>> {
+async fn receive<K: From<u8>>(from: &mut dyn Socket) -> io::Result<Result<(K, Vec<u8>), Fault>> {
     let mut head = [0; wire::HEAD];
     from.read_exact(&mut head).await?;
     let Ok(Some((kind, length @ ..=PASSWORD_MAX))) = wire::head(&head) else {

@@ -3,10 +3,11 @@
 //! * `relay`: passes messages on, and holds those that need Pactum.
 //! * `scan`: recognises these statements. `names`: remembers which prepared statements and portals have them.
 //! * `flow`: matches the server's answers to what was sent. `own`: the gateway's own statements.
-//! * `block`: the state of the session's transaction. `wire`: the format of messages.
+//! * `block`: the state of the session's transaction. `message` and `wire`: the types and the format of messages.
 
 mod block;
 mod flow;
+pub(crate) mod message;
 mod names;
 mod own;
 mod relay;

@@ -9,6 +9,7 @@ use pactum::{AbortReason, BeginError, OutcomeError, SqlError};
 use pactum_proto::error::ErrorCode;
 
 use crate::protocol::Report;
+use crate::protocol::message::Field;
 
 /// The transaction has aborted. Frameworks repeat one that ends with 40001.
 pub(crate) fn aborted(reason: &AbortReason) -> Report {
@@ -23,7 +24,8 @@ pub(crate) fn aborted_for(why: &str, may_repeat: bool) -> Report {
 /// cause, as with a deferred constraint.
 pub(crate) fn not_prepared(reason: &AbortReason, sent: Option<Report>) -> Report {
     let cause = SqlError::of(reason);
-    let is_cause = |sent: &Report| sent.field(b'C').as_deref() == cause.as_ref().and_then(SqlError::sqlstate);
+    let is_cause =
+        |sent: &Report| sent.field(Field::Sqlstate).as_deref() == cause.as_ref().and_then(SqlError::sqlstate);
     sent.filter(is_cause).unwrap_or_else(|| aborted(reason))
 }
 

@@ -2,6 +2,7 @@
 //!
 //! ReadyForQuery tells it exactly. In a pipeline there is none between two statements, so their tags count too.
 
+use super::message::Status;
 use super::scan::Function;
 use super::snapshot::Snapshot;
 use super::wire::Report;
@@ -13,14 +14,6 @@ pub enum Role {
     Root,
     /// Its COMMIT prepares.
     Joined,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Status {
-    #[default]
-    Idle,
-    Open,
-    Failed,
 }
 
 /// How a branch has ended without the gateway.
@@ -51,13 +44,9 @@ pub(super) struct Block {
 
 impl Block {
     /// The server is ready for the next query.
-    pub(super) fn ready(&mut self, status: &[u8]) -> Option<End> {
-        self.status = match status {
-            b"I" => return self.end(End::RolledBack),
-            b"T" => Status::Open,
-            _ => Status::Failed,
-        };
-        None
+    pub(super) fn ready(&mut self, status: Status) -> Option<End> {
+        self.status = status;
+        if status == Status::Idle { self.end(End::RolledBack) } else { None }
     }
 
     /// A statement of the client has ended with this tag.

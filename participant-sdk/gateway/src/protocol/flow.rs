@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 
+use super::message::{Backend, Frontend};
 use super::names::{Names, Undo};
 use super::wire::{Fault, Report};
 
@@ -30,7 +31,7 @@ pub(super) enum Owner {
 /// A message that is not answered yet.
 #[derive(Debug)]
 struct Due {
-    kind: u8,
+    kind: Frontend,
     owner: Owner,
     undo: Option<Box<Undo>>,
     /// Whether a statement of a Query has ended.
@@ -75,27 +76,33 @@ impl Flow {
     }
 
     /// A message of this type is sent.
-    pub(super) fn sent(&mut self, kind: u8, owner: Owner, undo: Option<Box<Undo>>, statements: &mut Names) {
+    pub(super) fn sent(
+        &mut self,
+        kind: Frontend,
+        owner: Owner,
+        undo: Option<Box<Undo>>,
+        statements: &mut Names,
+    ) {
         let is_counted = match kind {
-            b'd' | b'X' => false,
-            b'H' => {
+            Frontend::CopyData | Frontend::Terminate => false,
+            Frontend::Flush => {
                 self.needs_flush = false;
                 false
             }
             // It marks where a COPY ends of which the server has not told yet.
-            b'c' | b'f' => {
+            Frontend::CopyDone | Frontend::CopyFail => {
                 self.needs_flush = true;
                 !std::mem::take(&mut self.is_copying) && !self.is_skipping && self.is_busy()
             }
-            b'S' if self.is_copying => false,
-            b'S' => {
+            Frontend::Sync if self.is_copying => false,
+            Frontend::Sync => {
                 self.is_skipping = false;
                 true
             }
             _ => !self.is_deaf(),
         };
         if is_counted {
-            self.needs_flush = !matches!(kind, b'S' | b'Q' | b'F');
+            self.needs_flush = !matches!(kind, Frontend::Sync | Frontend::Query | Frontend::FunctionCall);
             self.due.push_back(Due { kind, owner, undo, has_result: false });
         } else if let Some(undo) = undo {
             statements.undo(*undo);
@@ -108,34 +115,61 @@ impl Flow {
     }
 
     /// A message of this type has arrived. Returns whose answer it is.
-    pub(super) fn received(&mut self, kind: u8, statements: &mut Names) -> Result<Owner, Fault> {
+    pub(super) fn received(&mut self, kind: Backend, statements: &mut Names) -> Result<Owner, Fault> {
         let Some(due) = self.due.front_mut() else {
-            self.is_skipping &= kind != b'Z';
-            return if b"ANSEZ".contains(&kind) { Ok(Owner::Client) } else { Err(unexpected(kind)) };
+            self.is_skipping &= kind != Backend::ReadyForQuery;
+            return if matches!(
+                kind,
+                Backend::Notification
+                    | Backend::Notice
+                    | Backend::ParameterStatus
+                    | Backend::Error
+                    | Backend::ReadyForQuery
+            ) {
+                Ok(Owner::Client)
+            } else {
+                Err(unexpected(kind))
+            };
         };
         let owner = due.owner.clone();
         let is_last = match (due.kind, kind) {
-            (b'Q' | b'F', b'C' | b'I' | b'E' | b'V') => {
+            (
+                Frontend::Query | Frontend::FunctionCall,
+                Backend::CommandComplete | Backend::EmptyQuery | Backend::Error | Backend::FunctionResult,
+            ) => {
                 (due.has_result, self.is_copying) = (true, false);
                 false
             }
-            (b'Q' | b'F', b'Z') if due.has_result => true,
-            (b'P', b'1')
-            | (b'B', b'2')
-            | (b'C', b'3')
-            | (b'D', b'T' | b'n')
-            | (b'E', b'C' | b'I' | b's')
-            | (b'S', b'Z') => true,
-            (_, b'A' | b'S' | b'Z') => return Ok(Owner::Client),
-            (b'Q' | b'E', b'G') => {
+            (Frontend::Query | Frontend::FunctionCall, Backend::ReadyForQuery) if due.has_result => true,
+            (Frontend::Parse, Backend::ParseComplete)
+            | (Frontend::Bind, Backend::BindComplete)
+            | (Frontend::Close, Backend::CloseComplete)
+            | (Frontend::Describe, Backend::RowDescription | Backend::NoData)
+            | (
+                Frontend::Execute,
+                Backend::CommandComplete | Backend::EmptyQuery | Backend::PortalSuspended,
+            )
+            | (Frontend::Sync, Backend::ReadyForQuery) => true,
+            (_, Backend::Notification | Backend::ParameterStatus | Backend::ReadyForQuery) => {
+                return Ok(Owner::Client);
+            }
+            (Frontend::Query | Frontend::Execute, Backend::CopyIn) => {
                 self.copy_begins();
                 false
             }
-            (_, b'N')
-            | (b'S', b'E')
-            | (b'D', b't')
-            | (b'Q' | b'E', b'T' | b'D' | b'H' | b'W' | b'd' | b'c') => false,
-            (_, b'E') => {
+            (_, Backend::Notice)
+            | (Frontend::Sync, Backend::Error)
+            | (Frontend::Describe, Backend::ParameterDescription)
+            | (
+                Frontend::Query | Frontend::Execute,
+                Backend::RowDescription
+                | Backend::DataRow
+                | Backend::CopyOut
+                | Backend::CopyBoth
+                | Backend::CopyData
+                | Backend::CopyDone,
+            ) => false,
+            (_, Backend::Error) => {
                 self.skip(statements);
                 false
             }
@@ -143,15 +177,24 @@ impl Flow {
         };
         if is_last {
             self.due.pop_front();
-            while self.due.pop_front_if(|due| matches!(due.kind, b'c' | b'f')).is_some() {}
+            while self
+                .due
+                .pop_front_if(|due| matches!(due.kind, Frontend::CopyDone | Frontend::CopyFail))
+                .is_some()
+            {}
         }
         Ok(owner)
     }
 
     fn copy_begins(&mut self) {
-        while let Some(next) = self.due.get(1).map(|due| due.kind).filter(|kind| b"Scf".contains(kind)) {
+        while let Some(next) = self
+            .due
+            .get(1)
+            .map(|due| due.kind)
+            .filter(|kind| matches!(kind, Frontend::Sync | Frontend::CopyDone | Frontend::CopyFail))
+        {
             self.due.remove(1);
-            if next != b'S' {
+            if next != Frontend::Sync {
                 return;
             }
         }
@@ -160,7 +203,7 @@ impl Flow {
     }
 
     fn skip(&mut self, statements: &mut Names) {
-        let sync = self.due.iter().position(|due| due.kind == b'S');
+        let sync = self.due.iter().position(|due| due.kind == Frontend::Sync);
         for undo in self.due.drain(..sync.unwrap_or(self.due.len())).rev().filter_map(|due| due.undo) {
             statements.undo(*undo);
         }
@@ -168,6 +211,6 @@ impl Flow {
     }
 }
 
-fn unexpected(kind: u8) -> Fault {
-    Fault(format!("the server's message of type {} answers nothing that was sent", kind.escape_ascii()))
+fn unexpected(kind: Backend) -> Fault {
+    Fault(format!("the server's message {kind:?} answers nothing that was sent"))
 }

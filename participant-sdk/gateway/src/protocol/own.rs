@@ -4,10 +4,16 @@
 
 use bytes::BytesMut;
 
+use super::message::Frontend::{self, Bind, Close, Execute, Parse};
+use super::message::{Backend, Field, Object};
 use super::wire::{Reader, Report, length, put};
 
 /// The name of the portal, and of a statement that runs once.
 const NAME: &[u8] = b"pactum\0";
+
+/// What `parse` and `execute` write, and what `execute` does alone.
+const PARSED_AND_EXECUTED: &[Frontend] = &[Close, Parse, Close, Bind, Execute, Close];
+const EXECUTED: &[Frontend] = &[Close, Bind, Execute, Close];
 
 /// More than any statement of the gateway returns.
 const ROWS_MAX: usize = 4;
@@ -25,22 +31,22 @@ pub struct Reply {
 
 impl Reply {
     /// Adds a message of the server.
-    pub(super) fn add(&mut self, kind: u8, body: &[u8]) {
+    pub(super) fn add(&mut self, kind: Backend, body: &[u8]) {
         match kind {
             // The client can replace a prepared query with one that has no end.
-            b'D' if self.rows.len() < ROWS_MAX => {
+            Backend::DataRow if self.rows.len() < ROWS_MAX => {
                 let mut row = Reader(body);
                 let columns = (0..row.count().unwrap_or(0)).map_while(|_| row.value());
                 self.rows.push(
                     columns.map(|text| text.map(|text| String::from_utf8_lossy(text).into_owned())).collect(),
                 );
             }
-            b'N' if self.warning.is_none() => {
+            Backend::Notice if self.warning.is_none() => {
                 self.warning = Some(Report::read(body))
                     .filter(|notice| notice.is("WARNING"))
-                    .and_then(|it| it.field(b'M'));
+                    .and_then(|it| it.field(Field::Message));
             }
-            b'E' => self.error = Some(Report::read(body)),
+            Backend::Error => self.error = Some(Report::read(body)),
             _ => {}
         }
     }
@@ -62,7 +68,7 @@ impl Prepared {
         out: &mut BytesMut,
         query: &str,
         values: &[Option<&str>],
-    ) -> &'static [u8] {
+    ) -> &'static [Frontend] {
         let known = self.0.iter().position(|known| **known == *query);
         let name = format!("pactum_{}\0", known.unwrap_or(self.0.len()));
         if known.is_none() {
@@ -70,20 +76,20 @@ impl Prepared {
             parse(out, name.as_bytes(), query);
         }
         execute(out, name.as_bytes(), values);
-        if known.is_none() { b"CPCBEC" } else { b"CBEC" }
+        if known.is_none() { PARSED_AND_EXECUTED } else { EXECUTED }
     }
 }
 
 /// Writes the messages that run a command. Returns their types.
-pub(super) fn command(out: &mut BytesMut, command: &str) -> &'static [u8] {
+pub(super) fn command(out: &mut BytesMut, command: &str) -> &'static [Frontend] {
     parse(out, NAME, command);
     execute(out, NAME, &[]);
-    b"CPCBEC"
+    PARSED_AND_EXECUTED
 }
 
 fn parse(out: &mut BytesMut, name: &[u8], text: &str) {
-    put(out, b'C', &[b"S", name]);
-    put(out, b'P', &[name, text.as_bytes(), &[0; 3]]);
+    put(out, Close, &[&[Object::Statement.into()], name]);
+    put(out, Parse, &[name, text.as_bytes(), &[0; 3]]);
 }
 
 fn execute(out: &mut BytesMut, statement: &[u8], values: &[Option<&str>]) {
@@ -93,8 +99,8 @@ fn execute(out: &mut BytesMut, statement: &[u8], values: &[Option<&str>]) {
         parameters.extend(value.unwrap_or_default().bytes());
     }
     // After an error the last one is still there.
-    put(out, b'C', &[b"P", NAME]);
-    put(out, b'B', &[NAME, statement, &[0; 2], &parameters, &[0; 2]]);
-    put(out, b'E', &[NAME, &[0; 4]]);
-    put(out, b'C', &[b"P", NAME]);
+    put(out, Close, &[&[Object::Portal.into()], NAME]);
+    put(out, Bind, &[NAME, statement, &[0; 2], &parameters, &[0; 2]]);
+    put(out, Execute, &[NAME, &[0; 4]]);
+    put(out, Close, &[&[Object::Portal.into()], NAME]);
 }

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
 
-use super::block::{Block, End, Role, Status};
+use super::block::{Block, End, Role};
 use super::flow::{Flow, Owner};
+use super::message::{Backend, Frontend, Object, Status};
 use super::names::{Meaning, Names, Value};
 use super::own::{self, Prepared, Reply};
 use super::scan::{Function, Statement, scan};
@@ -128,8 +129,15 @@ impl Relay {
         while self.to_client.len() < BUFFER_MAX && self.down.pass(&mut self.from_server, &mut self.to_client)
         {
             let Some((kind, length)) = wire::head(&self.from_server)? else { break };
-            let needed =
-                if b"CZEN".contains(&kind) || !self.flow.is_for_client() { length.min(LOOK_MAX) } else { 0 };
+            let needed = if matches!(
+                kind,
+                Backend::CommandComplete | Backend::ReadyForQuery | Backend::Error | Backend::Notice
+            ) || !self.flow.is_for_client()
+            {
+                length.min(LOOK_MAX)
+            } else {
+                0
+            };
             if self.from_server.len() < HEAD + needed {
                 break;
             }
@@ -150,7 +158,10 @@ impl Relay {
                 return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
             }
             let Some((kind, length)) = wire::head(&self.from_client)? else { break };
-            if self.block.snapshot.must_be_renewed && b"QPBF".contains(&kind) && !self.flow.is_deaf() {
+            if self.block.snapshot.must_be_renewed
+                && matches!(kind, Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::FunctionCall)
+                && !self.flow.is_deaf()
+            {
                 if !self.settle() {
                     break;
                 }
@@ -182,38 +193,43 @@ impl Relay {
         Ok(None)
     }
 
-    fn take_of_server(&mut self, kind: u8, length: usize, body: &[u8]) -> Result<Option<Event>, Fault> {
+    fn take_of_server(&mut self, kind: Backend, length: usize, body: &[u8]) -> Result<Option<Event>, Fault> {
         let owner = self.flow.received(kind, &mut self.statements)?;
         let is_shown = match (&owner, kind) {
             // A deferred trigger runs in the gateway's PREPARE.
-            (_, b'N') | (Owner::Client, _) | (Owner::Nobody, b'E') | (Owner::Refused(_), b'Z') => true,
+            (_, Backend::Notice)
+            | (Owner::Client, _)
+            | (Owner::Nobody, Backend::Error)
+            | (Owner::Refused(_), Backend::ReadyForQuery) => true,
             (Owner::Gateway | Owner::Nobody | Owner::Refused(_), _) => false,
         };
         self.down = Rest { bytes: HEAD + length, is_hidden: !is_shown };
-        if kind == b'E' && owner != Owner::Client
-            || kind == b'C' && matches!(body, b"DISCARD ALL\0" | b"DEALLOCATE ALL\0")
+        if kind == Backend::Error && owner != Owner::Client
+            || kind == Backend::CommandComplete && matches!(body, b"DISCARD ALL\0" | b"DEALLOCATE ALL\0")
         {
             self.prepared.forget();
         }
         if let (Owner::Gateway, Some(reply)) = (&owner, &mut self.reply) {
             reply.add(kind, body);
-            return Ok(self.reply.take_if(|_| kind == b'Z').map(|reply| {
-                self.block.ready(body);
+            return Ok(self.reply.take_if(|_| kind == Backend::ReadyForQuery).map(|reply| {
+                self.block.ready(Status::read(body));
                 Event::Replied(reply)
             }));
         }
-        if owner == Owner::Client && b"CsV".contains(&kind) {
+        if owner == Owner::Client
+            && matches!(kind, Backend::CommandComplete | Backend::PortalSuspended | Backend::FunctionResult)
+        {
             self.block.snapshot.ran(body);
         }
         let end = match kind {
-            b'C' => self.block.completed(body),
-            b'Z' => {
-                if body == b"I" && !self.flow.is_busy() {
+            Backend::CommandComplete => self.block.completed(body),
+            Backend::ReadyForQuery => {
+                if Status::read(body) == Status::Idle && !self.flow.is_busy() {
                     self.portals.clear();
                 }
-                self.block.ready(body)
+                self.block.ready(Status::read(body))
             }
-            b'E' => {
+            Backend::Error => {
                 self.replace_error(&owner, body);
                 None
             }
@@ -235,34 +251,34 @@ impl Relay {
     }
 
     /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
-    fn take_of_client(&mut self, kind: u8, body: &[u8], is_whole: bool) -> Taken {
+    fn take_of_client(&mut self, kind: Frontend, body: &[u8], is_whole: bool) -> Taken {
         let (mut reader, mut undo) = (Reader(body), None);
         let first = reader.text().unwrap_or_default();
         let meaning = match kind {
-            b'Q' => scan(first).filter(|_| is_whole && reader.0.is_empty()).map(Meaning::of),
-            b'E' => self.portals.get(first).filter(|_| reader.0.len() == 4),
-            b'P' => {
+            Frontend::Query => scan(first).filter(|_| is_whole && reader.0.is_empty()).map(Meaning::of),
+            Frontend::Execute => self.portals.get(first).filter(|_| reader.0.len() == 4),
+            Frontend::Parse => {
                 let statement = reader.text().filter(|_| is_whole).and_then(scan);
                 undo = self.statements.set(first, statement.map(Meaning::of));
                 if let Some(Statement::Call(call)) = statement {
                     self.up.is_hidden = true;
                     put(
                         &mut self.to_server,
-                        b'P',
+                        Frontend::Parse,
                         &[first, &[0], &call.instead(&set_answer(call.function)), &[0], reader.0],
                     );
                 }
                 None
             }
-            b'B' => {
+            Frontend::Bind => {
                 let meaning = reader.text().and_then(|statement| self.statements.get(statement));
                 self.portals.set(first, meaning.map(|meaning| meaning.bound(reader)));
                 None
             }
-            b'C' => {
-                match first.split_first() {
-                    Some((b'S', name)) => undo = self.statements.set(name, None),
-                    Some((b'P', name)) => drop(self.portals.set(name, None)),
+            Frontend::Close => {
+                match first.split_first().map(|(object, name)| (Object::from(*object), name)) {
+                    Some((Object::Statement, name)) => undo = self.statements.set(name, None),
+                    Some((Object::Portal, name)) => drop(self.portals.set(name, None)),
                     Some(_) | None => {}
                 }
                 None
@@ -285,17 +301,21 @@ impl Relay {
             self.block.savepoints = 0;
         }
         if let Some(meaning) = meaning {
-            self.portals.set(if kind == b'E' { first } else { b"" }, None);
-            self.held =
-                Some(if kind == b'E' { Held::Execute(body.into()) } else { Held::Query(body.into()) });
+            self.portals.set(if kind == Frontend::Execute { first } else { b"" }, None);
+            self.held = Some(if kind == Frontend::Execute {
+                Held::Execute(body.into())
+            } else {
+                Held::Query(body.into())
+            });
             self.up.is_hidden = true;
-            if kind == b'E' && meaning == Meaning::Commit && self.block.status == Status::Failed {
+            if kind == Frontend::Execute && meaning == Meaning::Commit && self.block.status == Status::Failed
+            {
                 // The server would warn of a portal that was bound in a failed transaction, and never ran.
-                self.send(b'C', &[b"P", first, &[0]], &Owner::Nobody);
+                self.send(Frontend::Close, &[&[Object::Portal.into()], first, &[0]], &Owner::Nobody);
             }
             return self.event_of(&meaning).map_or(Taken::Passed, Taken::Held);
         }
-        if kind == b'Q' {
+        if kind == Frontend::Query {
             undo = self.statements.set(b"", None);
             self.portals.set(b"", None);
         }
@@ -323,17 +343,17 @@ impl Relay {
     /// Returns whether everything is answered, and asks for the answers otherwise.
     fn settle(&mut self) -> bool {
         if self.flow.needs_flush() {
-            self.send(b'H', &[], &Owner::Client);
+            self.send(Frontend::Flush, &[], &Owner::Client);
         }
         self.flow.is_quiet() && self.down.bytes == 0
     }
 
-    fn send(&mut self, kind: u8, parts: &[&[u8]], owner: &Owner) {
+    fn send(&mut self, kind: Frontend, parts: &[&[u8]], owner: &Owner) {
         put(&mut self.to_server, kind, parts);
         self.count(&[kind], owner);
     }
 
-    fn count(&mut self, kinds: &[u8], owner: &Owner) {
+    fn count(&mut self, kinds: &[Frontend], owner: &Owner) {
         for kind in kinds {
             self.flow.sent(*kind, owner.clone(), None, &mut self.statements);
         }
@@ -345,7 +365,7 @@ impl Relay {
         if matches!(self.held, Some(Held::Query(_))) {
             // This costs the server less, and the client's own Query would end its unnamed statement too.
             return self.send(
-                b'Q',
+                Frontend::Query,
                 &[commands.collect::<Vec<_>>().join("; ").as_bytes(), &[0]],
                 &Owner::Gateway,
             );
@@ -354,7 +374,7 @@ impl Relay {
             let kinds = own::command(&mut self.to_server, command);
             self.count(kinds, &Owner::Gateway);
         }
-        self.send(b'S', &[], &Owner::Gateway);
+        self.send(Frontend::Sync, &[], &Owner::Gateway);
     }
 
     /// The same for one query that comes often.
@@ -362,7 +382,7 @@ impl Relay {
         self.reply = Some(Reply::default());
         let kinds = self.prepared.query(&mut self.to_server, query, values);
         self.count(kinds, &Owner::Gateway);
-        self.send(b'S', &[], &Owner::Gateway);
+        self.send(Frontend::Sync, &[], &Owner::Gateway);
     }
 
     /// The open transaction has become a branch.
@@ -385,13 +405,17 @@ impl Relay {
             Some(Held::Query(body)) => {
                 let Some(Statement::Call(call)) = Reader(&body).text().and_then(scan) else { return };
                 self.statements.set(b"", None);
-                self.send(b'Q', &[&call.instead(&format!("'{value}'::text")), &[0]], &Owner::Client);
+                self.send(
+                    Frontend::Query,
+                    &[&call.instead(&format!("'{value}'::text")), &[0]],
+                    &Owner::Client,
+                );
             }
             Some(Held::Execute(body)) => {
                 let kinds =
                     self.prepared.query(&mut self.to_server, SET_ANSWER, &[Some(self.called), Some(value)]);
                 self.count(kinds, &Owner::Nobody);
-                self.send(b'E', &[&body], &Owner::Client);
+                self.send(Frontend::Execute, &[&body], &Owner::Client);
             }
             None => {}
         }
@@ -402,9 +426,13 @@ impl Relay {
         let owner = Owner::Refused(Box::new(error));
         match self.held.take() {
             Some(Held::Query(_)) => {
-                self.send(b'Q', &[b"SELECT pg_catalog.current_setting('pactum: refused')\0"], &owner);
+                self.send(
+                    Frontend::Query,
+                    &[b"SELECT pg_catalog.current_setting('pactum: refused')\0"],
+                    &owner,
+                );
             }
-            Some(Held::Execute(_)) => self.send(b'E', &[b"pactum: refused\0", &[0; 4]], &owner),
+            Some(Held::Execute(_)) => self.send(Frontend::Execute, &[b"pactum: refused\0", &[0; 4]], &owner),
             None => {}
         }
     }
@@ -412,9 +440,9 @@ impl Relay {
     /// Answers the held COMMIT. The gateway's own statements have ended the transaction.
     pub fn committed(&mut self, warning: Option<&Report>) {
         warning.inspect(|warning| warning.put(&mut self.to_client));
-        put(&mut self.to_client, b'C', &[b"COMMIT\0"]);
+        put(&mut self.to_client, Backend::CommandComplete, &[b"COMMIT\0"]);
         if let Some(Held::Query(_)) = self.held.take() {
-            put(&mut self.to_client, b'Z', &[b"I"]);
+            put(&mut self.to_client, Backend::ReadyForQuery, &[Status::Idle.body()]);
         }
     }
 
@@ -459,7 +487,8 @@ impl Relay {
 
     /// Whether a message of the client has arrived that must wait for the server.
     pub fn has_waiting_input(&self) -> bool {
-        let is_complete = |(_, length): (u8, usize)| self.from_client.len() >= HEAD + length.min(LOOK_MAX);
+        let is_complete =
+            |(_, length): (Frontend, usize)| self.from_client.len() >= HEAD + length.min(LOOK_MAX);
         !self.from_client.is_empty()
             && (self.up.bytes > 0
                 || wire::head(&self.from_client).is_ok_and(|head| head.is_some_and(is_complete)))
@@ -467,17 +496,26 @@ impl Relay {
 }
 
 /// How many bytes of a client's message are needed before it is passed on.
-fn looked_at(kind: u8, length: usize) -> Result<usize, Fault> {
+fn looked_at(kind: Frontend, length: usize) -> Result<usize, Fault> {
     let (limit, needed) = match kind {
-        b'Q' | b'P' | b'B' => (LARGE_MAX, length.min(LOOK_MAX)),
-        b'd' | b'F' => (LARGE_MAX, 0),
-        b'C' | b'D' | b'E' | b'H' | b'S' | b'X' | b'c' | b'f' => (SMALL_MAX, length),
-        _ => return Err(Fault(format!("there is no message of type {}", kind.escape_ascii()))),
+        Frontend::Query | Frontend::Parse | Frontend::Bind => (LARGE_MAX, length.min(LOOK_MAX)),
+        Frontend::CopyData | Frontend::FunctionCall => (LARGE_MAX, 0),
+        Frontend::Close
+        | Frontend::Describe
+        | Frontend::Execute
+        | Frontend::Flush
+        | Frontend::Sync
+        | Frontend::Terminate
+        | Frontend::CopyDone
+        | Frontend::CopyFail => (SMALL_MAX, length),
+        Frontend::Password | Frontend::Other(_) => {
+            return Err(Fault(format!("there is no message of type {}", u8::from(kind).escape_ascii())));
+        }
     };
     if length > limit {
         return Err(Fault(format!(
             "a message of type {} has {length} bytes, and may have {limit}",
-            char::from(kind)
+            char::from(u8::from(kind))
         )));
     }
     Ok(needed)

@@ -2,6 +2,8 @@
 
 use bytes::{BufMut as _, BytesMut};
 
+use super::message::{Backend, Field};
+
 /// The type and the length of a message.
 pub(crate) const HEAD: usize = 5;
 
@@ -11,10 +13,10 @@ pub(crate) const HEAD: usize = 5;
 pub struct Fault(pub String);
 
 /// The type and the length of the body of the message at the start of `bytes`. `None` until its head has arrived.
-pub(crate) fn head(bytes: &[u8]) -> Result<Option<(u8, usize)>, Fault> {
+pub(crate) fn head<K: From<u8>>(bytes: &[u8]) -> Result<Option<(K, usize)>, Fault> {
     let Some(&[kind, a, b, c, d]) = bytes.first_chunk() else { return Ok(None) };
     match i32::from_be_bytes([a, b, c, d]).checked_sub(4).map(usize::try_from) {
-        Some(Ok(length)) => Ok(Some((kind, length))),
+        Some(Ok(length)) => Ok(Some((kind.into(), length))),
         Some(Err(_)) | None => {
             Err(Fault(format!("a message of type {} has an invalid length", kind.escape_ascii())))
         }
@@ -22,8 +24,8 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(u8, usize)>, Fault> {
 }
 
 /// Appends a message whose body is these parts.
-pub(crate) fn put(out: &mut BytesMut, kind: u8, parts: &[&[u8]]) {
-    out.put_u8(kind);
+pub(crate) fn put(out: &mut BytesMut, kind: impl Into<u8>, parts: &[&[u8]]) {
+    out.put_u8(kind.into());
     out.put_i32(length(4 + parts.iter().map(|part| part.len()).sum::<usize>()));
     for part in parts {
         out.put_slice(part);
@@ -82,7 +84,11 @@ impl Report {
     }
 
     fn new(severity: &str, sqlstate: &str, message: &str) -> Self {
-        Self(vec![0]).with(b'S', severity).with(b'V', severity).with(b'C', sqlstate).with(b'M', message)
+        Self(vec![0])
+            .with(Field::TranslatedSeverity, severity)
+            .with(Field::Severity, severity)
+            .with(Field::Sqlstate, sqlstate)
+            .with(Field::Message, message)
     }
 
     /// One that the server has sent. Of a very long one, these are the fields that are complete.
@@ -94,24 +100,26 @@ impl Report {
     /// The same with advice.
     #[must_use]
     pub(crate) fn hint(self, hint: &str) -> Self {
-        self.with(b'H', hint)
+        self.with(Field::Hint, hint)
     }
 
     /// The same as the last message of a connection.
     #[must_use]
     pub(crate) fn fatal(&self) -> Self {
         let mut body = b"SFATAL\0VFATAL\0".to_vec();
-        for (code, text) in fields(&self.0).filter(|(code, _)| !matches!(code, b'S' | b'V')) {
-            body.extend([&[code], text, &[0]].concat());
+        for (code, text) in
+            fields(&self.0).filter(|(code, _)| !matches!(code, Field::TranslatedSeverity | Field::Severity))
+        {
+            body.extend([&[code.into()], text, &[0]].concat());
         }
         body.push(0);
         Self(body)
     }
 
     /// Writes only ASCII, which is valid in every encoding of a client.
-    fn with(mut self, code: u8, text: &str) -> Self {
+    fn with(mut self, code: Field, text: &str) -> Self {
         self.0.pop();
-        self.0.push(code);
+        self.0.push(code.into());
         self.0.extend(
             text.chars().map(|c| u8::try_from(c).ok().filter(|c| (1..0x80).contains(c)).unwrap_or(b'?')),
         );
@@ -119,8 +127,7 @@ impl Report {
         self
     }
 
-    /// A field, such as `C` for the SQLSTATE.
-    pub(crate) fn field(&self, code: u8) -> Option<String> {
+    pub(crate) fn field(&self, code: Field) -> Option<String> {
         fields(&self.0)
             .find(|(found, _)| *found == code)
             .map(|(_, text)| String::from_utf8_lossy(text).into_owned())
@@ -128,16 +135,16 @@ impl Report {
 
     /// Whether its severity, which is not translated, is this one.
     pub(crate) fn is(&self, severity: &str) -> bool {
-        self.field(b'V').is_some_and(|found| found == severity)
+        self.field(Field::Severity).is_some_and(|found| found == severity)
     }
 
     /// Appends it as a message.
     pub(crate) fn put(&self, out: &mut BytesMut) {
-        put(out, if self.is("WARNING") { b'N' } else { b'E' }, &[&self.0]);
+        put(out, if self.is("WARNING") { Backend::Notice } else { Backend::Error }, &[&self.0]);
     }
 }
 
-fn fields(body: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+fn fields(body: &[u8]) -> impl Iterator<Item = (Field, &[u8])> {
     let mut reader = Reader(body);
-    std::iter::from_fn(move || reader.text()?.split_first().map(|(code, text)| (*code, text)))
+    std::iter::from_fn(move || reader.text()?.split_first().map(|(code, text)| (Field::from(*code), text)))
 }
