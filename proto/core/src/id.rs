@@ -165,6 +165,8 @@ pub struct BranchId(u64);
 impl BranchId {
     /// The first three bytes of an id that is made by [`Self::working_at_vote`].
     const AT_VOTE: u64 = 0xa7c0_1700_0000_0000;
+    /// The same for [`Self::withdrawable`].
+    const WITHDRAWABLE: u64 = 0x6a7e_3a00_0000_0000;
     const DRAWN: u64 = (1 << 40) - 1;
     /// The first five bytes of a [remote](Self::remote) id. So many, because a random id must not have them.
     const REMOTE: u64 = 0x7e40_7eca_1100_0000;
@@ -184,6 +186,17 @@ impl BranchId {
     /// Whether it has the form of [`Self::working_at_vote`]. If that is by chance, the branch only votes later.
     pub const fn works_at_vote(self) -> bool {
         self.0 & !Self::DRAWN == Self::AT_VOTE
+    }
+
+    /// The id of a branch that its program can [withdraw](crate::vote::AbortReason::withdrawal). It has the last 40 bits of the
+    /// number.
+    pub const fn withdrawable(number: u64) -> Self {
+        Self(Self::WITHDRAWABLE | (number & Self::DRAWN))
+    }
+
+    /// Whether it has the form of [`Self::withdrawable`]. If that is by chance, its transaction only aborts later.
+    pub const fn is_withdrawable(self) -> bool {
+        self.0 & !Self::DRAWN == Self::WITHDRAWABLE
     }
 
     /// The id of a branch whose commit is a call to a remote system, and may be slow. It has the last 24 bits of the number.

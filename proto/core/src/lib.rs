@@ -58,7 +58,8 @@
 //!    never abort, never success.
 //! 8. **"Not found" is not success.** The participant finds out by evidence how a missing branch ended.
 //! 9. **The set of branches is checked.** A branch named at commit but not enlisted is enlisted; one enlisted but
-//!    not named aborts the transaction. Only the owner enlists, and not after commit was requested.
+//!    not named aborts the transaction, unless its own program has *withdrawn* it by a rollback. Only the owner
+//!    enlists, and not after commit was requested.
 //! 10. **A gid starts once.** The owner remembers every gid that it has ended until its start floor passes it. An
 //!     unknown gid at or below the start floor is answered from the log.
 //! 11. **People may overrule, never silently.** *Resolve* goes through the log and can only abort.

@@ -95,7 +95,19 @@ impl AbortReason {
     pub fn is_deadlock(&self) -> bool {
         self.kind == AbortKind::LockTimeout && self.message.starts_with(DEADLOCK)
     }
+
+    /// The no vote of a branch that its own program has rolled back. A commit that does not name it goes on without it.
+    pub fn withdrawal(resource: &crate::id::ResourceName) -> Self {
+        Self::new(AbortKind::LocalFailure, &format!("the local transaction in {resource}{WITHDRAWAL}"))
+    }
+
+    pub(crate) fn is_withdrawal(&self) -> bool {
+        self.kind == AbortKind::LocalFailure && self.message.ends_with(WITHDRAWAL)
+    }
 }
+
+/// Ends the message of a withdrawal. Coordinators read it, so it must not change.
+const WITHDRAWAL: &str = " had not committed: its client has rolled it back";
 
 /// Begins the message of a deadlock. The log, and peers that know only the first kinds, keep kind and message. No other
 /// reason begins so: that of a branch begins with its resource.

@@ -101,4 +101,7 @@ pub enum Mutant {
     /// Answers commit to an outer branch of a living owner, as soon as the log has the record (D20).
     #[cfg(pactum_mutants)]
     InquirySkipsTurn,
+    /// Commits without a branch that was not named, whatever it answers (law 9).
+    #[cfg(pactum_mutants)]
+    AnyVoteWithdraws,
 }

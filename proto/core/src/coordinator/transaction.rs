@@ -14,7 +14,8 @@
 //! outcome is (law 4). If the log went back in time, a closing is *held*: see [`Doubt`]. The transitions are in
 //! [`voting`] (up to the proposal), [`deciding`] (the register's answers), [`finishing`] (phase 2) and
 //! [`instances`] (participants that come and go). [`answers`] has the replies to requests and inquiries.
-//! [`order`] says which branch is asked to vote when, and [`nesting`] which one commits when.
+//! [`order`] says which branch is asked to vote when, and [`nesting`] which one commits when. [`withdrawal`] deals with
+//! branches that the commit does not name.
 
 mod answers;
 mod branches;
@@ -24,6 +25,7 @@ mod instances;
 mod nesting;
 mod order;
 mod voting;
+mod withdrawal;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -75,6 +75,7 @@ pub enum Action {
     Repeat(Message),
     FinishHook(usize, usize, HookEnd),
     CommitEarly(usize, BranchKey),
+    RollBackEarly(usize, BranchKey),
     PrepareEarly(usize, BranchKey, HookEnd),
     LogApplies(usize),
     LogLosesAnswer(usize),
@@ -192,7 +193,10 @@ impl State {
         let database = &self.world.participants[place].database;
         for (key, early) in &database.early {
             match early {
-                Early::Working => actions.push(Action::CommitEarly(place, *key)),
+                Early::Working => {
+                    actions.push(Action::CommitEarly(place, *key));
+                    actions.extend(self.world.scope.unnamed.map(|_| Action::RollBackEarly(place, *key)));
+                }
                 Early::Sent | Early::Orphaned => {
                     let ends = [
                         (HookEnd::Done, 1),
@@ -202,7 +206,7 @@ impl State {
                     let possible = ends.into_iter().filter(|(_, left)| *left > 0);
                     actions.extend(possible.map(|(end, _)| Action::PrepareEarly(place, *key, end)));
                 }
-                Early::Prepared(_) => {}
+                Early::Prepared(_) | Early::RolledBack => {}
             }
         }
         for (key, held) in &database.branches {
@@ -303,6 +307,7 @@ impl State {
                 world.finish_hook(place, index, end, NOW);
             }
             Action::CommitEarly(place, key) => world.commit_early(place, key),
+            Action::RollBackEarly(place, key) => world.roll_back_early(place, key),
             Action::PrepareEarly(place, key, end) => {
                 left.spend(end);
                 world.prepare_early(place, key, end);

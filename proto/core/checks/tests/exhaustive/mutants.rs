@@ -7,7 +7,7 @@ use pactum_core_checked::participant::Mutant as ParticipantFault;
 use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
 use crate::scopes::{
-    NONE, ONE, PAIR, forgetful, gateway, last_branch, marker, nested, ordered, two_instances,
+    NONE, ONE, PAIR, forgetful, gateway, last_branch, marker, nested, ordered, two_instances, unnamed,
 };
 use crate::world::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
 
@@ -21,6 +21,7 @@ fn faults_of_the_coordinator_are_caught() {
         (Fault::CommitBeforeRecorded, Explorer::new(1, PAIR, NONE)),
         (Fault::FinishedBeforeLastAck, Explorer::new(1, PAIR, NONE)),
         (Fault::AbortToInquiryWhileVoting, Explorer::new(1, PAIR, Trouble { scans: 1, ..NONE })),
+        (Fault::AnyVoteWithdraws, Explorer::new(1, ONE, NONE).with(unnamed)),
         (Fault::AsksOutOfTurn, Explorer::new(1, PAIR, NONE).with(ordered)),
         (Fault::CommitsOutOfTurn, Explorer::new(1, PAIR, NONE).with(nested)),
         (
@@ -143,4 +144,8 @@ fn faults_of_a_gateway_are_caught() {
         let explorer = Explorer::new(1, PAIR, trouble).with(gateway);
         explorer.with(|scope| scope.early_mutant = Some(fault)).catches(&format!("{fault:?}"));
     }
+    Explorer::new(1, ONE, NONE)
+        .with(unnamed)
+        .with(|scope| scope.early_mutant = Some(EarlyMutant::WithdrawsWhatItLacks))
+        .catches("WithdrawsWhatItLacks");
 }

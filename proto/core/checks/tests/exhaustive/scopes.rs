@@ -71,6 +71,13 @@ pub fn gateway(scope: &mut Scope) {
     scope.gateways = vec![0];
 }
 
+/// One more participant has a branch that is not named.
+pub fn unnamed(scope: &mut Scope) {
+    scope.unnamed = Some(scope.participants);
+    scope.gateways.push(scope.participants);
+    scope.participants += 1;
+}
+
 /// AC4.
 #[test]
 fn two_branches_commit_if_nothing_fails() {
@@ -328,6 +335,17 @@ fn branches_that_are_open_yet_prepared() {
             Sight::RefusedUndone,
         ])
         .explore("two gateways' branches, open yet prepared");
+}
+
+/// Law 9: a client's ROLLBACK or COMMIT races with a commit that does not name its branch.
+#[test]
+fn a_branch_is_withdrawn() {
+    let trouble = Trouble { participant_crashes: 1, timeouts: 1, repeats: 1, ..NONE };
+    let whole = Trouble { scans: 1, coordinator_crashes: 1, ..trouble };
+    let explorer = Explorer::new(1, ONE, sized(trouble, whole))
+        .sees(&[Sight::CommittedReported, Sight::AbortedReported]);
+    explorer.clone().with(gateway).with(unnamed).explore("a branch that is not named");
+    explorer.with(marker).with(unnamed).explore("the same beside a one-phase branch");
 }
 
 /// C12, C10: a second gateway of the database finds such a branch, and asks for its decision.

@@ -65,6 +65,7 @@ impl Simulation {
             log_home: random.chance(250).then_some(0),
             last_branch_mutant: faults.last_branch,
             gateways: Vec::new(),
+            unnamed: None,
             early_mutant: None,
             log_mutant: faults.log,
             database_mutant: faults.database,

@@ -33,6 +33,8 @@ pub struct Database {
     /// Executions that were prepared although their hook voted no (C11).
     pub refused: BTreeSet<Evidence>,
     pub early: BTreeMap<BranchKey, Early>,
+    /// The branches that their clients have rolled back.
+    pub withdrawn: BTreeSet<BranchKey>,
     pub(super) last: BTreeMap<BranchKey, Last>,
     pub(super) executions: u32,
     pub(super) mutant: Option<DatabaseMutant>,

@@ -4,12 +4,14 @@
 //! processes find it prepared. Its prepare hook only returns what the client's COMMIT has left. One lock keeps the hooks
 //! waiting while that PREPARE is under way.
 
-use pactum_core_checked::participant::{BranchKey, Command};
-use pactum_core_checked::vote::{AbortKind, Evidence, Vote};
+use pactum_core_checked::id::{Branch, BranchId};
+use pactum_core_checked::participant::{BranchKey, Command, Event};
+use pactum_core_checked::time::Timestamp;
+use pactum_core_checked::vote::{AbortKind, AbortReason, Evidence, Vote};
 
 use super::database::Database;
 use super::participants::HookEnd;
-use super::{Held, World, reason};
+use super::{Held, Message, Reported, TIMEOUT, ToCoordinator, World, branch_id, reason};
 
 /// How far the client is with a branch, until a hook takes it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -20,6 +22,7 @@ pub enum Early {
     /// The same, and its process has died.
     Orphaned,
     Prepared(Evidence),
+    RolledBack,
 }
 
 /// Faults of a gateway, for the checkers.
@@ -31,6 +34,12 @@ pub enum EarlyMutant {
     VotesForWhatItFinds,
     /// The abort hook does not wait for the PREPARE.
     AbortOvertakes,
+    /// Calls each branch withdrawn that it does not have prepared.
+    WithdrawsWhatItLacks,
+}
+
+pub(super) fn withdrawal() -> AbortReason {
+    AbortReason::withdrawal(&super::resource(0))
 }
 
 impl Database {
@@ -43,6 +52,9 @@ impl Database {
             }
             (_, Some(Held::Prepared(found)), Some(EarlyMutant::VotesForWhatItFinds)) => {
                 Vote::Commit(found.clone())
+            }
+            (Some(Early::RolledBack), ..) | (_, _, Some(EarlyMutant::WithdrawsWhatItLacks)) => {
+                Vote::Abort(withdrawal())
             }
             (early, ..) => {
                 if early.is_some() {
@@ -68,17 +80,61 @@ impl Database {
     /// Takes the branch for its abort hook. Returns false if no order can end it yet, since its PREPARE is under way.
     pub(super) fn take_early(&mut self, key: BranchKey, place: usize) -> bool {
         match self.early.get(&key) {
-            Some(Early::Working | Early::Prepared(_)) if super::place_of(key.branch) == place => {
+            Some(Early::Working | Early::Prepared(_) | Early::RolledBack)
+                if super::place_of(key.branch) == place =>
+            {
                 self.early.remove(&key).is_some()
             }
             // Another process cannot end the client's open transaction.
             Some(Early::Working | Early::Sent | Early::Orphaned) => false,
-            Some(Early::Prepared(_)) | None => true,
+            Some(Early::Prepared(_) | Early::RolledBack) | None => true,
         }
     }
 }
 
 impl World {
+    fn unnamed(&self, number: usize) -> Option<(usize, BranchKey)> {
+        let place = self.scope.unnamed?;
+        let branch = BranchId::withdrawable(branch_id(number, place).number());
+        Some((place, BranchKey { id: self.transactions[number].id, branch }))
+    }
+
+    /// A called service joins. Its caller does not include the branch.
+    pub(super) fn begin_unnamed(&mut self, number: usize, run: usize, now: Timestamp) {
+        let Some((place, key @ BranchKey { id, .. })) = self.unnamed(number) else { return };
+        let node = &mut self.participants[place];
+        let branch = Branch { id: key.branch, ..node.branch(number, false) };
+        node.database.begin(key);
+        node.database.early.insert(key, Early::Working);
+        self.tell_participant(
+            place,
+            Event::Enlisted { branch: branch.clone(), id, deadline: now + TIMEOUT },
+            now,
+        );
+        let enlist =
+            Message::ToCoordinator { to: run, from: place, body: ToCoordinator::Enlist { id, branch } };
+        self.send(enlist.clone());
+        self.deliver(&enlist, false, now);
+    }
+
+    /// Law 9: a commit leaves out only work that its own client has rolled back.
+    pub(super) fn left_out_rightly(&self, number: usize, has_committed: bool) -> Option<String> {
+        let (place, key) = self.unnamed(number)?;
+        let commits = has_committed
+            || self.logged_commit(number)
+            || self.transactions[number].was_reported(Reported::ReadOnly);
+        (commits && !self.participants[place].database.withdrawn.contains(&key))
+            .then(|| "law 9: it commits without a branch that was not withdrawn".into())
+    }
+
+    /// The client sends ROLLBACK.
+    pub fn roll_back_early(&mut self, home: usize, key: BranchKey) {
+        let database = &mut self.participants[home].database;
+        database.early.insert(key, Early::RolledBack);
+        database.withdrawn.insert(key);
+        database.abort(key, None);
+    }
+
     /// The client sends COMMIT.
     pub fn commit_early(&mut self, home: usize, key: BranchKey) {
         self.participants[home].database.early.insert(key, Early::Sent);

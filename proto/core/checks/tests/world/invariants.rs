@@ -29,6 +29,7 @@ pub fn broken(world: &World) -> Option<String> {
             .or_else(|| logged_before_committed(world, number, held))
             .or_else(|| kept_until_finished(world, number, branches))
             .or_else(|| heuristics_are_kept(world, number, branches))
+            .or_else(|| world.left_out_rightly(number, held.committed))
             .or_else(|| world.committed_in_order(number))
             .map(|what| format!("transaction {number}: {what}"))
     })

@@ -46,7 +46,7 @@ pub enum ToCoordinator {
     Enlist { id: TransactionId, branch: Branch },
     Yes { id: TransactionId, branch: Branch, evidence: Evidence },
     ReadOnly { id: TransactionId, branch: Branch },
-    No { id: TransactionId, branch: Branch },
+    No { id: TransactionId, branch: Branch, withdraws: bool },
     Finished { id: TransactionId, branch: Branch, outcome: Ended },
     Failed { id: TransactionId, branch: Branch },
     Register { id: TransactionId, branch: Branch, committed: Option<bool> },

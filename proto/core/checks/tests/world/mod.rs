@@ -181,6 +181,7 @@ impl World {
             reported_to_others: BTreeSet::new(),
             heuristic: None,
         });
+        self.begin_unnamed(number, run, now);
         self.send(Message::Commit { to: owner, transaction: number });
     }
 

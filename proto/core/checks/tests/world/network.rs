@@ -168,8 +168,9 @@ impl World {
             ToCoordinator::ReadOnly { id, branch } => {
                 Event::VoteReceived { id, branch, vote: Vote::ReadOnly }
             }
-            ToCoordinator::No { id, branch } => {
-                Event::VoteReceived { id, branch, vote: Vote::Abort(reason(AbortKind::VotedNo)) }
+            ToCoordinator::No { id, branch, withdraws } => {
+                let reason = if withdraws { super::early::withdrawal() } else { reason(AbortKind::VotedNo) };
+                Event::VoteReceived { id, branch, vote: Vote::Abort(reason) }
             }
             ToCoordinator::Finished { id, branch, outcome } => {
                 Event::BranchFinished { id, branch, outcome: outcome.into() }

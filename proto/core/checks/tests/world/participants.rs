@@ -194,7 +194,9 @@ impl World {
                 let body = match vote {
                     Vote::Commit(evidence) => ToCoordinator::Yes { id, branch, evidence },
                     Vote::ReadOnly => ToCoordinator::ReadOnly { id, branch },
-                    Vote::Abort(_) => ToCoordinator::No { id, branch },
+                    Vote::Abort(reason) => {
+                        ToCoordinator::No { id, branch, withdraws: reason == super::early::withdrawal() }
+                    }
                 };
                 self.send_to_run(to, place, body);
             }

@@ -35,6 +35,8 @@ pub struct Scope {
     pub last_branch_mutant: Option<LastBranchMutant>,
     /// The participants whose branches are prepared at their client's COMMIT.
     pub gateways: Vec<usize>,
+    /// A gateway with one more branch, which has enlisted and is not named at Commit. Clients may then roll back.
+    pub unnamed: Option<usize>,
     pub early_mutant: Option<EarlyMutant>,
     /// A fault of the log's model.
     pub log_mutant: Option<LogMutant>,
@@ -60,6 +62,7 @@ impl Default for Scope {
             log_home: None,
             last_branch_mutant: None,
             gateways: Vec::new(),
+            unnamed: None,
             early_mutant: None,
             log_mutant: None,
             database_mutant: None,

@@ -14,6 +14,7 @@ use crate::vote::{Evidence, Vote};
 
 /// One branch, as the coordinator knows it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct BranchState {
     pub(super) branch: Branch,
     ballot: Ballot,
@@ -28,6 +29,8 @@ pub(super) struct BranchState {
     pub(super) depth: Option<u8>,
     /// Outer branches do not wait for it any longer.
     pub(super) is_overtaken: bool,
+    /// The commit does not name it (`withdrawal.rs`).
+    pub(super) is_unnamed: bool,
 }
 
 /// A vote or, until it is there, the operation to execute.
@@ -50,6 +53,7 @@ impl BranchState {
             is_ordered: false,
             depth: None,
             is_overtaken: false,
+            is_unnamed: false,
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use super::withdrawal::not_named;
 use super::{BranchState, State, Step, Transaction};
 use crate::commit_order::Nesting;
 use crate::coordinator::command::{Command, Refusal};
@@ -73,6 +74,7 @@ impl Transaction {
         if *self.details == Details::default() {
             self.details = details;
         }
+        self.mark_unnamed(&named);
         let differs = self.set_difference(&named);
         for branch in named {
             self.branches.add(BranchState::new(branch, None));
@@ -91,14 +93,11 @@ impl Transaction {
     /// The first difference between the branches named at Commit and those enlisted: a branch enlisted but not
     /// named, or one id named for two branches.
     fn set_difference(&self, named: &BTreeSet<Branch>) -> Option<String> {
-        let unnamed = self.branches.iter().find(|state| !named.contains(&state.branch));
+        let unnamed = self.branches.iter().find(|state| !named.contains(&state.branch) && !state.is_unnamed);
         // The set is sorted by id first, so two branches with the same id are neighbours.
         let twice = named.iter().zip(named.iter().skip(1)).find(|(one, next)| one.id == next.id);
         match (unnamed, twice) {
-            (Some(state), _) => Some(format!(
-                "branch {} of {} is enlisted but was not named at commit",
-                state.branch.id, state.branch.resource
-            )),
+            (Some(state), _) => Some(not_named(&state.branch)),
             (None, Some((_, branch))) => Some(format!("two branches have the id {}", branch.id)),
             (None, None) => None,
         }
@@ -126,12 +125,12 @@ impl Transaction {
         self.start_voting(step);
     }
 
-    fn start_voting(&mut self, step: &mut Step<'_>) {
+    pub(super) fn start_voting(&mut self, step: &mut Step<'_>) {
         if self.deadline <= step.now {
             self.deadline_passed(step);
             return;
         }
-        if is_own_register(self.branches.iter().map(|state| &state.branch)) {
+        if !self.has_unnamed() && is_own_register(self.branches.iter().map(|state| &state.branch)) {
             self.enter(State::OnePhase { handed_over: 0 });
         }
         self.send_prepares(step);
@@ -141,6 +140,9 @@ impl Transaction {
     /// Sends Prepare to every branch whose vote is awaited now.
     pub(super) fn send_prepares(&mut self, step: &mut Step<'_>) {
         self.schedule_retry(step);
+        if self.has_unnamed() {
+            return self.ask(|state| state.is_unnamed, self.attempts, step);
+        }
         let turn = self.turn();
         #[cfg(pactum_mutants)]
         if step.config.plays(Mutant::AsksOutOfTurn) {
@@ -184,6 +186,10 @@ impl Transaction {
             return self.vote_of_stranger(voter, &vote, step);
         }
         match self.state {
+            State::Preparing if state.is_unnamed => {
+                self.unnamed_answers(voter, vote, step);
+                Ok(())
+            }
             State::Preparing => {
                 match state.vote() {
                     None => state.votes(vote),
