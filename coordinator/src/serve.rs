@@ -40,6 +40,7 @@ use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
 use parts::{Fatal, Parts, advertised, report_health, start_shards};
 use ports::{Ports, Server};
+pub use tls::follow_certificate;
 
 /// Open sockets. The caller chooses the addresses, and knows them before the coordinator starts. Other transports than
 /// TCP are possible: see [`Listener`].

@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pactum_core::id::{Cluster, InstanceId, NameError, ResourceName};
+use pactum_core::id::{Cluster, Incarnation, InstanceId, NameError, ResourceName};
 use pactum_core::participant as core;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -82,6 +82,7 @@ const STOP_WAIT: Duration = Duration::from_secs(3);
 pub struct Participant {
     shared: Arc<Shared>,
     resources: AssertUnwindSafe<Arc<[Arc<dyn DynResource>]>>,
+    sessions: AssertUnwindSafe<Sessions>,
     tasks: TaskTracker,
     shutdown_grace: Duration,
 }
@@ -178,6 +179,21 @@ impl Participant {
     /// Takes new branches again.
     pub fn resume(&self) {
         self.shared.set_draining(false);
+    }
+
+    /// Also attaches to an embedded coordinator of another process, until that is `gone`. For the gateway; no part of the SDK's
+    /// interface.
+    #[doc(hidden)]
+    pub fn attach_to(
+        &self,
+        owner: Incarnation,
+        address: &str,
+        connector: &Connector,
+        gone: CancellationToken,
+    ) -> Result<(), ConnectError> {
+        let target = endpoint::target(address, None, self.sessions.connect_timeout, Some(connector))?;
+        self.sessions.add_unlisted(owner, address.to_owned(), target, gone);
+        Ok(())
     }
 
     /// Whether the participant takes no new branches, because of [`drain`](Self::drain) or an operator.
@@ -394,13 +410,13 @@ impl ParticipantBuilder {
             clock,
             observer: self.observer.clone(),
             tasks: tasks.clone(),
+            next_place: Arc::new(targets.len().into()),
         };
-        let places = targets.len();
         for (place, (address, target)) in targets.into_iter().enumerate() {
             sessions.start(place, address, target);
         }
         if self.discovery {
-            tasks.spawn(Follower::new(sessions, dialer, places).run());
+            tasks.spawn(Follower::new(sessions.clone(), dialer).run());
         }
         for resource in &*resources {
             tasks.spawn(waits::run(Arc::clone(resource), Arc::clone(&shared)));
@@ -416,6 +432,7 @@ impl ParticipantBuilder {
         Ok(Participant {
             shared,
             resources: AssertUnwindSafe(resources),
+            sessions: AssertUnwindSafe(sessions),
             tasks,
             shutdown_grace: self.shutdown_grace,
         })

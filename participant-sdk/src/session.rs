@@ -54,6 +54,8 @@ use crate::resource::{LockWait, Registration};
 /// What the driver receives.
 #[derive(Debug)]
 pub(crate) enum Input {
+    /// A coordinator that no other one names has ended.
+    OwnerGone(pactum_core::id::Incarnation),
     /// A stream was opened.
     Attached {
         session: SessionId,

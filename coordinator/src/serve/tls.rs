@@ -196,6 +196,16 @@ impl Current {
     }
 }
 
+/// Follows these files for a port with another protocol, as long as the runtime lives. Returns what gives the settings for
+/// the next handshake. For the gateway; no part of the interface.
+#[doc(hidden)]
+pub fn follow_certificate(files: Tls) -> Result<impl Fn() -> ServerConfig + Send + Sync, ServeError> {
+    let now = Arc::new(RwLock::new(Arc::new(Files::of(&files, false)?)));
+    let current = Current { files, tokens: false, timeout: Duration::ZERO, now, warnings: Arc::default() };
+    tokio::spawn(current.clone().follow(Metrics::default()));
+    Ok(move || ServerConfig::clone(&current.now().server))
+}
+
 /// `within` is the time for the first bytes after the handshake.
 async fn shake_hands(
     connection: Connection,

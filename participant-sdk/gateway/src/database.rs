@@ -27,8 +27,8 @@ pub(crate) const SSL_REQUEST: i32 = 80_877_103;
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 const CANCEL_WITHIN: Duration = Duration::from_secs(2);
 
-/// A client's own keepalives reach only the gateway. These keep firewalls open, and notice a dead server within a minute.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+/// A client's own keepalives reach only the gateway. These keep firewalls open, and notice a dead peer within a minute.
+pub(crate) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(5))
     .with_retries(3);

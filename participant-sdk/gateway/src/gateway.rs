@@ -1,7 +1,8 @@
 //! Starts a gateway, accepts its clients, and stops it in order.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,17 +14,21 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use crate::database::Database;
+use crate::database::{Database, KEEPALIVE};
 use crate::link::Socket;
-use crate::login;
+use crate::login::{self, ClientTls};
 use crate::metrics::Metrics;
 use crate::monitor::{self, Monitored};
+use crate::neighbours::Neighbours;
 use crate::shared::{Options, Served, Shared};
 use crate::watch::{LOOK_EVERY, Watch};
 
 /// The most connections that have not sent their first message. They do not count as clients, so a statement can be
 /// cancelled when the gateway is full.
 const ARRIVING_MAX: usize = 1024;
+
+/// Each opens a connection to each database, before any login.
+const FOREIGN_CANCELS_MAX: usize = 4;
 
 /// The pause before the next look, or after a connection could not be accepted.
 const MOMENT: Duration = Duration::from_millis(100);
@@ -37,7 +42,7 @@ const RECOVER_WITHIN: Duration = Duration::from_secs(2);
 /// Where clients connect.
 #[derive(Debug)]
 pub enum Listener {
-    /// Without TLS, so it should be on loopback.
+    /// Without [TLS](Gateway::listen_with_tls) it should be on loopback.
     Tcp(TcpListener),
     /// A Unix socket.
     Unix(UnixListener),
@@ -49,6 +54,7 @@ impl Listener {
             Self::Tcp(listener) => {
                 let (socket, _) = listener.accept().await?;
                 socket.set_nodelay(true)?;
+                socket2::SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
                 Ok(Box::new(socket))
             }
             Self::Unix(listener) => Ok(Box::new(listener.accept().await?.0)),
@@ -60,17 +66,12 @@ impl Listener {
 /// keep their locks until another gateway of their database ends them.
 #[derive(Debug)]
 pub struct Gateway {
-    state: Arc<State>,
+    shared: Arc<Shared>,
+    /// Whether anyone has asked for its readiness.
+    is_watched: Arc<AtomicBool>,
     sessions: TaskTracker,
     ended: CancellationToken,
     _ends: DropGuard,
-}
-
-#[derive(Debug)]
-struct State {
-    shared: Arc<Shared>,
-    /// One for each database, in their order.
-    participants: Mutex<Vec<Participant>>,
 }
 
 impl Gateway {
@@ -107,28 +108,45 @@ impl Gateway {
             places: Semaphore::new(options.connections_max.min(Semaphore::MAX_PERMITS)),
             options,
             branches: TaskTracker::new(),
-            draining: CancellationToken::new(),
+            participants: Mutex::new(participants),
+            neighbours: Neighbours::default(),
+            foreign_cancels: Semaphore::new(FOREIGN_CANCELS_MAX),
+            leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
             keys: Mutex::default(),
         });
-        let (state, ended) =
-            (Arc::new(State { shared, participants: Mutex::new(participants) }), CancellationToken::new());
-        tokio::spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&state).watch()));
-        Ok(Self { state, sessions: TaskTracker::new(), _ends: ended.clone().drop_guard(), ended })
+        let ended = CancellationToken::new();
+        tokio::spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
+        Ok(Self {
+            shared,
+            is_watched: Arc::default(),
+            sessions: TaskTracker::new(),
+            _ends: ended.clone().drop_guard(),
+            ended,
+        })
     }
 
     /// Serves clients at this listener too, from now on.
     pub fn listen(&self, listener: Listener) {
-        let (shared, sessions, ended) =
-            (Arc::clone(&self.state.shared), self.sessions.clone(), self.ended.clone());
-        let closing = shared.closing.clone();
+        self.accept(listener, None);
+    }
+
+    /// The same for clients that use TLS.
+    pub fn listen_with_tls(&self, listener: Listener, tls: ClientTls) {
+        self.accept(listener, Some(tls));
+    }
+
+    fn accept(&self, listener: Listener, tls: Option<ClientTls>) {
+        let (shared, sessions, ended) = (Arc::clone(&self.shared), self.sessions.clone(), self.ended.clone());
+        let leaving = shared.leaving.clone();
         let accepting = async move {
             let arriving = Arc::new(Semaphore::new(ARRIVING_MAX));
             while let Ok(permit) = Arc::clone(&arriving).acquire_owned().await {
                 match listener.accept().await {
                     Ok(client) => {
                         // A task of its own is not polled for the end of the gateway at each message.
-                        let session = sessions.spawn(login::serve(Arc::clone(&shared), client, permit));
+                        let session =
+                            sessions.spawn(login::serve(Arc::clone(&shared), client, tls.clone(), permit));
                         let abort = session.abort_handle();
                         let ended = ended.clone();
                         tokio::spawn(async move {
@@ -144,55 +162,67 @@ impl Gateway {
             }
         };
         tokio::spawn(
-            self.ended.clone().run_until_cancelled_owned(closing.run_until_cancelled_owned(accepting)),
+            self.ended.clone().run_until_cancelled_owned(leaving.run_until_cancelled_owned(accepting)),
         );
     }
 
     /// Serves `/health/live`, `/health/ready` and `/metrics` at this listener, in plain HTTP.
     pub fn monitor(&self, listener: TcpListener) {
-        let serving = axum::serve(listener, monitor::routes(Arc::clone(&self.state) as _));
+        let serving = axum::serve(
+            listener,
+            monitor::routes(Arc::clone(&self.shared) as _, Arc::clone(&self.is_watched)),
+        );
         tokio::spawn(serving.with_graceful_shutdown(self.ended.clone().cancelled_owned()).into_future());
     }
 
     /// Why a new transaction would fail now. Empty if the gateway is ready.
     pub fn not_ready(&self) -> Vec<String> {
-        self.state.not_ready()
+        self.shared.not_ready()
     }
 
     /// All metrics, in the format of Prometheus.
     pub fn metrics(&self) -> String {
-        self.state.metrics()
+        self.shared.metrics()
     }
 
     /// How many protocol violations its participants have seen. It should be zero.
     pub fn violations(&self) -> u64 {
-        self.state.participants().iter().map(Participant::violations).sum()
+        self.shared.participants().iter().map(Participant::violations).sum()
     }
 
     /// Drains, and stops the gateway and an embedded coordinator.
     ///
-    /// First no transaction begins any more, while those that have begun can still join and commit. Then each session is
-    /// closed when it is idle. When [`Options::drain`] has passed, the others are closed too.
+    /// No statement is refused meanwhile. The times are parts of [`Options::drain`]:
+    ///
+    /// 1. It is not ready, and still accepts connections: for a fifth if its readiness was ever asked over HTTP, and up to half
+    ///    while earlier transactions are open.
+    /// 2. It stops listening. For a fifth, it closes each session that a pool checks.
+    /// 3. It closes each session when that is idle, and at the end all others.
     pub async fn stop(self) {
-        let shared = &self.state.shared;
-        let until = Instant::now() + shared.options.drain;
-        shared.draining.cancel();
+        let shared = &self.shared;
+        let (began, drain) = (Instant::now(), shared.options.drain);
+        let until = began + drain;
         shared.branches.close();
-        timeout_at(until, shared.branches.wait()).await.ok();
-        // Those that have committed may belong to a root elsewhere.
+        if self.is_watched.load(Ordering::Relaxed) {
+            sleep(drain / 5).await;
+        }
+        timeout_at(began + drain / 2, shared.branches.wait()).await.ok();
+        shared.leaving.cancel();
+        self.sessions.close();
+        timeout(drain / 5, self.sessions.wait()).await.ok();
+        shared.closing.cancel();
+        // Idle sessions need a moment to tell their clients.
+        if timeout_at(until.max(Instant::now() + MOMENT), self.sessions.wait()).await.is_err() {
+            tracing::warn!(sessions = self.sessions.len(), "sessions with open transactions are closed");
+        }
+        // Branches that have committed may belong to a root elsewhere.
         let has_open =
             || shared.databases.iter().any(|served| served.database.resource().has_open_branches());
         while has_open() && Instant::now() < until {
             sleep(MOMENT).await;
         }
-        shared.closing.cancel();
-        self.sessions.close();
-        // Idle sessions need a moment to tell their clients.
-        if timeout_at(until.max(Instant::now() + MOMENT), self.sessions.wait()).await.is_err() {
-            tracing::warn!(sessions = self.sessions.len(), "sessions with open transactions are closed");
-        }
         self.ended.cancel();
-        let participants = std::mem::take(&mut *self.state.participants());
+        let participants = std::mem::take(&mut *self.shared.participants());
         let within = until.saturating_duration_since(Instant::now()).max(RECOVER_WITHIN);
         for error in join_all(participants.iter().map(|it| it.recovered(within)))
             .await
@@ -208,28 +238,24 @@ impl Gateway {
 
 impl Drop for Gateway {
     fn drop(&mut self) {
-        self.state.participants().clear();
+        self.shared.participants().clear();
+        self.shared.neighbours.close();
     }
 }
 
-impl State {
+impl Shared {
     async fn watch(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY).await;
             let Some(cluster) = self.participants().iter().find_map(Participant::cluster) else { continue };
-            join_all(self.shared.databases.iter().map(|it| it.watch.look(&it.database, &cluster))).await;
+            join_all(self.databases.iter().map(|it| it.watch.look(&it.database, &cluster))).await;
         }
-    }
-
-    /// No panic is possible while the lock is held.
-    fn participants(&self) -> MutexGuard<'_, Vec<Participant>> {
-        self.participants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Monitored for State {
+impl Monitored for Shared {
     fn not_ready(&self) -> Vec<String> {
-        if self.shared.draining.is_cancelled() {
+        if self.branches.is_closed() {
             return vec![String::from("it is stopping")];
         }
         let problem = |(served, participant): (&Arc<Served>, &Participant)| {
@@ -244,18 +270,18 @@ impl Monitored for State {
                 Some(format!("no coordinator takes transactions of {}", served.name()))
             }
         };
-        self.shared.databases.iter().zip(&*self.participants()).filter_map(problem).collect()
+        self.databases.iter().zip(&*self.participants()).filter_map(problem).collect()
     }
 
     fn metrics(&self) -> String {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        for (served, participant) in self.shared.databases.iter().zip(&*self.participants()) {
+        for (served, participant) in self.databases.iter().zip(&*self.participants()) {
             served
                 .metrics
                 .attached
                 .set(number(participant.sessions().iter().filter(|it| it.is_attached()).count()));
             served.metrics.quarantined.set(number(participant.quarantined().len()));
         }
-        self.shared.metrics.text()
+        self.metrics.text()
     }
 }

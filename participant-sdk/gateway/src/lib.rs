@@ -14,6 +14,7 @@
 //! * `protocol`: one session as a pure state machine. It takes bytes, and returns bytes and events.
 //! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.
 //! * `login`: the start of a connection. `database` and `tls`: connections to a server.
+//! * `outcome`: questions about a transaction. `neighbours`: the coordinators of other gateways on this machine.
 //! * `gateway`: listening and draining. `metrics`, `monitor` and `watch`: what operators see.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "most types of messages are only passed on")]
@@ -24,6 +25,8 @@ mod link;
 mod login;
 mod metrics;
 mod monitor;
+mod neighbours;
+mod outcome;
 #[doc(hidden)]
 pub mod protocol;
 mod refusals;
@@ -34,4 +37,5 @@ mod watch;
 
 pub use self::database::{Database, DatabaseError};
 pub use self::gateway::{Gateway, Listener};
+pub use self::login::ClientTls;
 pub use self::shared::Options;

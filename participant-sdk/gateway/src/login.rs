@@ -1,20 +1,24 @@
 //! The start of a connection: the client logs in at the database itself, through the gateway.
-//!
-//! The server sees the gateway's address and user, not the client's. So a login counts only if the client has answered a
-//! request for its password. Until then nothing else of the client reaches the server.
 
+mod password;
+
+use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::future::join_all;
+use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
 
-use crate::database::{CANCEL_REQUEST, Cancel, SSL_REQUEST, Server};
+use self::password::{log_in, send};
+use crate::database::{CANCEL_REQUEST, Cancel, SSL_REQUEST};
 use crate::link::{Link, Socket};
-use crate::protocol::message::{Backend, Encryption, Field, Frontend};
+use crate::protocol::message::{Encryption, Field};
 use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
 use crate::refusals;
@@ -23,21 +27,64 @@ use crate::shared::{Served, Shared};
 
 const GSS_REQUEST: i32 = 80_877_104;
 
-/// The server's own limits for the first message, and for one that carries a password.
+/// The server's own limit for the first message.
 const START_MAX: usize = 10_000;
-const PASSWORD_MAX: usize = 65_535;
+
+/// Added to the name of a database, it gives a session in which only branches may write.
+const STRICT: &[u8] = b"_strict";
 
 /// How long the first message may take, and the rest of the login. The second is the server's default.
 const START_WITHIN: Duration = Duration::from_secs(10);
 const LOGIN_WITHIN: Duration = Duration::from_mins(1);
 
-/// The codes of the server's requests.
-const OK: i32 = 0;
-const PASSWORD: i32 = 3;
-const MD5: i32 = 5;
-const SASL: i32 = 10;
-const SASL_CONTINUE: i32 = 11;
-const SASL_FINAL: i32 = 12;
+/// TLS for the clients of one listener. Cheap to clone.
+#[derive(Clone)]
+pub struct ClientTls {
+    config: Arc<dyn Fn() -> ServerConfig + Send + Sync>,
+    is_required: bool,
+}
+
+impl ClientTls {
+    /// `config` is called for each connection, so the certificate can change. Clients without TLS are refused.
+    pub fn new(config: impl Fn() -> ServerConfig + Send + Sync + 'static) -> Self {
+        Self { config: Arc::new(config), is_required: true }
+    }
+
+    /// Also lets clients in that do not ask for TLS.
+    #[must_use]
+    pub fn optional(self) -> Self {
+        Self { is_required: false, ..self }
+    }
+
+    async fn shake_hands(&self, client: &mut Client) -> io::Result<()> {
+        let mut config = (self.config)();
+        config.alpn_protocols = vec![b"postgresql".into()];
+        let plain = std::mem::replace(&mut client.socket, Box::new(tokio::io::empty()));
+        let shaken = Box::pin(TlsAcceptor::from(Arc::new(config)).accept(plain)).await;
+        let socket = shaken.inspect_err(|error| tracing::info!(%error, "a TLS handshake has failed"))?;
+        *client = Client { socket: Box::new(socket), has_tls: true };
+        Ok(())
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTls").field("is_required", &self.is_required).finish_non_exhaustive()
+    }
+}
+
+struct Client {
+    socket: Box<dyn Socket>,
+    has_tls: bool,
+}
+
+/// What a client has asked for.
+struct Choice {
+    served: Arc<Served>,
+    is_strict: bool,
+    /// The first message for the server, with the server's name of the database.
+    start: Vec<u8>,
+}
 
 /// Why a login has ended.
 enum Failed {
@@ -66,33 +113,43 @@ impl From<io::Error> for Failed {
 }
 
 /// Serves one connection. `arriving` is held until its first message is read.
-pub(crate) async fn serve(shared: Arc<Shared>, mut client: Box<dyn Socket>, arriving: OwnedSemaphorePermit) {
+pub(crate) async fn serve(
+    shared: Arc<Shared>,
+    socket: Box<dyn Socket>,
+    tls: Option<ClientTls>,
+    arriving: OwnedSemaphorePermit,
+) {
+    let mut client = Client { socket, has_tls: false };
     let admitted = async {
         let too_late = |_elapsed| Report::error("08P01", "the login took too long");
-        let start = timeout(START_WITHIN, start(&mut *client)).await.map_err(too_late)??;
+        let start = timeout(START_WITHIN, start(&mut client, tls.as_ref())).await.map_err(too_late)??;
         drop(arriving);
         if let Some(key) = start.strip_prefix(&CANCEL_REQUEST.to_be_bytes()) {
-            let session = shared.keys().get(key).cloned();
-            if let Some(cancel) = session {
-                cancel.send().await;
-            }
+            Box::pin(cancel(&shared, key)).await;
             return Err(Failed::Over);
         }
-        let (chosen, start) = choose(&shared, &start)?;
+        if !client.has_tls && tls.as_ref().is_some_and(|tls| tls.is_required) {
+            return Err(Report::error("28000", "the gateway needs TLS")
+                .hint("Connect with sslmode=verify-full.")
+                .into());
+        }
+        let Choice { served: chosen, is_strict, start } = choose(&shared, &start)?;
         let place = shared.places.try_acquire().map_err(|_full| {
             Report::error("53300", "the gateway has too many clients")
                 .hint("Raise its setting connections_max.")
         })?;
         let host = chosen.database.server();
-        let logging_in = Box::pin(log_in(&mut *client, &chosen, &host, &start, shared.options.unsafe_trust));
+        let logging_in = Box::pin(log_in(&mut client, &chosen, &host, &start, shared.options.unsafe_trust));
         let (server, key) = timeout(LOGIN_WITHIN, logging_in).await.map_err(too_late)??;
-        Ok((chosen, place, host, server, key))
+        Ok((chosen, is_strict, place, host, server, key))
     };
     match admitted.await {
-        Ok((chosen, _place, host, server, key)) => {
+        Ok((chosen, is_strict, _place, host, server, key)) => {
             let (cancel, _counted) = (Cancel::new(&chosen.database, host, &key), chosen.metrics.connected());
             shared.keys().insert(key.clone(), cancel.clone());
-            Session::new(Link::new(client, server), Arc::clone(&shared), chosen, cancel).run().await;
+            let mut link = Link::new(client.socket, server);
+            link.relay.is_strict = is_strict;
+            Session::new(link, Arc::clone(&shared), chosen, cancel).run().await;
             shared.keys().remove(&key);
         }
         Err(Failed::Refused(error)) => {
@@ -100,31 +157,51 @@ pub(crate) async fn serve(shared: Arc<Shared>, mut client: Box<dyn Socket>, arri
             tracing::info!(error = error.field(Field::Message), "a connection is refused");
             let mut message = BytesMut::new();
             error.fatal().put(&mut message);
-            timeout(START_WITHIN, client.write_all(&message)).await.ok();
+            timeout(START_WITHIN, send(&mut client.socket, &message)).await.ok();
         }
         Err(Failed::Over) => {}
     }
 }
 
-/// Reads the first message that is no request for encryption. The gateway offers none, since it is on the client's machine.
-async fn start(client: &mut dyn Socket) -> Result<Vec<u8>, Failed> {
+/// Behind a balancer, the session may be at another gateway. Then each server gets the key, and checks it.
+async fn cancel(shared: &Shared, key: &[u8]) {
+    let session = shared.keys().get(key).cloned();
+    if let Some(cancel) = session {
+        cancel.send().await;
+    } else if let Ok(_permit) = shared.foreign_cancels.try_acquire() {
+        let all: Vec<_> =
+            shared.databases.iter().map(|it| Cancel::new(&it.database, it.database.server(), key)).collect();
+        join_all(all.iter().map(Cancel::send)).await;
+    }
+}
+
+/// Reads the first message that is no request for encryption. Nothing is read ahead, so no plain text gets into a TLS session.
+async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, Failed> {
     // One request of each kind may come first.
     for _ in 0..3 {
-        let length =
-            usize::try_from(client.read_i32().await?).ok().filter(|length| (8..=START_MAX).contains(length));
+        let length = usize::try_from(client.socket.read_i32().await?)
+            .ok()
+            .filter(|length| (8..=START_MAX).contains(length));
         let mut body =
             vec![0; length.ok_or_else(|| Fault(String::from("this is not PostgreSQL's protocol")))? - 4];
-        client.read_exact(&mut body).await?;
-        if !matches!(Reader(&body).number(), Some(SSL_REQUEST | GSS_REQUEST)) {
-            return Ok(body);
+        client.socket.read_exact(&mut body).await?;
+        match (Reader(&body).number(), tls) {
+            (Some(SSL_REQUEST | GSS_REQUEST), _) if client.has_tls => break,
+            (Some(SSL_REQUEST), Some(tls)) => {
+                client.socket.write_u8(Encryption::Accepted.into()).await?;
+                tls.shake_hands(client).await?;
+            }
+            (Some(SSL_REQUEST | GSS_REQUEST), _) => {
+                client.socket.write_u8(Encryption::Declined.into()).await?
+            }
+            _ => return Ok(body),
         }
-        client.write_u8(Encryption::Declined.into()).await?;
     }
     Err(Fault(String::from("encryption was requested again")).into())
 }
 
-/// Finds the database that the client names. Returns the first message for its server, which has the server's name of it.
-fn choose(shared: &Shared, start: &[u8]) -> Result<(Arc<Served>, Vec<u8>), Failed> {
+/// Finds the database that the client names.
+fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
     let malformed = || Fault(String::from("the first message is malformed"));
     let mut reader = Reader(start);
     let version = reader.number().filter(|version| version >> 16 == 3);
@@ -141,100 +218,21 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<(Arc<Served>, Vec<u8>), Faile
         others.extend([key, &[0], value, &[0]].concat());
     }
     let name = name.or(user).unwrap_or_default();
-    let Some(chosen) = shared.databases.iter().find(|chosen| chosen.name().as_bytes() == name) else {
+    let find = |name| shared.databases.iter().find(|chosen| chosen.name().as_bytes() == name);
+    let Some(chosen) = find(name).or_else(|| find(name.strip_suffix(STRICT)?)) else {
         let problem =
             format!("the gateway has no database \"{}\"", name[..name.len().min(64)].escape_ascii());
         return Err(Report::error("3D000", &problem)
             .hint("Use the name before the = in its option --database.")
             .into());
     };
+    let is_strict = chosen.name().as_bytes() != name;
+    if is_strict {
+        // Unlike a SET, this is also what RESET and DISCARD return to.
+        others.extend(b"default_transaction_read_only\0on\0");
+    }
     let database = chosen.database.name_at_server();
     let body = [&version.to_be_bytes()[..], &others, b"database\0", database.as_bytes(), &[0, 0]].concat();
-    Ok((Arc::clone(chosen), [&wire::length(4 + body.len()).to_be_bytes()[..], &body].concat()))
-}
-
-/// Passes the login on, up to the server's first ReadyForQuery. Returns the connection, and the key that cancels its statements.
-async fn log_in(
-    client: &mut dyn Socket,
-    chosen: &Served,
-    host: &Server,
-    start: &[u8],
-    may_trust: bool,
-) -> Result<(Box<dyn Socket>, Vec<u8>), Failed> {
-    let unreachable = |error: io::Error| {
-        tracing::warn!(database = chosen.name(), %error, "the database cannot be reached");
-        Report::error("08001", &format!("the gateway cannot reach database {}: {error}", chosen.name()))
-    };
-    let mut server = host.connect().await.map_err(unreachable)?;
-    send(&mut *server, start).await.map_err(unreachable)?;
-    let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
-    loop {
-        let (kind, mut body) = receive::<Backend>(&mut *server).await.map_err(unreachable)??;
-        let request = Reader(&body).number().filter(|_| kind == Backend::Authentication);
-        match request {
-            Some(OK) if !is_proved => return Err(trusted().into()),
-            Some(SASL) => body = without_binding(&body),
-            Some(OK | PASSWORD | MD5 | SASL_CONTINUE | SASL_FINAL) | None => {}
-            Some(_) => {
-                return Err(
-                    Report::error("28000", "the gateway passes on only logins with a password").into()
-                );
-            }
-        }
-        wire::put(&mut shown, kind, &[&body]);
-        let is_question = matches!(request, Some(PASSWORD | MD5 | SASL | SASL_CONTINUE));
-        if is_question || matches!(kind, Backend::Error | Backend::ReadyForQuery | Backend::Notice) {
-            send(client, &shown.split()).await?;
-        }
-        match kind {
-            Backend::KeyData => key = body,
-            Backend::ParameterStatus if !chosen.database.accepts(&body) => {
-                let problem = format!("database {} has no primary at the moment", chosen.name());
-                return Err(Report::error("57P03", &problem).into());
-            }
-            Backend::ReadyForQuery if is_proved => return Ok((server, key)),
-            Backend::Error | Backend::ReadyForQuery => return Err(Failed::Over),
-            Backend::Authentication if is_question => {
-                let (Frontend::Password, answer) = receive(client).await?? else {
-                    return Err(Fault(String::from("a password was expected")).into());
-                };
-                wire::put(&mut shown, Frontend::Password, &[&answer]);
-                send(&mut *server, &shown.split()).await.map_err(unreachable)?;
-                is_proved = true;
-            }
-            _ => {}
-        }
-    }
-}
-
-fn trusted() -> Report {
-    Report::error("28000", "the database asks for no password, because it trusts the gateway's address or user").hint(
-        "Require scram-sha-256 for the gateway's connections in pg_hba.conf. If everyone who reaches the gateway may use \
-         every login, start it with --unsafe-trust.",
-    )
-}
-
-/// Takes channel binding out of the server's offer. It would bind to the gateway's TLS connection, which the client does not
-/// have.
-fn without_binding(offer: &[u8]) -> Vec<u8> {
-    let (code, names) = offer.split_at(4);
-    let names = names.split_inclusive(|byte| *byte == 0).filter(|name| !name.ends_with(b"-PLUS\0"));
-    [code].into_iter().chain(names).flatten().copied().collect()
-}
-
-async fn send(to: &mut dyn Socket, bytes: &[u8]) -> io::Result<()> {
-    to.write_all(bytes).await?;
-    to.flush().await
-}
-
-/// Reads exactly one message.
-async fn receive<K: From<u8>>(from: &mut dyn Socket) -> io::Result<Result<(K, Vec<u8>), Fault>> {
-    let mut head = [0; wire::HEAD];
-    from.read_exact(&mut head).await?;
-    let Ok(Some((kind, length @ ..=PASSWORD_MAX))) = wire::head(&head) else {
-        return Ok(Err(Fault(String::from("a message of the login has an invalid length"))));
-    };
-    let mut body = vec![0; length];
-    from.read_exact(&mut body).await?;
-    Ok(Ok((kind, body)))
+    let start = [&wire::length(4 + body.len()).to_be_bytes()[..], &body].concat();
+    Ok(Choice { served: Arc::clone(chosen), is_strict, start })
 }

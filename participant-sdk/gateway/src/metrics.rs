@@ -4,7 +4,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 type Labels = Vec<(&'static str, String)>;
@@ -49,8 +48,8 @@ pub(crate) struct DatabaseMetrics {
 #[derive(Debug)]
 pub(crate) struct Counted(Gauge);
 
-/// A branch that a stop waits for.
-pub(crate) type OpenBranch = (Counted, TaskTrackerToken);
+/// A stop waits for those with a token.
+pub(crate) type OpenBranch = (Counted, Option<TaskTrackerToken>);
 
 impl Metrics {
     pub(crate) fn new() -> Self {
@@ -126,8 +125,8 @@ impl DatabaseMetrics {
         Counted::new(&self.connections)
     }
 
-    pub(crate) fn open(&self, all: &TaskTracker) -> OpenBranch {
-        (Counted::new(&self.open), all.token())
+    pub(crate) fn open(&self, awaited: Option<TaskTrackerToken>) -> OpenBranch {
+        (Counted::new(&self.open), awaited)
     }
 
     pub(crate) fn ended(&self, ending: Ending) {

@@ -1,6 +1,7 @@
 //! Health checks and metrics over HTTP, at the same paths as a coordinator's.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::routing::get;
@@ -16,11 +17,14 @@ pub(crate) trait Monitored: Send + Sync + 'static {
     fn metrics(&self) -> String;
 }
 
-pub(crate) fn routes(gateway: Arc<dyn Monitored>) -> Router {
+pub(crate) fn routes(gateway: Arc<dyn Monitored>, is_watched: Arc<AtomicBool>) -> Router {
     let same = Arc::clone(&gateway);
-    let ready = move || match &gateway.not_ready()[..] {
-        [] => (StatusCode::OK, String::from("ready\n")),
-        reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
+    let ready = move || {
+        is_watched.store(true, Ordering::Relaxed);
+        match &gateway.not_ready()[..] {
+            [] => (StatusCode::OK, String::from("ready\n")),
+            reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
+        }
     };
     Router::new()
         .route("/health/live", get(async || "live\n"))

@@ -8,8 +8,8 @@ use pactum::resource::BranchError;
 use pactum::{AbortReason, BeginError, OutcomeError, SqlError};
 use pactum_proto::error::ErrorCode;
 
-use crate::protocol::Report;
 use crate::protocol::message::Field;
+use crate::protocol::{ONLY_BRANCHES_WRITE, Report};
 
 /// The transaction has aborted. Frameworks repeat one that ends with 40001.
 pub(crate) fn aborted(reason: &AbortReason) -> Report {
@@ -26,7 +26,24 @@ pub(crate) fn not_prepared(reason: &AbortReason, sent: Option<Report>) -> Report
     let cause = SqlError::of(reason);
     let is_cause =
         |sent: &Report| sent.field(Field::Sqlstate).as_deref() == cause.as_ref().and_then(SqlError::sqlstate);
-    sent.filter(is_cause).unwrap_or_else(|| aborted(reason))
+    match sent.filter(is_cause) {
+        Some(sent) if sent.field(Field::Message).is_some_and(|message| message.contains("UNLISTEN")) => sent.hint(
+            "Send the NOTIFY after the commit. If a job queue sends it, turn that off, and let its workers poll: see \
+             \"Job queues\" in docs/gateway.md.",
+        ),
+        Some(sent) => sent,
+        None => aborted(reason),
+    }
+}
+
+/// A strict session has written outside of a branch.
+pub(crate) fn no_branch() -> Report {
+    Report::error("25006", "this transaction is no branch, and is rolled back").hint(ONLY_BRANCHES_WRITE)
+}
+
+pub(crate) fn not_writable(error: &SqlError) -> Report {
+    Report::error(error.sqlstate().unwrap_or("57P03"), &error.to_string())
+        .hint("Under a name that ends in _strict, call pactum.begin or pactum.join before the first query and savepoint.")
 }
 
 /// The transaction may have committed. This ends the connection, so that no driver takes it for a rollback.
@@ -68,7 +85,8 @@ pub(crate) fn not_joined(error: &BranchError) -> Report {
         }
         BranchError::NotEnlisted(cause @ (EnlistError::NotAttached | EnlistError::Unanswered)) => {
             unavailable(&cause.to_string()).hint(
-                "The gateway's log has the cause. All gateways of a transaction need the same coordinators.",
+                "The gateway's log has the cause. All gateways of a transaction need the same coordinators. With --log, those \
+                 on several machines, in several containers or of several users need --peer-listen.",
             )
         }
         BranchError::NotEnlisted(cause) => aborted_for(&cause.to_string(), cause.retry_after().is_some()),

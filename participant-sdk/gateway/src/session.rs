@@ -1,4 +1,6 @@
-//! What the gateway does at each event of a session: the four calls, COMMIT, and the abort of an open branch.
+//! What the gateway does at each event of a session: COMMIT, the abort of an open branch, and the [`calls`].
+
+mod calls;
 
 use std::future::pending;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -7,26 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use http::{HeaderMap, HeaderValue};
 use pactum::application::Commit;
-use pactum::context::{ENLISTED_HEADER, TIME_LEFT_MAX};
-use pactum::resource::postgres::{JoinError, LentBranch};
-use pactum::{
-    AbortKind, AbortReason, Branch, Certainty, Context, Outcome, Standing, Transaction, TransactionId,
-};
-use pactum_proto::headers::{self, EnlistedHeader};
+use pactum::resource::postgres::LentBranch;
+use pactum::resource::postgres::driver::Session as _;
+use pactum::{AbortKind, AbortReason, Certainty, Context, Outcome, Transaction};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::database::Cancel;
 use crate::link::{Closed, Link};
 use crate::metrics::{Ending, OpenBranch};
-use crate::protocol::scan::Function;
-use crate::protocol::{Event, Report, Role};
+use crate::outcome::{receipt, why_aborted};
+use crate::protocol::{Event, Report};
 use crate::refusals;
 use crate::shared::{Served, Shared};
-
-/// How long to wait for the reason of an abort. The branch keeps its locks meanwhile.
-const REASON_WITHIN: Duration = Duration::from_millis(500);
 
 /// How often a statement of an aborted branch is cancelled. A cancellation misses a session that is between two statements.
 const CANCEL_AGAIN: Duration = Duration::from_millis(250);
@@ -56,18 +51,6 @@ struct Open {
     _counted: OpenBranch,
 }
 
-/// A call has failed.
-enum Failed {
-    Refused(Report),
-    Fatal(Report),
-}
-
-impl From<Report> for Failed {
-    fn from(error: Report) -> Self {
-        Self::Refused(error)
-    }
-}
-
 impl Session {
     pub(crate) fn new(link: Link, shared: Arc<Shared>, served: Arc<Served>, cancel: Cancel) -> Self {
         Self { link, shared, served, cancel, open: None, clearing: None }
@@ -91,6 +74,7 @@ impl Session {
 
     async fn serve(&mut self) -> Option<Report> {
         let (mut closing, mut is_closing) = (pin!(self.shared.closing.clone().cancelled_owned()), false);
+        let mut leaving = pin!(self.shared.leaving.clone().cancelled_owned());
         loop {
             let aborted = self.open.as_ref().map(|open| open.branch.aborted());
             let cancel_at = self
@@ -101,7 +85,11 @@ impl Session {
                 biased;
                 () = or_never(aborted) => self.aborted().boxed().await,
                 () = or_never(cancel_at) => self.cancel_statement().boxed().await,
-                () = &mut closing, if !is_closing => {
+                () = &mut leaving, if !self.link.relay.is_leaving => {
+                    self.link.relay.is_leaving = true;
+                    Continue(())
+                }
+                () = &mut closing, if self.link.relay.is_leaving && !is_closing => {
                     is_closing = true;
                     Continue(())
                 }
@@ -127,21 +115,16 @@ impl Session {
         self.link.error = None;
         match event {
             Event::Call(function, argument) => {
-                let argument = argument.as_deref().map(str::trim);
-                let result = match function {
-                    Function::Begin => self.begin(argument).await,
-                    Function::Join => self.join(argument).await,
-                    Function::Include => self.include(argument).map_err(Failed::from),
-                    Function::Outcome => outcome(&self.shared, argument).await.map_err(Failed::from),
-                };
-                match result {
-                    Ok(value) => self.link.relay.answer(&value),
-                    Err(Failed::Refused(error)) if !self.link.is_lost() => self.link.relay.refuse(error),
-                    Err(Failed::Refused(error) | Failed::Fatal(error)) => return Break(error),
-                }
+                return self.call(function, argument.as_deref().map(str::trim)).await;
             }
             Event::Commit(flaw) => return self.commit(flaw).await,
-            Event::RolledBack => self.end(Ending::RolledBack),
+            Event::LocalCommit => return self.commit_without_writes().await,
+            Event::RolledBack => {
+                if let Some(open) = self.end(Ending::RolledBack) {
+                    open.branch.withdraw().await;
+                }
+            }
+            Event::Ping => return Break(refusals::stopping()),
             Event::Escaped => {
                 let transaction = self.open.as_ref().map(|open| tracing::field::display(open.context.id()));
                 tracing::error!(
@@ -154,85 +137,18 @@ impl Session {
                 return Break(refusals::escaped());
             }
             Event::Clear => return self.clear().await,
-            Event::FirstStatement => {
-                if let Some(open) = &self.open
-                    && let Err(error) = open.branch.restart(&mut self.link).await
-                {
+            Event::FirstStatement | Event::Unguarded => {
+                let Some(Open { branch, .. }) = &self.open else { return Continue(()) };
+                let link = &mut self.link;
+                let marking =
+                    if event == Event::Unguarded { branch.mark_again(link) } else { branch.restart(link) };
+                if let Err(error) = marking.await {
                     return Break(refusals::not_joined(&error));
                 }
             }
             Event::Replied(_) => {}
         }
         Continue(())
-    }
-
-    async fn begin(&mut self, seconds: Option<&str>) -> Result<String, Failed> {
-        let time = seconds
-            .map_or(Some(self.shared.options.timeout), |text| text.parse().ok().map(Duration::from_secs));
-        let Some(time) = time.filter(|time| !time.is_zero() && *time <= TIME_LEFT_MAX) else {
-            let hint = "Give a whole number of seconds from 1 to 3600, or nothing.";
-            return Err(refusals::invalid("the timeout of pactum.begin is invalid", hint).into());
-        };
-        if self.shared.draining.is_cancelled() {
-            return Err(
-                refusals::unavailable("the gateway is shutting down, and begins no transactions").into()
-            );
-        }
-        let root =
-            self.shared.pactum.begin().timeout(time).await.map_err(|error| refusals::not_begun(&error))?;
-        let context = root.context().clone();
-        self.enlist(context.clone(), Some(root)).await?;
-        Ok(headers::format_context(&context.id(), context.time_left()))
-    }
-
-    async fn join(&mut self, context: Option<&str>) -> Result<String, Failed> {
-        let context = Context::parse(context.unwrap_or_default()).map_err(|error| {
-            let hint = "Pass the result of pactum.begin, or the header pactum-context of the request.";
-            refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
-        })?;
-        let branch = self.enlist(context, None).await?;
-        Ok(list(vec![branch]))
-    }
-
-    async fn enlist(&mut self, context: Context, root: Option<Transaction>) -> Result<Branch, Failed> {
-        if let Some(problem) = self.served.watch.problem_now(&self.served.database).await {
-            return Err(refusals::unavailable(&problem).into());
-        }
-        let branch = match self.served.database.resource().join(&context, &mut self.link).await {
-            Ok(branch) => branch,
-            // A new connection goes where the address leads now.
-            Err(JoinError::Elsewhere(problem)) => return Err(Failed::Fatal(refusals::unavailable(&problem))),
-            Err(JoinError::Branch(error)) => return Err(refusals::not_joined(&error).into()),
-            Err(error) => return Err(refusals::other_login(&error.to_string()).into()),
-        };
-        self.link.relay.joined(if root.is_some() { Role::Root } else { Role::Joined });
-        if branch.keeps_snapshot() {
-            self.link.relay.took_snapshot(branch.is_serializable());
-        }
-        let enlisted = branch.enlisted().clone();
-        self.open =
-            Some(Open { branch, context, root, _counted: self.served.metrics.open(&self.shared.branches) });
-        Ok(enlisted)
-    }
-
-    fn include(&self, enlisted: Option<&str>) -> Result<String, Report> {
-        let enlisted = enlisted.unwrap_or_default();
-        let invalid = |problem: &str| {
-            let hint = "Pass the result of pactum.join, or the header pactum-enlisted of the response. If there is none, the \
-                 service has not joined, and may have committed its work alone.";
-            refusals::invalid(&format!("pactum.include needs a list of branches: {problem}"), hint)
-        };
-        if enlisted.is_empty() {
-            return Err(invalid("it is empty"));
-        }
-        headers::parse_enlisted(enlisted).map_err(|error| invalid(error.rule))?;
-        let value = HeaderValue::from_str(enlisted).map_err(|error| invalid(&error.to_string()))?;
-        let open = self.open.as_ref().ok_or_else(|| refusals::aborted_for("it is not open", false))?;
-        open.context.record_response(&HeaderMap::from_iter([(
-            http::HeaderName::from_static(ENLISTED_HEADER),
-            value,
-        )]));
-        Ok(receipt(&open.context))
     }
 
     /// `flaw`: why the branch cannot commit.
@@ -282,6 +198,20 @@ impl Session {
         Continue(())
     }
 
+    /// A strict session is read-only by default, but some drivers begin each transaction with READ WRITE.
+    async fn commit_without_writes(&mut self) -> Step {
+        let written = self
+            .link
+            .query("SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL", &[])
+            .await;
+        if written.is_ok_and(|rows| rows.is_empty()) && self.link.commands(&["COMMIT"]).await.is_ok() {
+            self.link.relay.committed(None);
+            return Continue(());
+        }
+        let error = self.link.error.take().unwrap_or_else(refusals::no_branch);
+        self.fail_commit(error).await
+    }
+
     async fn fail_commit(&mut self, error: Report) -> Step {
         if self.link.relay.is_in_transaction() {
             timeout(CLEAR_WITHIN, self.link.commands(&["ROLLBACK"])).await.ok();
@@ -294,10 +224,8 @@ impl Session {
     }
 
     /// The branch has ended without being prepared.
-    fn end(&mut self, ending: Ending) {
-        if self.open.take().is_some() {
-            self.served.metrics.ended(ending);
-        }
+    fn end(&mut self, ending: Ending) -> Option<Open> {
+        self.open.take().inspect(|_| self.served.metrics.ended(ending))
     }
 
     /// The global transaction has aborted while the client works.
@@ -374,51 +302,4 @@ async fn decide(commit: Commit, context: &Context) -> (Ending, Result<Option<Rep
             (Ending::Unknown, Err(refusals::unknown(&error.to_string(), &receipt(context))))
         }
     }
-}
-
-/// The error for a branch that a hook has taken before its COMMIT. Only the coordinator knows whether repeating may help.
-async fn why_aborted(shared: &Shared, context: &Context) -> Report {
-    match timeout(REASON_WITHIN, shared.pactum.outcome(context.id(), [])).await {
-        Ok(Ok(Standing::Decided(Outcome::Aborted { reason, .. }))) => refusals::aborted(&reason),
-        Ok(_) | Err(_) if context.time_left().is_zero() => {
-            refusals::aborted_for("its deadline has passed", false)
-        }
-        Ok(_) | Err(_) => refusals::aborted_for("it has ended before this branch had committed", false),
-    }
-}
-
-async fn outcome(shared: &Shared, receipt: Option<&str>) -> Result<String, Report> {
-    let Some((id, branches)) = receipt.and_then(read_receipt) else {
-        return Err(refusals::invalid(
-            "pactum.outcome needs a receipt",
-            "Pass the last result of pactum.include.",
-        ));
-    };
-    let standing = shared.pactum.outcome(id, branches).await.map_err(|error| refusals::no_outcome(&error))?;
-    Ok(String::from(match standing {
-        Standing::Decided(outcome) if outcome.heuristic().is_some() => "heuristic",
-        Standing::Decided(Outcome::Committed { .. }) => "committed",
-        Standing::Decided(Outcome::Aborted { .. }) => "aborted",
-        Standing::Pending => "pending",
-        Standing::Unknown => "unknown",
-        Standing::NoRecord => "no_record",
-        Standing::Forgotten => "forgotten",
-    }))
-}
-
-fn list(branches: Vec<Branch>) -> String {
-    headers::format_enlisted(&EnlistedHeader { branches, ..EnlistedHeader::default() }).unwrap_or_default()
-}
-
-/// The transaction and its branches. With these, any coordinator gives a definite answer (law 9).
-fn receipt(context: &Context) -> String {
-    format!("{}/{}", headers::format_context(&context.id(), Duration::ZERO), list(context.enlisted()))
-}
-
-/// A context alone is a receipt without branches.
-fn read_receipt(text: &str) -> Option<(TransactionId, Vec<Branch>)> {
-    let (context, branches) =
-        text.split_once('/').map_or((text, None), |(context, list)| (context, Some(list)));
-    let branches = branches.map(headers::parse_enlisted).transpose().ok()?.unwrap_or_default().branches;
-    Some((headers::parse_context(context).ok()?.0, branches))
 }

@@ -4,14 +4,15 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pactum::Pactum;
 use pactum::observe::Observer;
+use pactum::{Pactum, Participant, TransactionId};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::database::{Cancel, Database};
 use crate::metrics::{DatabaseMetrics, Metrics};
+use crate::neighbours::{Neighbour, Neighbours};
 use crate::watch::Watch;
 
 /// The settings of a gateway. Change those of [`Options::default`].
@@ -22,7 +23,7 @@ pub struct Options {
     pub timeout: Duration,
     /// The most clients at once.
     pub connections_max: usize,
-    /// How long a stop waits for open branches, and then for other transactions.
+    /// How long a [stop](crate::Gateway::stop) waits for its clients.
     pub drain: Duration,
     /// Lets clients in for which the database asks no password. Everyone who reaches the gateway can then use these logins.
     pub unsafe_trust: bool,
@@ -61,13 +62,18 @@ pub(crate) struct Shared {
     pub(crate) pactum: Pactum,
     pub(crate) options: Options,
     pub(crate) databases: Vec<Arc<Served>>,
+    /// One for each database, in their order.
+    pub(crate) participants: Mutex<Vec<Participant>>,
+    pub(crate) neighbours: Neighbours,
     pub(crate) metrics: Metrics,
     /// One permit for each client.
     pub(crate) places: Semaphore,
-    /// The branches whose COMMIT was not answered yet.
+    /// One permit for each request to cancel a statement at another gateway.
+    pub(crate) foreign_cancels: Semaphore,
+    /// The open branches from before the stop, which closes this.
     pub(crate) branches: TaskTracker,
-    /// No transaction begins any more.
-    pub(crate) draining: CancellationToken,
+    /// No connection is accepted, and sessions end when a pool checks them.
+    pub(crate) leaving: CancellationToken,
     /// Sessions end when they are idle.
     pub(crate) closing: CancellationToken,
     /// The sessions, by the key that their server gave them.
@@ -75,6 +81,17 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// The other gateway on this machine at which the transaction has begun.
+    pub(crate) async fn neighbour(&self, id: TransactionId) -> Option<Neighbour> {
+        self.pactum.embedded_services()?;
+        self.neighbours.find(id.incarnation, &self.participants).await
+    }
+
+    /// No panic is possible while the lock is held.
+    pub(crate) fn participants(&self) -> MutexGuard<'_, Vec<Participant>> {
+        self.participants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// No panic is possible while the lock is held.
     pub(crate) fn keys(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Cancel>> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)

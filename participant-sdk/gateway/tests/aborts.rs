@@ -10,7 +10,7 @@ async fn an_idle_branch_loses_its_locks_and_nothing_commits_after_it() {
     b.run("SAVEPOINT s").await;
     a.run("ROLLBACK").await;
     assert_eq!(stand.items().await, NONE);
-    for statement in ["INSERT INTO items VALUES (2)", "ROLLBACK TO s", "SELECT pactum.begin()"] {
+    for statement in ["INSERT INTO items VALUES (2)", "SAVEPOINT t", "SELECT pactum.begin()"] {
         assert_eq!(b.ask(statement).await, ["E 40000", "Z E"], "{statement}");
     }
     assert_eq!(b.exchange(&[extended("COMMIT"), sync()]).await, ["1", "2", "E 40000", "Z I"]);

@@ -95,9 +95,8 @@ async fn binary_arguments_and_results_work_also_after_a_pools_reset() {
 async fn a_refused_call_fails_its_transaction() {
     let stand = Stand::start().await;
     let mut a = stand.client("a").await;
-    let cases: [(&[&str], &str, &str); 10] = [
+    let cases: [(&[&str], &str, &str); 9] = [
         (&[], "begin()", "25P01"),
-        (&["BEGIN", "SAVEPOINT s"], "begin()", "25001"),
         (&["BEGIN", "SELECT pactum.begin()"], "begin()", "25001"),
         (&["BEGIN", "SELECT 1/0"], "begin()", "25P02"),
         (&["BEGIN"], "begin(0)", "22023"),
@@ -142,6 +141,36 @@ async fn a_branch_that_is_not_committed_or_not_included_aborts_all() {
         ["1", "2", "E 40000", "Z I"]
     );
     assert_eq!(stand.items().await, NONE);
+}
+
+#[tokio::test]
+async fn only_its_own_rollback_withdraws_a_branch_that_is_not_included() {
+    let stand = Stand::start().await;
+    let cases = [
+        (1, Some("ROLLBACK"), "C COMMIT"),
+        (2, Some("COMMIT"), "E 40000"),
+        (3, Some("SELECT 'open'"), "E 40000"),
+        (4, None, "E 40000"),
+    ];
+    for (id, end, answer) in cases {
+        let ((mut a, mut fallback), mut first) = (stand.both().await, stand.client("b").await);
+        let context = a.begin().await;
+        first.join(&context).await;
+        first.run("INSERT INTO items VALUES (0)").await;
+        match end {
+            Some(end) => drop(first.run(end).await),
+            None => drop(first),
+        }
+        a.include(&fallback.join(&context).await).await;
+        for client in [&mut a, &mut fallback] {
+            client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+        }
+        fallback.run("COMMIT").await;
+        assert_eq!(a.ask("COMMIT").await, [answer, "Z I"], "{end:?}");
+        assert!(id == 1 || a.report.contains("not named"), "{}", a.report);
+        assert_eq!(stand.items().await, [[1], [1]]);
+    }
+    assert_eq!(stand.gateway.violations(), 0);
 }
 
 /// PostgreSQL itself would answer the first COMMIT with success.
@@ -315,6 +344,7 @@ async fn a_branch_without_changes_keeps_its_locks_and_cannot_notify() {
     b.join(&a.begin().await).await;
     b.run("NOTIFY news").await;
     assert_eq!(b.ask("COMMIT").await, ["E 0A000", "Z I"]);
+    assert!(b.report.contains("Job queues"), "{}", b.report);
 }
 
 #[tokio::test]

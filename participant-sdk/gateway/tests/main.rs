@@ -8,9 +8,12 @@ mod client;
 mod commits;
 mod logins;
 mod relaying;
+mod savepoints;
 mod scanner;
+mod several;
 mod stand;
 mod stopping;
+mod strict;
 
 /// As many as this scale has, from `PACTUM_SEED_BASE` on.
 fn seeds(ordinary: u64, full: u64) -> std::ops::Range<u64> {

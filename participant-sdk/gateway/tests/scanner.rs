@@ -1,6 +1,6 @@
 //! The scanner sees a COMMIT or a call only where the server does.
 
-use pactum_gateway::protocol::scan::{Argument, Statement, scan};
+use pactum_gateway::protocol::scan::{Argument, Statement, Verb, scan};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -30,7 +30,10 @@ fn what_drivers_send_is_recognised() {
     }
 }
 
-const SHAPES: [&[&str]; 6] = [
+const SHAPES: [&[&str]; 9] = [
+    &["savepoint", "S1"],
+    &["release", "savepoint", "\"S 1\""],
+    &["rollback", "work", "to", "savepoint", "s"],
     &["rollback", "work", "and", "chain"],
     &["COMMIT"],
     &["end", "transaction", "and", "no", "chain", ";"],
@@ -91,6 +94,24 @@ async fn the_server_reads_each_recognised_text_in_the_same_way() {
                 assert_eq!(client.ask(&text).await[0], "C ROLLBACK", "{text:?}");
                 assert!(client.ask("RELEASE s").await[0].starts_with('E'), "{text:?}");
                 client.run("ROLLBACK").await;
+            }
+            Some(Statement::Savepoint(verb, name)) => {
+                let name = String::from_utf8_lossy(name);
+                // It may be a reserved word.
+                if client.ask(&format!("BEGIN; SAVEPOINT {name}")).await[0] == "C BEGIN" {
+                    let (tag, left) = match verb {
+                        Verb::Define => ("C SAVEPOINT", 2),
+                        Verb::RollBackTo => ("C ROLLBACK", 1),
+                        Verb::Release => ("C RELEASE", 0),
+                    };
+                    assert_eq!(client.ask(&text).await, [tag, "Z T"], "{text:?}");
+                    assert_eq!(
+                        client.ask(&format!("RELEASE {name};").repeat(3)).await[left],
+                        "E 3B001",
+                        "{text:?}"
+                    );
+                    client.run("ROLLBACK").await;
+                }
             }
             Some(Statement::Call(call)) => {
                 let (name, shown) =

@@ -68,7 +68,23 @@ impl Stand {
         for pool in &direct {
             sqlx::raw_sql(TABLES).execute(pool).await.unwrap();
         }
-        let pactum = Pactum::embedded(&urls[0]).await.unwrap();
+        Self::on(server, names, direct, options, database).await
+    }
+
+    /// Another gateway with the same log and databases.
+    pub(crate) async fn second(&self) -> Self {
+        let database = |name: &str, url: &str| Database::new(name, url).unwrap();
+        Self::on(server(), self.names.clone(), self.direct.clone(), Options::default(), database).await
+    }
+
+    async fn on(
+        server: &PostgresServer,
+        names: [String; 2],
+        direct: [PgPool; 2],
+        options: Options,
+        database: impl Fn(&str, &str) -> Database,
+    ) -> Self {
+        let pactum = Pactum::embedded(server.url(&names[0])).await.unwrap();
         let url = |name| format!("postgres://app:secret@localhost:{}/{name}", server.port());
         let databases = vec![database("a", &url(&names[0])), database("b", &url(&names[1]))];
         let gateway = Gateway::start(pactum.clone(), databases, options).await.unwrap();
@@ -88,7 +104,12 @@ impl Stand {
 
     /// A root in `a` and a joined branch in `b`, which have both inserted this item. Nothing has committed.
     pub(crate) async fn open(&self, id: i32) -> (Client, Client) {
-        let (mut a, mut b) = self.both().await;
+        self.open_with(self, id).await
+    }
+
+    /// The same with the branch at another gateway.
+    pub(crate) async fn open_with(&self, other: &Self, id: i32) -> (Client, Client) {
+        let (mut a, mut b) = (self.client("a").await, other.client("b").await);
         let branch = b.join(&a.begin().await).await;
         a.include(&branch).await;
         for client in [&mut a, &mut b] {

@@ -1,33 +1,52 @@
 //! A gateway drains before it stops.
 
-use pactum_process::wait::within;
+use std::time::Duration;
 
-use crate::stand::{Stand, items};
+use pactum_gateway::{Database, Options};
+use pactum_process::wait::eventually;
+
+use crate::client::{Client, extended, sync};
+use crate::stand::{Stand, items, server};
 
 #[tokio::test]
-async fn a_transaction_that_has_begun_can_still_join_and_commit_and_no_other_begins() {
+async fn nothing_is_refused_and_a_connection_ends_when_its_pool_checks_it() {
+    let mut options = Options::default();
+    options.drain = Duration::from_hours(1);
+    let stand = Stand::with(server(), options, |name, url| Database::new(name, url).unwrap()).await;
+    let mut a = stand.client("a").await;
+    let mut context = a.begin().await;
+    let Stand { gateway, direct, port, .. } = stand;
+    let stopping = tokio::spawn(gateway.stop());
+    let mut b = Client::log_in(port, "app", "b").await.unwrap();
+    for id in [1, 2] {
+        a.include(&b.join(&context).await).await;
+        for client in [&mut b, &mut a] {
+            client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+            client.run("SELECT 1").await;
+            client.run("COMMIT").await;
+        }
+        let connecting = async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.err();
+        eventually("the end of the listener", connecting).await;
+        context = a.begin().await;
+    }
+    a.run("ROLLBACK").await;
+    assert_eq!(a.ask("SELECT 1").await, ["F 57P01"]);
+    assert_eq!(b.exchange(&[extended("-- ping"), sync()]).await, ["F 57P01"]);
+    stopping.await.unwrap();
+    assert_eq!(items(&direct).await, [[1, 2], [1, 2]]);
+}
+
+#[tokio::test]
+async fn other_connections_end_when_they_are_idle() {
     let stand = Stand::start().await;
-    let ((mut a, mut b), (mut late, mut plain)) = (stand.both().await, stand.both().await);
-    let context = a.begin().await;
+    let (mut idle, mut plain) = stand.both().await;
     plain.run("BEGIN; INSERT INTO items VALUES (2)").await;
     assert_eq!(stand.gateway.not_ready(), [""; 0]);
     let Stand { gateway, direct, .. } = stand;
     let stopping = tokio::spawn(gateway.stop());
-    within(pactum_process::wait::SOON, "the drain", async || {
-        late.run("BEGIN").await;
-        let is_refused = late.ask("SELECT pactum.begin()").await == ["E 57P03", "Z E"];
-        late.run("ROLLBACK").await;
-        is_refused.then_some(())
-    })
-    .await;
-    a.include(&b.join(&context).await).await;
-    for client in [&mut b, &mut a] {
-        client.run("INSERT INTO items VALUES (1)").await;
-        client.run("COMMIT").await;
-    }
-    assert_eq!(late.answers().await, ["F 57P01"]);
+    assert_eq!(idle.answers().await, ["F 57P01"]);
     plain.run("COMMIT").await;
     assert_eq!(plain.answers().await, ["F 57P01"]);
     stopping.await.unwrap();
-    assert_eq!(items(&direct).await, [vec![1], vec![1, 2]]);
+    assert_eq!(items(&direct).await, [vec![], vec![2]]);
 }

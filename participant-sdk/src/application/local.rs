@@ -8,8 +8,12 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use pactum_core::id::ResourceName;
 use sqlx::PgPool;
 use tokio::time::timeout;
+use tonic::body::Body;
+use tower_service::Service;
 
 use super::Pactum;
+use super::here::Connection;
+use crate::error::BoxError;
 use crate::members::Dialer;
 use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
 use crate::resource::{PostgresResource, Resource};
@@ -137,6 +141,20 @@ impl Pactum {
             self.shared.local().participants.push(participant);
             Ok(())
         })
+    }
+
+    /// The gRPC services of the coordinator in this process, without any check of the caller. For the gateway; no part of the
+    /// SDK's interface.
+    #[doc(hidden)]
+    pub fn embedded_services(
+        &self,
+    ) -> Option<
+        impl Service<http::Request<Body>, Response = http::Response<Body>, Error = BoxError, Future: Send>
+        + Clone
+        + Send
+        + use<>,
+    > {
+        self.shared.local().dialer.here.clone().map(Connection::Here)
     }
 
     /// Settings for a [`Participant`] at the same coordinators. Use this instead of [`attach`](Self::attach) to

@@ -210,6 +210,7 @@ impl Driver {
                     self.tell(event);
                 }
             }
+            Input::OwnerGone(gone) => self.owner_gone(gone),
             Input::Lost { id, branch, outcome } => {
                 if let Some(to) =
                     self.peers.owner(id.incarnation).or_else(|| self.peers.other_than(id.incarnation))

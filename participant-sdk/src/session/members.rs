@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use pactum_core::id::Incarnation;
@@ -15,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
 
-use super::Shared;
 use super::attachment::Attachment;
 use super::wire::Clock;
+use super::{Input, Shared};
 use crate::application::endpoint::Target;
 use crate::members::{DIAL_AFTER, Dialer, LET_GO_AFTER, MEMBERS_MAX, Member};
 use crate::observe::Observer;
@@ -36,12 +37,42 @@ pub(crate) struct Sessions {
     pub(crate) clock: Clock,
     pub(crate) observer: Observer,
     pub(crate) tasks: TaskTracker,
+    /// The number of the next address that was not given.
+    pub(crate) next_place: Arc<AtomicUsize>,
 }
 
 impl Sessions {
     /// Keeps a stream open to a given address.
     pub(crate) fn start(&self, place: usize, address: String, target: Target) {
         self.attach(place, address, target, false, self.shared.stop.clone());
+    }
+
+    /// The same for one that was not given. Returns its number, and what stops it.
+    fn add(&self, address: String, target: Target) -> (usize, CancellationToken) {
+        let (place, stop) = (self.next_place.fetch_add(1, Ordering::Relaxed), self.shared.stop.child_token());
+        self.shared.sessions.send_modify(|sessions| {
+            sessions.insert(place, SessionStatus::new(address.clone(), true));
+        });
+        self.attach(place, address, target, true, stop.clone());
+        (place, stop)
+    }
+
+    /// The same for a coordinator that no other one names, until it is `gone`.
+    pub(crate) fn add_unlisted(
+        &self,
+        owner: Incarnation,
+        address: String,
+        target: Target,
+        gone: CancellationToken,
+    ) {
+        let ((place, stop), shared) = (self.add(address, target), Arc::clone(&self.shared));
+        self.tasks.spawn(async move {
+            if stop.run_until_cancelled(gone.cancelled()).await.is_some() {
+                stop.cancel();
+                shared.sessions.send_modify(|sessions| drop(sessions.remove(&place)));
+                shared.inputs.send(Input::OwnerGone(owner)).await.ok();
+            }
+        });
     }
 
     /// Keeps a stream open to an address, until `stop`.
@@ -66,7 +97,6 @@ impl Sessions {
 pub(crate) struct Follower {
     sessions: Sessions,
     dialer: Dialer,
-    next_place: usize,
     learned: BTreeMap<usize, Learned>,
     /// Coordinators that were named but are not attached, and since when.
     unreached: BTreeMap<Incarnation, Instant>,
@@ -83,9 +113,8 @@ struct Learned {
 }
 
 impl Follower {
-    /// Its sessions are numbered from `next_place` on.
-    pub(crate) fn new(sessions: Sessions, dialer: Dialer, next_place: usize) -> Self {
-        Self { sessions, dialer, next_place, learned: BTreeMap::new(), unreached: BTreeMap::new() }
+    pub(crate) fn new(sessions: Sessions, dialer: Dialer) -> Self {
+        Self { sessions, dialer, learned: BTreeMap::new(), unreached: BTreeMap::new() }
     }
 
     /// Runs until the participant stops.
@@ -178,13 +207,7 @@ impl Follower {
     fn dial(&mut self, incarnation: Incarnation, address: String, now: Instant) {
         let Some(target) = self.dialer.learned(&address) else { return };
         info!(address, %incarnation, "attaching to a coordinator that another one listed");
-        let place = self.next_place;
-        self.next_place += 1;
-        let stop = self.sessions.shared.stop.child_token();
-        self.sessions.shared.sessions.send_modify(|sessions| {
-            sessions.insert(place, SessionStatus::new(address.clone(), true));
-        });
-        self.sessions.attach(place, address.clone(), target, true, stop.clone());
+        let (place, stop) = self.sessions.add(address.clone(), target);
         self.learned.insert(place, Learned { address, stop, named_at: now, led_to: None });
     }
 }

@@ -8,19 +8,22 @@ use pactum_gateway::protocol::{BUFFER_MAX, Event, Relay, Report, Role};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let (mut relay, mut rest) = (Relay::default(), bytes);
+    (relay.is_strict, relay.is_leaving) = (bytes.len() % 2 == 0, bytes.len() % 5 == 0);
     while let [head, after @ ..] = rest {
         let (piece, after) = after.split_at(usize::from(head & 0x7f).min(after.len()));
         rest = after;
         if head & 0x80 == 0 { &mut relay.from_client } else { &mut relay.from_server }.extend_from_slice(piece);
         loop {
             match relay.advance() {
-                Err(_) | Ok(Some(Event::Escaped)) => return,
+                Err(_) | Ok(Some(Event::Escaped | Event::Ping)) => return,
                 Ok(None) => break,
                 Ok(Some(Event::Call(..))) => {
                     relay.joined(Role::Root);
                     relay.answer("x");
                 }
-                Ok(Some(Event::Commit(_) | Event::Clear)) => relay.run(["ROLLBACK"].into_iter()),
+                Ok(Some(
+                    Event::Commit(_) | Event::LocalCommit | Event::Clear | Event::FirstStatement | Event::Unguarded,
+                )) => relay.run(["ROLLBACK"].into_iter()),
                 Ok(Some(Event::Replied(_))) => relay.refuse(Report::error("40000", "x")),
                 Ok(Some(Event::RolledBack)) => {}
             }

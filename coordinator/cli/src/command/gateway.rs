@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::OptionFuture;
 use pactum::embedded::{Credentials, EmbeddedError};
 use pactum::{Pactum, Tls};
-use pactum_coordinator::Config;
-use pactum_gateway::{Database, Gateway, Listener, Options};
+use pactum_coordinator::{Config, Coordinator};
+use pactum_gateway::{ClientTls, Database, Gateway, Listener, Options};
 use pactum_proto::error::ErrorCode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
@@ -25,7 +26,7 @@ use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 use crate::global::Global;
 use crate::output::Output;
-use crate::server::{self, Started};
+use crate::server::{self, Running, Started};
 use crate::service::{Signals, write_ready_file};
 
 const PORT: u16 = 7602;
@@ -60,6 +61,15 @@ pub(crate) struct GatewayCommand {
     log_file: Option<PathBuf>,
     #[arg(long, value_name = "ADDRESS", help = "Address for clients [default: 127.0.0.1:7602]")]
     listen: Option<String>,
+    /// Certificate for clients, in PEM. They must then use TLS. It is read again when it changes
+    #[arg(long, value_name = "FILE")]
+    listen_cert: Option<String>,
+    /// The key of that certificate
+    #[arg(long, value_name = "FILE")]
+    listen_key: Option<String>,
+    /// With --log: address of the coordinator, for gateways on other machines and for services with an SDK
+    #[arg(long, value_name = "ADDRESS")]
+    peer_listen: Option<String>,
     /// Directory for a Unix socket for clients. Without --listen there is no other address then
     #[arg(long, value_name = "DIRECTORY")]
     socket: Option<String>,
@@ -78,7 +88,7 @@ pub(crate) struct GatewayCommand {
     /// Role as which all branches are prepared, if clients have other logins than the gateway
     #[arg(long, value_name = "ROLE")]
     branch_owner: Option<String>,
-    /// Allow an address other than loopback, although clients have no TLS
+    /// Allow connections without TLS at an address other than loopback, or beside --listen-cert
     #[arg(long)]
     unsafe_plaintext: bool,
     /// Let clients in without a password if the database trusts the gateway's address
@@ -102,6 +112,7 @@ struct Addresses {
     socket: Option<PathBuf>,
     monitor: String,
     admin: Option<String>,
+    peers: Option<String>,
 }
 
 impl GatewayCommand {
@@ -115,9 +126,15 @@ impl GatewayCommand {
         let databases =
             named.iter().map(|named| database(named, &settings)).collect::<Result<Vec<_>, _>>()?;
         check_coordinator(&config, &settings)?;
+        let tls = client_tls(&config, &settings)?;
         let (mut addresses, listeners, monitor) = bind(&config, &settings).await?;
         allow_many_files();
-        let pactum = if settings.coordinators.is_empty() {
+        let mut served = None;
+        let pactum = if let Some(listen) = settings.peer_listen {
+            let (coordinator, url) = serve(Config { listen, ..config.clone() }, credentials).await?;
+            addresses.admin = Some(served.insert(coordinator).admin_url());
+            connect(global, std::slice::from_ref(addresses.peers.insert(url)))?
+        } else if settings.coordinators.is_empty() {
             embed(&mut config, credentials, &mut addresses).await?
         } else {
             connect(global, &settings.coordinators)?
@@ -133,7 +150,10 @@ impl GatewayCommand {
             }
         };
         for listener in listeners {
-            gateway.listen(listener);
+            match (&listener, &tls) {
+                (Listener::Tcp(_), Some(tls)) => gateway.listen_with_tls(listener, tls.clone()),
+                _ => gateway.listen(listener),
+            }
         }
         gateway.monitor(monitor);
         let mut signals = Signals::listen()?;
@@ -145,11 +165,15 @@ impl GatewayCommand {
         };
         tokio::select! {
             () = signals.serve(status) => {}
+            Some(error) = OptionFuture::from(served.as_ref().map(Coordinator::failed)) => {
+                return Err(Failure::failed("the coordinator failed").because(&error));
+            }
             never = follow_logins(settings.database_file.as_deref(), &databases) => match never {},
         }
         let stopping = async {
             gateway.stop().await;
-            Ok(())
+            let Some(coordinator) = served else { return Ok(()) };
+            coordinator.stop().await.context("the coordinator did not stop cleanly")
         };
         signals.stop(output, stopping).await
     }
@@ -161,6 +185,9 @@ impl GatewayCommand {
             ("gateway.databases", "database", address::one_text(&self.database)),
             ("gateway.database_file", "database-file", self.database_file),
             ("gateway.coordinators", "coordinator", address::one_text(&self.coordinator)),
+            ("gateway.listen_cert", "listen-cert", self.listen_cert),
+            ("gateway.listen_key", "listen-key", self.listen_key),
+            ("gateway.peer_listen", "peer-listen", self.peer_listen),
             ("gateway.socket", "socket", self.socket),
             ("gateway.monitor_listen", "monitor-listen", self.monitor_listen),
             ("gateway.branch_owner", "branch-owner", self.branch_owner),
@@ -215,8 +242,24 @@ fn check_coordinator(config: &Config, settings: &Settings) -> Result<(), Failure
         (Some(_), []) => {
             server::check(&Config { listen: Config::default().listen, ..config.clone() }).map(drop)
         }
+        (None, [_, ..]) if settings.peer_listen.is_some() => Err(Failure::usage("--peer-listen needs --log")
+            .next("leave it out: gateways with --coordinator work together already")),
         (None, [_, ..]) => Ok(()),
     }
+}
+
+fn client_tls(config: &Config, settings: &Settings) -> Result<Option<ClientTls>, Failure> {
+    let files = match (settings.listen_cert.clone(), settings.listen_key.clone()) {
+        (Some(certificate), Some(key)) => {
+            pactum_coordinator::config::Tls { certificate, key, client_ca: None }
+        }
+        (None, None) => return Ok(None),
+        _ => return Err(Failure::usage("TLS for clients needs both --listen-cert and --listen-key")),
+    };
+    let current = pactum_coordinator::follow_certificate(files)
+        .map_err(|error| Failure::usage("the certificate for clients cannot be used").because(&error))?;
+    let tls = ClientTls::new(current);
+    Ok(Some(if config.unsafe_plaintext { tls.optional() } else { tls }))
 }
 
 /// Binds before anything is started, so that nothing was touched if a port is in use.
@@ -227,10 +270,11 @@ async fn bind(
     let (mut addresses, mut listeners) = (Addresses::default(), Vec::new());
     let is_given = config.origins.contains_key("listen");
     let mut listen = if is_given { config.listen } else { (Ipv4Addr::LOCALHOST, PORT).into() };
-    if !listen.ip().to_canonical().is_loopback() && !config.unsafe_plaintext {
+    if !listen.ip().to_canonical().is_loopback() && settings.listen_cert.is_none() && !config.unsafe_plaintext
+    {
         return Err(Failure::usage(format!("{listen} is not a loopback address, and clients of the gateway have no TLS"))
             .code(ErrorCode::UnsafeAddress)
-            .next("run a gateway beside each service, or give --unsafe-plaintext on a network that nobody else can read"));
+            .next("give --listen-cert and --listen-key, or --unsafe-plaintext on a network that nobody else can read"));
     }
     if is_given || settings.socket.is_none() {
         let listener = bind_tcp("--listen", listen).await?;
@@ -304,6 +348,28 @@ async fn embed(
     }
 }
 
+/// Starts a coordinator as `pactum serve` does, and returns its URL. The gateway uses that like the others, so it is not ready if
+/// their settings for TLS or identities would fail.
+async fn serve(config: Config, credentials: Option<Credentials>) -> Result<(Coordinator, String), Failure> {
+    if config.check_address(config.listen).is_err() {
+        return Err(Failure::usage(format!(
+            "--peer-listen {} is not a loopback address, and has no TLS",
+            config.listen
+        ))
+        .code(ErrorCode::UnsafeAddress)
+        .next("set tls.certificate, tls.key and tls.client_ca, as docs/gateways.md shows"));
+    }
+    if config.listen.ip().is_unspecified() && config.advertise.is_none() {
+        return Err(Failure::usage("the other gateways could not find this one")
+            .next("give --set advertise=HOST:PORT"));
+    }
+    let scheme = if config.tls.is_some() { "https" } else { "http" };
+    let advertised = config.advertise.as_ref().map(|address| format!("{scheme}://{address}"));
+    let coordinator = Running::start_with(config, credentials).await?.into_coordinator();
+    let url = advertised.unwrap_or_else(|| coordinator.public_url());
+    Ok((coordinator, url))
+}
+
 /// Does not wait for a coordinator: ordinary statements need none.
 pub(super) fn connect(global: &Global, coordinators: &[String]) -> Result<Pactum, Failure> {
     let mut builder = Pactum::builder(coordinators);
@@ -331,6 +397,7 @@ fn show(
         ("clients", addresses.clients.map(|address| format!("postgres://{address}/NAME"))),
         ("clients", addresses.socket.as_ref().map(|path| path.display().to_string())),
         ("health, metrics", Some(addresses.monitor.clone())),
+        ("other gateways", addresses.peers.clone()),
         ("operators", addresses.admin.clone()),
     ];
     for (what, address) in lines.into_iter().filter_map(|(what, address)| Some((what, address?))) {

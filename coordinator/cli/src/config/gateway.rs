@@ -14,8 +14,8 @@ use crate::typed::{at_home, unquoted};
 /// How their keys begin.
 pub(crate) const TABLE: &str = "gateway.";
 
-const KEYS: &str =
-    "databases, database_file, coordinators, socket, monitor_listen, branch_owner, unsafe_trust";
+const KEYS: &str = "databases, database_file, coordinators, socket, listen_cert, listen_key, \
+    monitor_listen, peer_listen, branch_owner, unsafe_trust";
 
 /// The name that clients use, and the URL.
 pub(crate) type Named = (String, LogUrl);
@@ -27,6 +27,9 @@ pub(crate) struct Settings {
     pub(crate) database_file: Option<PathBuf>,
     pub(crate) coordinators: Vec<String>,
     pub(crate) socket: Option<PathBuf>,
+    pub(crate) listen_cert: Option<PathBuf>,
+    pub(crate) listen_key: Option<PathBuf>,
+    pub(crate) peer_listen: Option<SocketAddr>,
     pub(crate) monitor_listen: Option<SocketAddr>,
     pub(crate) branch_owner: Option<String>,
     pub(crate) unsafe_trust: bool,
@@ -45,6 +48,11 @@ impl Settings {
             Value::Null | Value::Number(_) | Value::Object(_) => None,
         };
         let text = text.filter(|text| !text.is_empty()).ok_or_else(|| wrong("text, or is empty"))?;
+        let address = || {
+            value::listen(&text).map_err(|problem| {
+                Failure::usage(format!("{place}: {key} is {}", problem.found)).next(problem.form)
+            })
+        };
         match key.strip_prefix(TABLE).unwrap_or(key) {
             "databases" => {
                 self.databases =
@@ -56,12 +64,10 @@ impl Settings {
                 self.coordinators = all.filter(|url| !url.is_empty()).map(str::to_owned).collect();
             }
             "socket" => self.socket = Some(at_home(&text).into()),
-            "monitor_listen" => {
-                let address = value::listen(&text).map_err(|problem| {
-                    Failure::usage(format!("{place}: {key} is {}", problem.found)).next(problem.form)
-                });
-                self.monitor_listen = Some(address?);
-            }
+            "listen_cert" => self.listen_cert = Some(at_home(&text).into()),
+            "listen_key" => self.listen_key = Some(at_home(&text).into()),
+            "monitor_listen" => self.monitor_listen = Some(address()?),
+            "peer_listen" => self.peer_listen = Some(address()?),
             "branch_owner" => self.branch_owner = Some(text),
             "unsafe_trust" => self.unsafe_trust = value::flag(&text).ok_or_else(|| wrong("true or false"))?,
             _ => {

@@ -3,6 +3,7 @@
 //! ReadyForQuery tells it exactly. In a pipeline there is none between two statements, so their tags count too.
 
 use super::message::Status;
+use super::savepoints::{Name, Savepoints};
 use super::scan::Function;
 use super::snapshot::Snapshot;
 use super::wire::Report;
@@ -28,10 +29,9 @@ pub(super) enum End {
 #[derive(Debug, Default)]
 pub(super) struct Block {
     pub(super) status: Status,
-    /// At least as many as there are: a RELEASE may end several.
-    pub(super) savepoints: usize,
-    /// How many of them may be older than an `include`.
-    around_include: usize,
+    pub(super) savepoints: Savepoints,
+    /// Whether a rollback to a savepoint may have undone its guard.
+    pub(super) is_unguarded: bool,
     /// Whether work may have been rolled back that belongs to an included branch.
     is_half_undone: bool,
     pub(super) role: Option<Role>,
@@ -50,18 +50,17 @@ impl Block {
     }
 
     /// A statement of the client has ended with this tag.
-    pub(super) fn completed(&mut self, tag: &[u8]) -> Option<End> {
+    pub(super) fn completed(&mut self, tag: &[u8], savepoint: Option<Name>) -> Option<End> {
         match tag {
             b"BEGIN\0" | b"START TRANSACTION\0" => self.status = Status::Open,
-            b"SAVEPOINT\0" => self.savepoints = self.savepoints.saturating_add(1),
-            b"RELEASE\0" => {
-                self.savepoints = self.savepoints.saturating_sub(1);
-                self.around_include = self.around_include.min(self.savepoints);
-            }
+            b"SAVEPOINT\0" => self.savepoints.define(savepoint),
+            b"RELEASE\0" => self.savepoints.release(savepoint.as_ref()),
             // ROLLBACK TO has the same tag. If the transaction has ended, its COMMIT fails.
-            b"ROLLBACK\0" if self.savepoints > 0 => {
+            b"ROLLBACK\0" if self.savepoints.depth() > 0 => {
                 self.status = Status::Open;
-                self.is_half_undone |= self.around_include > 0;
+                let older = self.savepoints.roll_back_to(savepoint.as_ref());
+                self.is_half_undone |= older < self.savepoints.around_include;
+                self.is_unguarded |= older < self.savepoints.around_guard;
             }
             b"ROLLBACK\0" => return self.end(End::RolledBack),
             b"COMMIT\0" | b"PREPARE TRANSACTION\0" => return self.end(End::Escaped),
@@ -83,7 +82,12 @@ impl Block {
 
     /// Branches are included now.
     pub(super) fn includes(&mut self) {
-        self.around_include = self.savepoints;
+        self.savepoints.around_include = self.savepoints.depth();
+    }
+
+    /// The branch gets its guard now.
+    pub(super) fn guards(&mut self) {
+        (self.is_unguarded, self.savepoints.around_guard) = (false, self.savepoints.depth());
     }
 
     /// Why the branch cannot commit.
@@ -124,9 +128,6 @@ impl Block {
                 "was called in a transaction that is a branch already",
                 "Call it once in each transaction.",
             ),
-            (Function::Begin | Function::Join, _, None) if self.savepoints > 0 => {
-                refuse("25001", "cannot run inside a savepoint", "Call it in the outermost transaction.")
-            }
             (Function::Begin | Function::Join, _, None) => None,
         }
     }

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use super::message::{Backend, Frontend};
 use super::names::{Names, Undo};
+use super::savepoints::Name;
 use super::wire::{Fault, Report};
 
 /// The most unanswered messages. The answers to so many fill the server's buffer, so it sends them without being asked.
@@ -36,6 +37,7 @@ struct Due {
     undo: Option<Box<Undo>>,
     /// Whether a statement of a Query has ended.
     has_result: bool,
+    savepoint: Option<Name>,
 }
 
 /// What the server owes.
@@ -103,10 +105,22 @@ impl Flow {
         };
         if is_counted {
             self.needs_flush = !matches!(kind, Frontend::Sync | Frontend::Query | Frontend::FunctionCall);
-            self.due.push_back(Due { kind, owner, undo, has_result: false });
+            self.due.push_back(Due { kind, owner, undo, has_result: false, savepoint: None });
         } else if let Some(undo) = undo {
             statements.undo(*undo);
         }
+    }
+
+    /// The message that was counted last runs a statement about this savepoint.
+    pub(super) fn is_about(&mut self, savepoint: Name) {
+        if let Some(due) = self.due.back_mut() {
+            due.savepoint = Some(savepoint);
+        }
+    }
+
+    /// The savepoint that the next answer is about.
+    pub(super) fn savepoint(&self) -> Option<&Name> {
+        self.due.front()?.savepoint.as_ref()
     }
 
     /// Whether the next answer is the client's.

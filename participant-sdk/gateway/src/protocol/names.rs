@@ -5,11 +5,9 @@
 
 use std::sync::Arc;
 
-use super::scan::{Argument, Function, Statement};
-use super::wire::Reader;
-
-/// The server compares only so many bytes of a name.
-const NAME_MAX: usize = 63;
+use super::savepoints::Name;
+use super::scan::{Argument, Function, Statement, Verb};
+use super::wire::{NAME_MAX, Reader};
 
 /// The most names of one kind. A driver that frees its statements by SQL leaves them here, so the least recently used goes.
 const NAMES_MAX: usize = 64;
@@ -22,6 +20,7 @@ const ARGUMENT_MAX: usize = 8192;
 pub(super) enum Meaning {
     Commit,
     RollBack,
+    Savepoint(Verb, Name),
     Call(Function, Value),
 }
 
@@ -64,6 +63,7 @@ impl Meaning {
         let call = match statement {
             Statement::Commit => return Self::Commit,
             Statement::RollBack => return Self::RollBack,
+            Statement::Savepoint(verb, name) => return Self::Savepoint(verb, Name::new(name)),
             Statement::Call(call) => call,
         };
         let value = match call.argument {
@@ -81,7 +81,7 @@ impl Meaning {
                 function,
                 Value::bound(function, bind).unwrap_or_else(|| Value::text("…".as_bytes())),
             ),
-            Self::Commit | Self::RollBack | Self::Call(..) => self,
+            Self::Commit | Self::RollBack | Self::Savepoint(..) | Self::Call(..) => self,
         }
     }
 }
@@ -111,7 +111,9 @@ impl Names {
         let undo = (before != meaning).then(|| Box::new(Undo(key(name).into(), before)));
         if let Some(meaning) = meaning {
             if self.0.len() == NAMES_MAX {
-                self.0.remove(0);
+                // Those about savepoints can be many, and also work if they are forgotten.
+                let least_needed = self.0.iter().position(|(_, it)| matches!(it, Meaning::Savepoint(..)));
+                self.0.remove(least_needed.unwrap_or(0));
             }
             self.0.push((key(name).into(), meaning));
         }

@@ -6,14 +6,17 @@
 //! The server produces the result of a call, so descriptions and formats are its own. It also gets a statement that fails
 //! whenever the client gets an error. So both agree on the state of the transaction, and on what is skipped.
 
+mod statements;
+
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
 
+use self::statements::Taken;
 use super::block::{Block, End, Role};
 use super::flow::{Flow, Owner};
-use super::message::{Backend, Frontend, Object, Status};
-use super::names::{Meaning, Names, Value};
+use super::message::{Backend, Field, Frontend, Status};
+use super::names::Names;
 use super::own::{self, Prepared, Reply};
 use super::scan::{Function, Statement, scan};
 use super::wire::{self, Fault, HEAD, Reader, Report, put};
@@ -28,16 +31,14 @@ pub const BUFFER_MAX: usize = HEAD + LOOK_MAX;
 const LARGE_MAX: usize = 0x3fff_fffe - 4;
 const SMALL_MAX: usize = 10_000 - 4;
 
-const SET_ANSWER: &str = "SELECT pg_catalog.set_config('pactum.answer_' || $1, $2, true)";
+/// The advice for a write in a strict session.
+pub(crate) const ONLY_BRANCHES_WRITE: &str =
+    "Under a name that ends in _strict, the gateway allows writes only after pactum.begin or pactum.join.";
 
-/// The result of a prepared call. It fails unless the gateway has seen the Execute, and has set the answer.
-fn set_answer(function: Function) -> String {
-    format!(
-        "coalesce(nullif(pg_catalog.current_setting('pactum.answer_{}', true), ''), \
-         pg_catalog.current_setting('pactum: the gateway did not see this call'))",
-        function.name()
-    )
-}
+/// Comes before the first query of a branch in a strict session.
+pub(crate) const ALLOW_WRITES: &str = "SET TRANSACTION READ WRITE";
+
+const SET_ANSWER: &str = "SELECT pg_catalog.set_config('pactum.answer_' || $1, $2, true)";
 
 /// What the shell must deal with.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,6 +58,12 @@ pub enum Event {
     Replied(Reply),
     /// After [`Relay::took_snapshot`]: the branch has no work yet, and its first statement has arrived.
     FirstStatement,
+    /// A rollback to a savepoint may have undone the guard of the branch.
+    Unguarded,
+    /// In a [strict](Relay::is_strict) session, the COMMIT of a transaction that is no branch. It needs the same as a branch's.
+    LocalCommit,
+    /// With [`Relay::is_leaving`]: a pool checks this idle connection. If it ends now, the pool opens another one.
+    Ping,
 }
 
 /// The client's message that waits for an answer to its event.
@@ -99,6 +106,10 @@ pub struct Relay {
     pub from_server: BytesMut,
     /// What the client must get.
     pub to_client: BytesMut,
+    /// Whether only its branches may write.
+    pub is_strict: bool,
+    /// Whether it should end at a good moment.
+    pub is_leaving: bool,
     up: Rest,
     down: Rest,
     flow: Flow,
@@ -111,13 +122,6 @@ pub struct Relay {
     called: &'static str,
     /// What has arrived of the answer to the gateway's own message.
     reply: Option<Reply>,
-}
-
-/// What became of a message of the client.
-enum Taken {
-    Passed,
-    Waits,
-    Held(Event),
 }
 
 impl Relay {
@@ -157,6 +161,15 @@ impl Relay {
                 self.block.must_be_cleared = !self.settle();
                 return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
             }
+            if self.block.is_unguarded && !self.flow.is_deaf() {
+                if !self.settle() {
+                    break;
+                }
+                if self.block.status == Status::Open {
+                    self.block.guards();
+                    return Ok(Some(Event::Unguarded));
+                }
+            }
             let Some((kind, length)) = wire::head(&self.from_client)? else { break };
             if self.block.snapshot.must_be_renewed
                 && matches!(kind, Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::FunctionCall)
@@ -194,6 +207,7 @@ impl Relay {
     }
 
     fn take_of_server(&mut self, kind: Backend, length: usize, body: &[u8]) -> Result<Option<Event>, Fault> {
+        let savepoint = self.flow.savepoint().cloned();
         let owner = self.flow.received(kind, &mut self.statements)?;
         let is_shown = match (&owner, kind) {
             // A deferred trigger runs in the gateway's PREPARE.
@@ -222,7 +236,7 @@ impl Relay {
             self.block.snapshot.ran(body);
         }
         let end = match kind {
-            Backend::CommandComplete => self.block.completed(body),
+            Backend::CommandComplete => self.block.completed(body, savepoint),
             Backend::ReadyForQuery => {
                 if Status::read(body) == Status::Idle && !self.flow.is_busy() {
                     self.portals.clear();
@@ -247,97 +261,13 @@ impl Relay {
             if self.down.is_hidden {
                 own.put(&mut self.to_client);
             }
+        } else if self.is_strict && self.block.role.is_none() {
+            let error = Report::read(body);
+            if error.field(Field::Sqlstate).as_deref() == Some("25006") {
+                self.down.is_hidden = true;
+                error.hint(ONLY_BRANCHES_WRITE).put(&mut self.to_client);
+            }
         }
-    }
-
-    /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
-    fn take_of_client(&mut self, kind: Frontend, body: &[u8], is_whole: bool) -> Taken {
-        let (mut reader, mut undo) = (Reader(body), None);
-        let first = reader.text().unwrap_or_default();
-        let meaning = match kind {
-            Frontend::Query => scan(first).filter(|_| is_whole && reader.0.is_empty()).map(Meaning::of),
-            Frontend::Execute => self.portals.get(first).filter(|_| reader.0.len() == 4),
-            Frontend::Parse => {
-                let statement = reader.text().filter(|_| is_whole).and_then(scan);
-                undo = self.statements.set(first, statement.map(Meaning::of));
-                if let Some(Statement::Call(call)) = statement {
-                    self.up.is_hidden = true;
-                    put(
-                        &mut self.to_server,
-                        Frontend::Parse,
-                        &[first, &[0], &call.instead(&set_answer(call.function)), &[0], reader.0],
-                    );
-                }
-                None
-            }
-            Frontend::Bind => {
-                let meaning = reader.text().and_then(|statement| self.statements.get(statement));
-                self.portals.set(first, meaning.map(|meaning| meaning.bound(reader)));
-                None
-            }
-            Frontend::Close => {
-                match first.split_first().map(|(object, name)| (Object::from(*object), name)) {
-                    Some((Object::Statement, name)) => undo = self.statements.set(name, None),
-                    Some((Object::Portal, name)) => drop(self.portals.set(name, None)),
-                    Some(_) | None => {}
-                }
-                None
-            }
-            _ => None,
-        };
-        let matters = |meaning: &Meaning| match meaning {
-            Meaning::Commit => self.block.role.is_some(),
-            Meaning::RollBack => {
-                self.block.role.is_some() && (self.block.savepoints > 0 || self.flow.is_busy())
-            }
-            Meaning::Call(..) => true,
-        };
-        let mut meaning = meaning.filter(|meaning| matters(meaning) && !self.flow.is_deaf());
-        if meaning.is_some() && !self.settle() {
-            return Taken::Waits;
-        }
-        if meaning.take_if(|meaning| *meaning == Meaning::RollBack).is_some() {
-            // So its tag is not taken for that of a ROLLBACK TO.
-            self.block.savepoints = 0;
-        }
-        if let Some(meaning) = meaning {
-            self.portals.set(if kind == Frontend::Execute { first } else { b"" }, None);
-            self.held = Some(if kind == Frontend::Execute {
-                Held::Execute(body.into())
-            } else {
-                Held::Query(body.into())
-            });
-            self.up.is_hidden = true;
-            if kind == Frontend::Execute && meaning == Meaning::Commit && self.block.status == Status::Failed
-            {
-                // The server would warn of a portal that was bound in a failed transaction, and never ran.
-                self.send(Frontend::Close, &[&[Object::Portal.into()], first, &[0]], &Owner::Nobody);
-            }
-            return self.event_of(&meaning).map_or(Taken::Passed, Taken::Held);
-        }
-        if kind == Frontend::Query {
-            undo = self.statements.set(b"", None);
-            self.portals.set(b"", None);
-        }
-        self.flow.sent(kind, Owner::Client, undo, &mut self.statements);
-        Taken::Passed
-    }
-
-    /// `None` if the held message was refused at once.
-    fn event_of(&mut self, meaning: &Meaning) -> Option<Event> {
-        let refusal = match *meaning {
-            Meaning::Commit | Meaning::RollBack => return Some(Event::Commit(self.block.flaw())),
-            Meaning::Call(_, Value::Parameter) => Report::error("42P02", "there is no parameter $1"),
-            Meaning::Call(function, Value::Known(ref argument)) => {
-                let Some(refusal) = self.block.refusal(function) else {
-                    self.called = function.name();
-                    return Some(Event::Call(function, argument.clone()));
-                };
-                refusal
-            }
-        };
-        self.refuse(refusal);
-        None
     }
 
     /// Returns whether everything is answered, and asks for the answers otherwise.
@@ -388,6 +318,7 @@ impl Relay {
     /// The open transaction has become a branch.
     pub fn joined(&mut self, role: Role) {
         self.block.role = Some(role);
+        self.block.guards();
     }
 
     /// The new branch keeps one snapshot for all its statements.
@@ -440,9 +371,14 @@ impl Relay {
     /// Answers the held COMMIT. The gateway's own statements have ended the transaction.
     pub fn committed(&mut self, warning: Option<&Report>) {
         warning.inspect(|warning| warning.put(&mut self.to_client));
-        put(&mut self.to_client, Backend::CommandComplete, &[b"COMMIT\0"]);
+        self.complete(b"COMMIT\0");
+    }
+
+    /// Answers the held message without the server.
+    fn complete(&mut self, tag: &[u8]) {
+        put(&mut self.to_client, Backend::CommandComplete, &[tag]);
         if let Some(Held::Query(_)) = self.held.take() {
-            put(&mut self.to_client, Backend::ReadyForQuery, &[Status::Idle.body()]);
+            put(&mut self.to_client, Backend::ReadyForQuery, &[self.block.status.body()]);
         }
     }
 
@@ -470,9 +406,9 @@ impl Relay {
         self.block.must_be_cleared
     }
 
-    /// Whether the server may be running a statement.
+    /// Whether the server may be running a statement. One about a savepoint does not count: it ends by itself.
     pub fn is_busy(&self) -> bool {
-        self.flow.is_busy()
+        self.flow.is_busy() && self.flow.savepoint().is_none()
     }
 
     /// Whether a transaction is open at the server.

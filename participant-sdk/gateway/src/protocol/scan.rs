@@ -1,4 +1,4 @@
-//! Recognises a text that is a single COMMIT, ROLLBACK, or call of Pactum.
+//! Recognises a text that is a single COMMIT, ROLLBACK, statement about a savepoint, or call of Pactum.
 //!
 //! It may miss one: the server then refuses the statement, since it has no such function, and since a branch has a guard
 //! against COMMIT. It must never see one where the server would not. So it gives up at everything that depends on a
@@ -53,6 +53,17 @@ pub struct Call<'a> {
     pub alias: Option<&'a [u8]>,
 }
 
+/// What is done with a savepoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    /// SAVEPOINT
+    Define,
+    /// RELEASE
+    Release,
+    /// ROLLBACK TO
+    RollBackTo,
+}
+
 /// A statement that needs the gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Statement<'a> {
@@ -60,6 +71,8 @@ pub enum Statement<'a> {
     Commit,
     /// ROLLBACK or ABORT of the whole transaction.
     RollBack,
+    /// With the name, as it was written.
+    Savepoint(Verb, &'a [u8]),
     /// One of the four.
     Call(Call<'a>),
 }
@@ -93,19 +106,24 @@ pub fn scan(text: &[u8]) -> Option<Statement<'_>> {
             return None;
         }
         Statement::Commit
-    } else if text.word("rollback") || text.word("abort") {
-        let _optional = text.word("work") || text.word("transaction");
-        if text.word("and") {
-            let _optional = text.word("no");
-            text.word("chain").then_some(())?;
-        }
-        Statement::RollBack
+    } else if text.word("rollback") {
+        text.rollback()?
+    } else if text.word("abort") {
+        text.rollback().filter(|statement| *statement == Statement::RollBack)?
+    } else if text.word("savepoint") {
+        Statement::Savepoint(Verb::Define, text.identifier()?)
+    } else if text.word("release") {
+        text.savepoint(Verb::Release)?
     } else {
         return None;
     };
-    while text.sign(b";") {}
-    text.skip();
-    text.0.is_empty().then_some(statement)
+    text.ends().then_some(statement)
+}
+
+/// Whether the text is one with which pools check a connection: `SELECT 1`, or no statement.
+pub(super) fn is_ping(text: &[u8]) -> bool {
+    let mut text = Text(text);
+    (!text.word("select") || text.word("1")) && text.ends()
 }
 
 /// The rest of a text. A method that finds nothing takes only blanks and comments.
@@ -113,6 +131,28 @@ pub fn scan(text: &[u8]) -> Option<Statement<'_>> {
 struct Text<'a>(&'a [u8]);
 
 impl<'a> Text<'a> {
+    fn ends(&mut self) -> bool {
+        while self.sign(b";") {}
+        self.0.is_empty()
+    }
+
+    fn rollback(&mut self) -> Option<Statement<'a>> {
+        let _optional = self.word("work") || self.word("transaction");
+        if self.word("to") {
+            return self.savepoint(Verb::RollBackTo);
+        }
+        if self.word("and") {
+            let _optional = self.word("no");
+            self.word("chain").then_some(())?;
+        }
+        Some(Statement::RollBack)
+    }
+
+    fn savepoint(&mut self, verb: Verb) -> Option<Statement<'a>> {
+        let _optional = self.word("savepoint");
+        Some(Statement::Savepoint(verb, self.identifier()?))
+    }
+
     fn call(&mut self) -> Option<Call<'a>> {
         (self.name("pactum") && self.sign(b".")).then_some(())?;
         let function = Function::ALL.into_iter().find(|function| self.name(function.name()))?;

@@ -7,6 +7,9 @@ use super::message::{Backend, Field};
 /// The type and the length of a message.
 pub(crate) const HEAD: usize = 5;
 
+/// The server compares only so many bytes of a name.
+pub(super) const NAME_MAX: usize = 63;
+
 /// A message breaks the protocol, so the connection must end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]

@@ -101,7 +101,7 @@ impl Drop for Slot {
 /// The vote of a branch without a COMMIT.
 pub(super) fn not_committed(resource: &ResourceName) -> AbortReason {
     let message = format!(
-        "the local transaction in {resource} had not committed: it was rolled back, or was still open"
+        "the local transaction in {resource} had not committed: it was still open, or its connection was lost"
     );
     AbortReason::new(AbortKind::LocalFailure, &message)
 }

@@ -53,6 +53,8 @@ const ASK: &str = concat!(
     ", nullif(current_setting('pactum.commit_order', true), ''), upper(current_setting('transaction_isolation'))"
 );
 
+const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
+
 /// How long a join waits for the transaction's coordinator. The session's program cannot cancel this wait.
 const COORDINATOR_WITHIN: Duration = Duration::from_secs(5);
 
@@ -105,8 +107,8 @@ impl LentResource {
         self.inner.follower.hosts()
     }
 
-    /// Makes the session's open transaction a branch of the context's. It must not be inside a savepoint. From here on its
-    /// waits end before the deadline, and the server refuses its COMMIT.
+    /// Makes the session's open transaction a branch of the context's. From here on its waits end before the deadline, and
+    /// the server refuses its COMMIT. Inside a savepoint, see [`LentBranch::mark_again`].
     ///
     /// # Errors
     /// See [`JoinError`]. The local transaction must not commit.
@@ -164,7 +166,7 @@ async fn join(
     if context.time_left().is_zero() {
         return Err(BranchError::DeadlinePassed.into());
     }
-    let name = PreparedName { cluster, id: context.id(), branch: BranchId::new(rand::random()) };
+    let name = PreparedName { cluster, id: context.id(), branch: BranchId::withdrawable(rand::random()) };
     // Before the coordinator knows the branch, since a hook may come at once.
     let (mut slot, age) = (inner.early.open(name.clone()), inner.ages.begin(&name));
     let branch = BranchContext { name, deadline };
@@ -288,6 +290,30 @@ impl LentBranch {
             let marked = mark(session, "ROLLBACK AND CHAIN; ", &self.branch, self.admitted.limits).await;
             marked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })
         })
+    }
+
+    /// Restores its guard, name and time limits, if a rollback to a savepoint from before the join has undone them.
+    ///
+    /// # Errors
+    /// The session must be closed.
+    pub fn mark_again<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
+        Box::pin(async move {
+            let marking = async {
+                let name = self.branch.name.to_string();
+                if one_row(session, IS_MARKED, &[Some(&name)]).await?.get(0)? {
+                    return Ok(());
+                }
+                mark(session, "", &self.branch, self.admitted.limits).await
+            };
+            let marked = limited(time_max(self.branch.deadline), marking).await;
+            marked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })
+        })
+    }
+
+    /// Its program has rolled it back. The transaction can still commit, unless it names this branch.
+    pub async fn withdraw(self) {
+        let reason = AbortReason::withdrawal(&self.inner.name);
+        self.fail(reason).await;
     }
 
     /// Returns once the branch can only abort. Roll the local transaction back then: no hook can reach the session.

@@ -1,0 +1,190 @@
+//! Finds out which statement a message of the client runs, and holds it if it needs the gateway.
+
+use super::{ALLOW_WRITES, Event, Held, Relay};
+use crate::protocol::flow::Owner;
+use crate::protocol::message::{Frontend, Object, Status};
+use crate::protocol::names::{Meaning, Undo, Value};
+use crate::protocol::own;
+use crate::protocol::savepoints::Savepoints;
+use crate::protocol::scan::{Function, Statement, Verb, is_ping, scan};
+use crate::protocol::wire::{Reader, Report, put};
+
+/// What became of a message of the client.
+pub(super) enum Taken {
+    Passed,
+    Waits,
+    Held(Event),
+}
+
+impl Relay {
+    /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
+    pub(super) fn take_of_client(&mut self, kind: Frontend, body: &[u8], is_whole: bool) -> Taken {
+        let mut reader = Reader(body);
+        let first = reader.text().unwrap_or_default();
+        let text = match kind {
+            Frontend::Query => Some(first).filter(|_| is_whole && reader.0.is_empty()),
+            Frontend::Parse => reader.text().filter(|_| is_whole),
+            _ => None,
+        };
+        if self.is_leaving && self.flow.is_quiet() && !self.is_in_transaction() && text.is_some_and(is_ping) {
+            self.up.is_hidden = true;
+            return Taken::Held(Event::Ping);
+        }
+        let statement = text.and_then(scan);
+        if self.is_strict && !self.flow.is_deaf() && self.prepares_branch(kind, statement, reader) {
+            if !self.settle() {
+                return Taken::Waits;
+            }
+            if self.block.status == Status::Open {
+                let kinds = own::command(&mut self.to_server, ALLOW_WRITES);
+                self.count(kinds, &Owner::Nobody);
+            }
+        }
+        let runs = match kind {
+            Frontend::Query => statement.map(Meaning::of),
+            Frontend::Execute => self.portals.get(first).filter(|_| reader.0.len() == 4),
+            _ => None,
+        };
+        let runs = runs.filter(|_| !self.flow.is_deaf());
+        if let Some(meaning) = runs.as_ref().filter(|meaning| self.matters(meaning)) {
+            if !self.settle() {
+                return Taken::Waits;
+            }
+            if *meaning != Meaning::RollBack {
+                self.hold(kind, first, body);
+                return self.event_of(meaning).map_or(Taken::Passed, Taken::Held);
+            }
+            // So its tag is not taken for that of a ROLLBACK TO.
+            self.block.savepoints = Savepoints::default();
+        }
+        let undo = self.note_names(kind, first, statement, reader);
+        self.flow.sent(kind, Owner::Client, undo, &mut self.statements);
+        if let Some(Meaning::Savepoint(_, name)) = runs {
+            self.flow.is_about(name);
+        }
+        Taken::Passed
+    }
+
+    /// Whether this is a Parse or Bind of `begin` or `join`. It takes a snapshot, after which writes cannot be allowed.
+    fn prepares_branch(
+        &mut self,
+        kind: Frontend,
+        parsed: Option<Statement<'_>>,
+        mut rest: Reader<'_>,
+    ) -> bool {
+        let meaning = match kind {
+            Frontend::Parse => parsed.map(Meaning::of),
+            Frontend::Bind => rest.text().and_then(|statement| self.statements.get(statement)),
+            _ => None,
+        };
+        matches!(meaning, Some(Meaning::Call(Function::Begin | Function::Join, _)))
+    }
+
+    /// Whether the statement must wait for all earlier ones. This is asked again then.
+    fn matters(&self, meaning: &Meaning) -> bool {
+        let (is_branch, may_change) = (self.block.role.is_some(), self.flow.is_busy());
+        match meaning {
+            Meaning::Commit => {
+                is_branch || self.is_strict && (may_change || self.block.status == Status::Open)
+            }
+            Meaning::RollBack => is_branch && (may_change || self.block.savepoints.depth() > 0),
+            Meaning::Savepoint(verb, _) => *verb != Verb::Define && self.block.doom.is_some(),
+            Meaning::Call(..) => true,
+        }
+    }
+
+    /// Follows the prepared statements and portals. `first` is the message's first field, and `rest` what was not read.
+    fn note_names(
+        &mut self,
+        kind: Frontend,
+        first: &[u8],
+        statement: Option<Statement<'_>>,
+        mut rest: Reader<'_>,
+    ) -> Option<Box<Undo>> {
+        match kind {
+            Frontend::Query => {
+                self.portals.set(b"", None);
+                return self.statements.set(b"", None);
+            }
+            Frontend::Parse => {
+                if let Some(text) = statement.and_then(|statement| self.parsed_instead(first, statement)) {
+                    self.up.is_hidden = true;
+                    put(&mut self.to_server, Frontend::Parse, &[first, &[0], &text, &[0], rest.0]);
+                }
+                return self.statements.set(first, statement.map(Meaning::of));
+            }
+            Frontend::Bind => {
+                let meaning = rest.text().and_then(|statement| self.statements.get(statement));
+                self.portals.set(first, meaning.map(|meaning| meaning.bound(rest)));
+            }
+            Frontend::Close => {
+                let (object, name) = first.split_first()?;
+                match Object::from(*object) {
+                    Object::Statement => return self.statements.set(name, None),
+                    Object::Portal => drop(self.portals.set(name, None)),
+                    Object::Other(_) => {}
+                }
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn parsed_instead(&self, name: &[u8], statement: Statement<'_>) -> Option<Vec<u8>> {
+        match statement {
+            Statement::Call(call) => Some(call.instead(&set_answer(call.function))),
+            // A failed transaction does not even parse a RELEASE. This text never runs.
+            Statement::Savepoint(Verb::Release, _) if name.is_empty() && self.block.doom.is_some() => {
+                Some(br#"ROLLBACK TO "pactum: aborted""#.into())
+            }
+            _ => None,
+        }
+    }
+
+    fn hold(&mut self, kind: Frontend, portal: &[u8], body: &[u8]) {
+        self.up.is_hidden = true;
+        if kind == Frontend::Query {
+            self.portals.set(b"", None);
+            self.held = Some(Held::Query(body.into()));
+            return;
+        }
+        self.portals.set(portal, None);
+        self.held = Some(Held::Execute(body.into()));
+        if self.block.status == Status::Failed {
+            // The server would warn of a portal that was bound in a failed transaction, and never ran.
+            self.send(Frontend::Close, &[&[Object::Portal.into()], portal, &[0]], &Owner::Nobody);
+        }
+    }
+
+    /// `None` if the held message was answered at once.
+    fn event_of(&mut self, meaning: &Meaning) -> Option<Event> {
+        match *meaning {
+            Meaning::Commit if self.block.role.is_none() => return Some(Event::LocalCommit),
+            Meaning::Commit | Meaning::RollBack => return Some(Event::Commit(self.block.flaw())),
+            // The savepoints have gone with the aborted work. Frameworks lose track of their transaction if they cannot
+            // unwind. At the server it stays failed, so nothing else can run or commit.
+            Meaning::Savepoint(Verb::Release, _) => self.complete(b"RELEASE\0"),
+            Meaning::Savepoint(..) => self.complete(b"ROLLBACK\0"),
+            Meaning::Call(_, Value::Parameter) => {
+                self.refuse(Report::error("42P02", "there is no parameter $1"))
+            }
+            Meaning::Call(function, Value::Known(ref argument)) => {
+                let Some(refusal) = self.block.refusal(function) else {
+                    self.called = function.name();
+                    return Some(Event::Call(function, argument.clone()));
+                };
+                self.refuse(refusal);
+            }
+        }
+        None
+    }
+}
+
+/// The result of a prepared call. It fails unless the gateway has seen the Execute, and has set the answer.
+fn set_answer(function: Function) -> String {
+    format!(
+        "coalesce(nullif(pg_catalog.current_setting('pactum.answer_{}', true), ''), \
+         pg_catalog.current_setting('pactum: the gateway did not see this call'))",
+        function.name()
+    )
+}

@@ -1,0 +1,143 @@
+//! The four calls.
+
+use std::ops::ControlFlow::{Break, Continue};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use http::{HeaderMap, HeaderValue};
+use pactum::context::{ENLISTED_HEADER, TIME_LEFT_MAX};
+use pactum::resource::BranchError;
+use pactum::resource::postgres::{JoinError, LentBranch};
+use pactum::{Context, Transaction};
+use pactum_proto::headers;
+
+use super::{Open, Session, Step};
+use crate::outcome::{list, outcome, receipt};
+use crate::protocol::scan::Function;
+use crate::protocol::{ALLOW_WRITES, Report, Role};
+use crate::refusals;
+
+/// A call has failed.
+enum Failed {
+    Refused(Report),
+    Fatal(Report),
+}
+
+impl From<Report> for Failed {
+    fn from(error: Report) -> Self {
+        Self::Refused(error)
+    }
+}
+
+impl From<JoinError> for Failed {
+    fn from(error: JoinError) -> Self {
+        match error {
+            // A new connection goes where the address leads now.
+            JoinError::Elsewhere(problem) => Self::Fatal(refusals::unavailable(&problem)),
+            JoinError::Branch(error) => refusals::not_joined(&error).into(),
+            _ => refusals::other_login(&error.to_string()).into(),
+        }
+    }
+}
+
+impl Session {
+    pub(super) async fn call(&mut self, function: Function, argument: Option<&str>) -> Step {
+        let result = match function {
+            Function::Begin => self.begin(argument).await,
+            Function::Join => self.join(argument).await,
+            Function::Include => self.include(argument).map_err(Failed::from),
+            Function::Outcome => outcome(&self.shared, argument).await.map_err(Failed::from),
+        };
+        match result {
+            Ok(value) => self.link.relay.answer(&value),
+            Err(Failed::Refused(error)) if !self.link.is_lost() => self.link.relay.refuse(error),
+            Err(Failed::Refused(error) | Failed::Fatal(error)) => return Break(error),
+        }
+        Continue(())
+    }
+
+    async fn begin(&mut self, seconds: Option<&str>) -> Result<String, Failed> {
+        let time = seconds
+            .map_or(Some(self.shared.options.timeout), |text| text.parse().ok().map(Duration::from_secs));
+        let Some(time) = time.filter(|time| !time.is_zero() && *time <= TIME_LEFT_MAX) else {
+            let hint = "Give a whole number of seconds from 1 to 3600, or nothing.";
+            return Err(refusals::invalid("the timeout of pactum.begin is invalid", hint).into());
+        };
+        self.admit().await?;
+        let mut root =
+            self.shared.pactum.begin().timeout(time).await.map_err(|error| refusals::not_begun(&error))?;
+        let mut joined = self.lend(root.context()).await;
+        // Its coordinator may have begun to stop after it was chosen.
+        if let Err(JoinError::Branch(BranchError::NotEnlisted(_))) = joined
+            && let Some(Ok(other)) = self.shared.pactum.begin().timeout(time).into_future().now_or_never()
+            && other.id().incarnation != root.id().incarnation
+            && self.link.commands(&["CLOSE pactum_guard"]).await.is_ok()
+        {
+            (joined, root) = (self.lend(other.context()).await, other);
+        }
+        let context = root.context().clone();
+        self.opened(joined?, context.clone(), Some(root));
+        self.shared.neighbours.serve(&self.shared.pactum, context.id().incarnation);
+        Ok(headers::format_context(&context.id(), context.time_left()))
+    }
+
+    async fn join(&mut self, context: Option<&str>) -> Result<String, Failed> {
+        let context = Context::parse(context.unwrap_or_default()).map_err(|error| {
+            let hint = "Pass the result of pactum.begin, or the header pactum-context of the request.";
+            refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
+        })?;
+        self.admit().await?;
+        let neighbour = self.shared.neighbour(context.id()).await;
+        if neighbour.is_some_and(|neighbour| neighbour.is_gone()) {
+            return Err(refusals::aborted_for("the gateway of its root has ended", true).into());
+        }
+        let branch = self.lend(&context).await?;
+        let enlisted = list(vec![branch.enlisted().clone()]);
+        self.opened(branch, context, None);
+        Ok(enlisted)
+    }
+
+    /// Gets the session ready to become a branch.
+    async fn admit(&mut self) -> Result<(), Report> {
+        if let Some(problem) = self.served.watch.problem_now(&self.served.database).await {
+            return Err(refusals::unavailable(&problem));
+        }
+        if self.link.relay.is_strict {
+            self.link.commands(&[ALLOW_WRITES]).await.map_err(|error| refusals::not_writable(&error))?;
+        }
+        Ok(())
+    }
+
+    async fn lend(&mut self, context: &Context) -> Result<LentBranch, JoinError> {
+        self.served.database.resource().join(context, &mut self.link).await
+    }
+
+    fn opened(&mut self, branch: LentBranch, context: Context, root: Option<Transaction>) {
+        self.link.relay.joined(if root.is_some() { Role::Root } else { Role::Joined });
+        if branch.keeps_snapshot() {
+            self.link.relay.took_snapshot(branch.is_serializable());
+        }
+        let awaited = (!self.shared.branches.is_closed()).then(|| self.shared.branches.token());
+        self.open = Some(Open { branch, context, root, _counted: self.served.metrics.open(awaited) });
+    }
+
+    fn include(&self, enlisted: Option<&str>) -> Result<String, Report> {
+        let enlisted = enlisted.unwrap_or_default();
+        let invalid = |problem: &str| {
+            let hint = "Pass the result of pactum.join, or the header pactum-enlisted of the response. If there is none, the \
+                 service has not joined, and may have committed its work alone.";
+            refusals::invalid(&format!("pactum.include needs a list of branches: {problem}"), hint)
+        };
+        if enlisted.is_empty() {
+            return Err(invalid("it is empty"));
+        }
+        headers::parse_enlisted(enlisted).map_err(|error| invalid(error.rule))?;
+        let value = HeaderValue::from_str(enlisted).map_err(|error| invalid(&error.to_string()))?;
+        let open = self.open.as_ref().ok_or_else(|| refusals::aborted_for("it is not open", false))?;
+        open.context.record_response(&HeaderMap::from_iter([(
+            http::HeaderName::from_static(ENLISTED_HEADER),
+            value,
+        )]));
+        Ok(receipt(&open.context))
+    }
+}
