@@ -23,7 +23,7 @@ GROUPS = {
     "console": ["*/console", "console/*", "access/*"],
     "coordinator": ["coordinator/*"],
     "sdk": ["*sdk/*"],
-    "gateway": ["gateway/*", "cli/gateway"],
+    "gateway": ["gateway/*", "cli/gateway", "cli/django"],
     "relay": ["relay/*", "cli/relay"],
     "python": ["system/python_sdk", "system/other_language", "cli/plain_http"],
     "conformance": ["*/conformance", "conformance/*"],
@@ -50,7 +50,15 @@ COMPUTES = ["checks/*", "simulation/full_stack"]
 LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover", "system/guest", *THREADS]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
-FIRST = ["system/python_sdk", "cli/branch", "cli/demo", "cli/gateway", "system/log_full", "system/crash_points"]
+FIRST = [
+    "system/python_sdk",
+    "cli/branch",
+    "cli/demo",
+    "cli/gateway",
+    "cli/django",
+    "system/log_full",
+    "system/crash_points",
+]
 
 
 def matches(name: str, patterns: Iterable[str]) -> bool:
@@ -85,6 +93,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/ruff", [ruff, "check", "--no-cache"]),
         Job("lints/ruff_format", [ruff, "format", "--check", "--no-cache"]),
         Job("lints/mypy_sdk", [*mypy, "src", "benchmarks"], directory=Path("participant-sdk/python")),
+        Job("lints/mypy_django_package", [*mypy, "src"], directory=Path("participant-sdk/django")),
         Job("lints/mypy_runner", [*mypy, "--exclude", "test_", "."], directory=Path("tests/runner")),
         Job("lints/mypy_checks", [*mypy, *map(str, sorted(Path("tests/checks").glob("gateway_*.py")))]),
         Job("lints/mypy_patroni", [*mypy, *map(str, sorted(Path("tests/checks").glob("patroni_*.py")))]),

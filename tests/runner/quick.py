@@ -22,7 +22,7 @@ TESTS = [
     "coordinator/decision_log_postgres *::running::*",
     *(f"sdk/{module} *" for module in ("application*", "context_layer", "participant")),
     *(f"sdk/postgres_resource *::{module}::*" for module in ("at_commit", "begin", "contract", "lone_commit", "votes")),
-    *(f"gateway/{module} *" for module in ("aborts", "bad_input", "commits", "stopping")),
+    *(f"gateway/{module} *" for module in ("aborts", "bad_input", "commits", "several", "stopping")),
     *(f"relay/{module} *" for module in ("bad_days", "publishing", "webhook")),
     *(f"system/{module} *" for module in ("atomicity", "closures", "crash_points")),
 ]

@@ -3,6 +3,7 @@
 mod examples;
 mod operation;
 mod settings;
+mod tls;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use std::process::{Child, Command, Output, Stdio};
 use pactum_postgres_server::PostgresServer;
 use serde_json::Value;
 
+pub(crate) use self::examples::PYTHON;
 use crate::support::{pactum, until};
 
 fn example(path: &str) -> PathBuf {

@@ -15,6 +15,7 @@ mod conformance;
 mod database_tls;
 mod demo;
 mod deployment;
+mod django;
 mod doctor;
 mod exit_codes;
 mod gateway;

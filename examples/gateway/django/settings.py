@@ -1,15 +1,15 @@
-"""A project with two databases. Only their port is the gateway's."""
+"""A project with two databases."""
 
 import os
 
 INSTALLED_APPS: list[str] = ["shop"]
 DEFAULT_AUTO_FIELD: str = "django.db.models.BigAutoField"
 
-GATEWAY: dict[str, str] = {
-    "ENGINE": "django.db.backends.postgresql",
-    "HOST": "127.0.0.1",
-    "PORT": os.environ.get("GATEWAY_PORT", "7602"),
+BOTH: dict[str, object] = {
+    "ENGINE": "pactum_django",
+    "HOST": "localhost",
     "USER": "me",
     "PASSWORD": "secret",
+    "GATEWAY": {"port": os.environ.get("GATEWAY_PORT", "7602")},
 }
-DATABASES: dict[str, dict[str, str]] = {"default": {**GATEWAY, "NAME": "orders"}, "stock": {**GATEWAY, "NAME": "stock"}}
+DATABASES: dict[str, dict[str, object]] = {"default": {**BOTH, "NAME": "orders"}, "stock": {**BOTH, "NAME": "stock"}}

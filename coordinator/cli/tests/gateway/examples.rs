@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use super::{Gateway, Shop, example};
 use crate::support::{assert_exit, stderr, stdout};
 
-static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
+pub(crate) static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
     let made = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/python/environment"))
         .output()
         .unwrap();
@@ -49,11 +49,20 @@ fn django_and_sqlalchemy_commit_in_both_databases_or_in_none() {
     }
 }
 
+/// Users have copied it from an earlier README.
 #[test]
-fn the_readme_has_the_helper_of_the_example() {
-    let readme = std::fs::read_to_string(example("../../README.md")).unwrap();
-    let helper = std::fs::read_to_string(example("django/everywhere.py")).unwrap();
-    assert!(readme.contains(&helper[helper.find("from collections").unwrap()..]));
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
+fn the_copied_helper_for_django_works_with_both_backends() {
+    let shop = Shop::open();
+    let gateway = Gateway::start(&mut shop.command(shop.0.port()));
+    for (sold, engine) in [(1, "django.db.backends.postgresql"), (2, "pactum_django")] {
+        for (item, code) in [("lamp", 0), ("chair", 1)] {
+            let mut command = Command::new(&*PYTHON);
+            command.args(["-B", "buy.py", engine, &gateway.port().to_string(), item]);
+            assert_exit(&command.current_dir(example("../../tests/compat/django")).output().unwrap(), code);
+            assert_eq!(shop.sold(), sold);
+        }
+    }
 }
 
 /// Kills a process at a message between the gateway and its databases. Messages count from the first BEGIN on.

@@ -49,6 +49,30 @@ fn without_its_coordinator_it_relays_and_is_not_ready() {
     assert_eq!(stdout(&shop.psql(&through, &["SELECT count(*) FROM orders"])), "1\n");
 }
 
+#[tokio::test]
+async fn gateways_with_an_address_for_peers_share_transactions() {
+    let shop = Shop::open();
+    let gateways =
+        [(); 2].map(|()| Gateway::start(shop.command(shop.0.port()).arg("--peer-listen=127.0.0.1:0")));
+    for gateway in &gateways {
+        until("both coordinators", || {
+            gateway.get("/metrics").contains("attached{database=\"stock\"} 2").then_some(())
+        });
+    }
+    let mut root = PgConnection::connect(&url(gateways[0].port(), "orders")).await.unwrap();
+    for _ in 0..8 {
+        let mut local = root.begin().await.unwrap();
+        let context: String = sqlx::query_scalar(ORDER[1]).fetch_one(&mut *local).await.unwrap();
+        sqlx::raw_sql(ORDER[2]).execute(&mut *local).await.unwrap();
+        let take = "UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'";
+        let work = ["BEGIN", &format!("SELECT pactum.join('{context}')"), take, "COMMIT"];
+        let branch = stdout(&shop.psql(&url(gateways[1].port(), "stock"), &work));
+        sqlx::query("SELECT pactum.include($1)").bind(branch).execute(&mut *local).await.unwrap();
+        local.commit().await.unwrap();
+    }
+    assert_eq!(shop.sold(), 8);
+}
+
 #[test]
 fn it_passes_the_conformance_check() {
     let (shop, port) = (Shop::open(), pactum_process::Port::reserve().unwrap());

@@ -9,7 +9,10 @@ fn wrong_settings_are_refused_with_the_cure_and_without_the_password() {
     let (url, log) =
         ("postgres://me:hunter2@127.0.0.1:1/shop?sslmode=disable", "--coordinator=http://127.0.0.1:1");
     let database = format!("--database=shop={url}");
-    let cases: [(&[&str], i32, &str); 10] = [
+    let cases: [(&[&str], i32, &str); 13] = [
+        (&[log, &database, "--listen-cert=a.pem"], 2, "--listen-key"),
+        (&[log, &database, "--listen-cert=/no/a.pem", "--listen-key=b.pem"], 2, "/no/a.pem"),
+        (&[log, &database, "--peer-listen=127.0.0.1:0"], 2, "needs --log"),
         (&[log], 2, "no database is configured"),
         (&[&database], 2, "--coordinator"),
         (&[log, "--database", url], 2, "has no name"),

@@ -5,8 +5,9 @@ from argparse import ArgumentParser
 from django.core.management.base import BaseCommand
 from django.db import transaction
 from django.db.models import F
-from everywhere import atomic_everywhere
 from shop.models import Item, Order
+
+import pactum_django
 
 
 class Command(BaseCommand):
@@ -16,8 +17,7 @@ class Command(BaseCommand):
         parser.add_argument("item")
 
     def handle(self, *_: str, item: str, **__: object) -> None:
-        with atomic_everywhere("default", "stock"):
+        with pactum_django.atomic("default", "stock"):
             Order.objects.create(item=item)
             Item.objects.using("stock").filter(name=item).update(pieces=F("pieces") - 1)
-            # On the root. A hook on "stock" would run when that is only prepared.
             transaction.on_commit(lambda: self.stdout.write(f"bought a {item}"))

@@ -1,0 +1,241 @@
+"""What the backend adds to one of Django's. Outside of a shared transaction, it only connects elsewhere."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from django.db import DEFAULT_DB_ALIAS, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.base.creation import BaseDatabaseCreation
+
+from .errors import Aborted
+
+if TYPE_CHECKING:
+    from .shared import SharedTransaction
+
+#: Begins the names of a shared transaction's savepoints.
+PREFIX = "pactum_"
+#: In the place of a savepoint: the beginning of the local transaction.
+BEGINNING = f"{PREFIX}beginning"
+#: A key in the settings of a database that the test runner has made.
+IS_FOR_TESTS = "_PACTUM_FOR_TESTS"
+
+#: As Django keeps it: the savepoints that drop it, the function, and whether its errors are only logged.
+Hook = tuple[set[Any], Callable[[], object], bool]
+
+#: Orders the savepoints and hooks of all connections.
+_ticks = itertools.count()
+
+
+def tick_of(hook: Hook) -> int:
+    return next((each for each in hook[0] if isinstance(each, int)), 0)
+
+
+class Creation(BaseDatabaseCreation):
+    """No gateway knows a test database, so its connections lead to the server."""
+
+    def create_test_db(self, *args: Any, **kwargs: Any) -> str:
+        self._leave_gateway()
+        return super().create_test_db(*args, **kwargs)
+
+    def set_as_test_mirror(self, primary_settings_dict: Any) -> None:
+        self._leave_gateway()
+        super().set_as_test_mirror(primary_settings_dict)
+
+    def setup_worker_connection(self, _worker_id: int) -> None:
+        self.connection.settings_dict[IS_FOR_TESTS] = True
+        super().setup_worker_connection(_worker_id)
+
+    def _leave_gateway(self) -> None:
+        self.connection.settings_dict[IS_FOR_TESTS] = True
+        self.connection.close()
+        if close_pool := getattr(self.connection, "close_pool", None):
+            close_pool()
+
+
+class PactumMixin(BaseDatabaseWrapper):
+    """Put this before a backend for PostgreSQL, such as that of PostGIS, in a class `DatabaseWrapper`.
+
+    In a shared transaction, Django takes each connection to be inside an atomic block. So every block of the program
+    asks for a savepoint, and these are the shared transaction's. It commits when the outermost one is released.
+    """
+
+    shared: SharedTransaction | None = None
+    atomic_blocks: list[transaction.Atomic]
+    run_on_commit: list[Any]
+    rollback_exc: BaseException | None
+
+    def __init__(self, settings_dict: dict[str, Any], alias: str = DEFAULT_DB_ALIAS) -> None:
+        # A gateway that stops closes a connection at this check, and Django opens a new one.
+        settings_dict["CONN_HEALTH_CHECKS"] = True
+        self.creation_class = type("DatabaseCreation", (Creation, self.creation_class), {})
+        super().__init__(settings_dict, alias)
+        self.execute_wrappers.append(self._execute)
+        #: The beginning and the savepoints of its own transaction, with their ticks.
+        self._opened: dict[str, int] = {}
+        #: From its outermost block's release to the last step of that block.
+        self._ended: SharedTransaction | None = None
+
+    @property
+    def test_blocks(self) -> int:
+        """How many atomic blocks a `TestCase` has opened."""
+        return sum(getattr(block, "_from_testcase", False) for block in self.atomic_blocks)
+
+    @property
+    def is_for_tests(self) -> bool:
+        return IS_FOR_TESTS in self.settings_dict or self.test_blocks > 0
+
+    def get_connection_params(self) -> dict[str, Any]:
+        params = super().get_connection_params()
+        if self.vendor != "postgresql" or IS_FOR_TESTS in self.settings_dict or self.settings_dict["NAME"] is None:
+            return params
+        return {**params, "host": "127.0.0.1", "hostaddr": "", "port": 7602, **self.settings_dict.get("GATEWAY", {})}
+
+    def get_new_connection(self, conn_params: Any) -> Any:
+        try:
+            return super().get_new_connection(conn_params)
+        except self.Database.OperationalError as error:  # type: ignore[attr-defined]
+            if conn_params.get("hostaddr") == "":
+                error.args = (f"{error}\nThe ENGINE of {self.alias!r} connects to `pactum gateway`: see its GATEWAY.",)
+            raise
+
+    # For the shared transaction.
+
+    def check_can_share(self) -> None:
+        self.validate_no_broken_transaction()
+        if (
+            not self.settings_dict["AUTOCOMMIT"]
+            or self.connection
+            and not self.autocommit
+            and not (self.in_atomic_block and self.commit_on_exit)
+        ):
+            raise transaction.TransactionManagementError(
+                f"pactum_django needs autocommit, which is off for {self.alias!r}."
+            )
+
+    def share(self, shared: SharedTransaction) -> dict[str, int]:
+        """Puts a block around the program's, without connecting. Returns what the program has open."""
+        opened, of_test = dict(self._opened), self.test_blocks
+        if of_test:
+            of_program = self.savepoint_ids[of_test - 1 :]
+            opened = dict(itertools.dropwhile(lambda item: item[0] not in of_program, opened.items()))
+        elif self.in_atomic_block:
+            self.savepoint_ids.insert(0, BEGINNING)
+        else:
+            opened, self.in_atomic_block, self.commit_on_exit = {}, True, True
+        self.atomic_blocks.insert(of_test, transaction.atomic(self.alias))
+        self.shared, self.rollback_exc = shared, None
+        return opened
+
+    def unshare(self) -> None:
+        self.shared = None
+        if of_test := self.test_blocks:
+            del self.atomic_blocks[of_test]
+        else:
+            self.in_atomic_block, self.atomic_blocks, self.savepoint_ids, self.run_on_commit = False, [], [], []
+
+    @contextmanager
+    def unshared(self) -> Iterator[None]:
+        """Django connects, begins and rolls back only outside of atomic blocks."""
+        kept = self.shared, self.atomic_blocks, self.savepoint_ids, self.run_on_commit
+        self.shared, self.atomic_blocks, self.savepoint_ids, self.run_on_commit = None, [], [], []
+        self.in_atomic_block = False
+        try:
+            yield
+        finally:
+            self.shared, self.atomic_blocks, self.savepoint_ids, self.run_on_commit = kept
+            self.in_atomic_block = True
+
+    # What Django calls.
+
+    def ensure_connection(self) -> None:
+        if self.shared:
+            self.shared.use(self)
+        super().ensure_connection()
+
+    def _execute(self, execute: Callable[..., Any], *statement: Any) -> Any:
+        if not self.shared:
+            return execute(*statement)
+        # The cursor may be older than the innermost block.
+        self.shared.use(self)
+        result = execute(*statement)
+        self.shared.branches.has_run(self)
+        return result
+
+    def get_autocommit(self) -> bool:
+        return not self.shared and super().get_autocommit()
+
+    def set_autocommit(self, autocommit: bool, force_begin_transaction_with_broken_autocommit: bool = False) -> None:
+        ended, self._ended = self._ended, None
+        if ended and ended.unreported:
+            raise ended.unreported
+        if ended:
+            # That is done. Django would connect for it, and could fail after the commit.
+            return
+        super().set_autocommit(autocommit, force_begin_transaction_with_broken_autocommit)
+        self._opened = {} if autocommit else {BEGINNING: next(_ticks)}
+
+    def savepoint(self) -> str | None:
+        if self.shared:
+            return self.shared.savepoint(self)
+        if name := super().savepoint():
+            self._opened[name] = next(_ticks)
+        return name
+
+    def savepoint_rollback(self, sid: str) -> None:
+        if self.shared:
+            self.shared.roll_back_to(self, sid)
+        elif not str(sid).startswith(PREFIX):
+            super().savepoint_rollback(sid)
+            self._forget_after(sid)
+
+    def savepoint_commit(self, sid: str) -> None:
+        if shared := self.shared:
+            try:
+                shared.release(self, sid)
+            finally:
+                self._ended = None if self.in_atomic_block else shared
+        elif not str(sid).startswith(PREFIX):
+            super().savepoint_commit(sid)
+        self._forget_after(sid)
+        self._opened.pop(sid, None)
+
+    def _forget_after(self, sid: str) -> None:
+        while sid in self._opened and next(reversed(self._opened)) != sid:
+            self._opened.popitem()
+
+    @property
+    def needs_rollback(self) -> bool:
+        return self.shared.needs_rollback if self.shared else self._needs_rollback
+
+    @needs_rollback.setter
+    def needs_rollback(self, value: bool) -> None:
+        if self.shared:
+            self.shared.needed_rollback, self.shared.needs_rollback = self.shared.needs_rollback, value
+        else:
+            self._needs_rollback = value
+
+    def set_rollback(self, rollback: bool) -> None:
+        if self.shared:
+            self.shared.needs_rollback = self.shared.is_rollback_asked = rollback
+        else:
+            super().set_rollback(rollback)
+
+    def on_commit(self, func: Callable[[], object], robust: bool = False) -> None:
+        if self.shared:
+            self.shared.branches.check_hooks_can_run()
+        super().on_commit(func, robust)
+        if self.in_atomic_block:
+            self.run_on_commit[-1][0].update([next(_ticks)], self.shared.levels if self.shared else ())
+
+    def close(self) -> None:
+        if not self.shared:
+            return super().close()
+        if self in self.shared.branches.begun or self.test_blocks:
+            self.shared.branches.fail(Aborted(f"The connection {self.alias!r} was closed inside the transaction."))
+        else:
+            with self.unshared():
+                super().close()

@@ -1,0 +1,158 @@
+"""`atomic`, as a context manager and as a decorator."""
+
+import inspect
+import math
+import random
+import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import wraps
+from types import TracebackType
+from typing import Any, ParamSpec, TypeVar, overload
+
+from asgiref.local import Local
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
+from django.utils.asyncio import async_unsafe
+
+from .backend import PactumMixin
+from .errors import may_pass
+from .gateway import TIMEOUT_MAX
+from .shared import SharedTransaction, current, independent
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+# The blocks that `with` has entered. One `Atomic` may be in use several times.
+_entered = Local(thread_critical=True)
+
+
+def member(alias: str) -> PactumMixin:
+    database, shared = connections[alias], current()
+    if not isinstance(database, PactumMixin):
+        raise ImproperlyConfigured(f"Database {alias!r} needs the ENGINE 'pactum_django'.")
+    if alias in independent() or shared and database not in shared.members:
+        raise ImproperlyConfigured(f"Database {alias!r} is left out by PACTUM_INDEPENDENT or non_atomic_requests.")
+    return database
+
+
+def is_inside_block() -> bool:
+    covered = (each for each in connections.all(initialized_only=True) if each.alias not in independent())
+    return any(isinstance(each, PactumMixin) and len(each.atomic_blocks) > each.test_blocks for each in covered)
+
+
+@contextmanager
+def block(
+    first: PactumMixin, *, savepoint: bool = True, without: Collection[str] = (), caller: str | None = None
+) -> Iterator[SharedTransaction]:
+    """A plain atomic block in the shared transaction, which begins now if there is none."""
+    shared = current() or SharedTransaction(first, without, caller)
+    is_outermost = not shared.levels
+    try:
+        if len(shared.branches.begun) > 1 and not shared.needs_rollback:
+            shared.branches.join_all()
+        with transaction.atomic(first.alias, savepoint=savepoint or is_outermost):
+            yield shared
+    finally:
+        # Only after an interrupt. Later blocks of this thread would be inside it, and never commit.
+        if is_outermost and current() is shared:
+            shared.end(commit=False)
+
+
+@dataclass(frozen=True)
+class Atomic:
+    """What `atomic` returns."""
+
+    aliases: tuple[str, ...]
+    savepoint: bool
+    durable: bool
+    timeout: int | None
+    retries: int
+
+    @async_unsafe
+    @contextmanager
+    def _block(self) -> Iterator[SharedTransaction]:
+        named = [member(alias) for alias in self.aliases]
+        if self.durable and is_inside_block():
+            raise RuntimeError("A durable atomic block cannot be inside another atomic block.")
+        with block(named[0], savepoint=self.savepoint) as shared:
+            branches = shared.branches
+            branches.timeout = branches.timeout or self.timeout
+            # The order of the names is that of the commit. A test may have no access to all of them.
+            if (len(named) > 1 or self.timeout) and not branches.is_test:
+                for each in named:
+                    branches.use(each)
+            yield shared
+            shared.check_no_error_was_caught()
+
+    def __enter__(self) -> None:
+        if self.retries:
+            raise TypeError("A `with` block cannot be repeated. Use atomic(retries=...) as a decorator.")
+        entered = self._block()
+        entered.__enter__()
+        _entered.blocks = [*getattr(_entered, "blocks", ()), entered]
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        _entered.blocks.pop().__exit__(kind, error, trace)
+
+    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+        kinds = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+        if any(runs_later(function) for runs_later in kinds):
+            raise TypeError("A coroutine or generator would run after the transaction. Decorate a plain function.")
+
+        @wraps(function)
+        def run(*args: P.args, **kwargs: P.kwargs) -> R:
+            for attempt in range(0 if is_inside_block() else self.retries):
+                shared = None
+                try:
+                    with self._block() as shared:
+                        return function(*args, **kwargs)
+                except Error as error:
+                    if not may_pass(error) or shared and shared.branches.may_have_committed:
+                        raise
+                time.sleep(random.uniform(0.5, 1) * 0.02 * 2 ** min(attempt, 6))
+            with self._block():
+                return function(*args, **kwargs)
+
+        return run
+
+
+@overload
+def atomic(function: Callable[P, R], /) -> Callable[P, R]: ...
+@overload
+def atomic(
+    *aliases: str,
+    using: str | None = None,
+    savepoint: bool = True,
+    durable: bool = False,
+    timeout: float | None = None,
+    retries: int = 0,
+) -> Atomic: ...
+def atomic(
+    *aliases: Any,
+    using: str | None = None,
+    savepoint: bool = True,
+    durable: bool = False,
+    timeout: float | None = None,
+    retries: int = 0,
+) -> Any:
+    """Like `transaction.atomic`, for all databases. Those that are not named join when they are used.
+
+    They commit like nested blocks, the first one last. So its locks guard the work in the others.
+
+    `timeout`: the transaction aborts after so many seconds. The default is the gateway's.
+    `retries`: how often a function runs again after a conflict or a lost connection, if nothing has committed.
+    """
+    if len(aliases) == 1 and callable(aliases[0]):
+        return atomic(using=using, savepoint=savepoint, durable=durable, timeout=timeout, retries=retries)(aliases[0])
+    aliases = (using, *aliases) if using else aliases or (DEFAULT_DB_ALIAS,)
+    if not all(isinstance(alias, str) for alias in aliases):
+        raise TypeError('Name each database in an argument of its own: atomic("default", "stock").')
+    if timeout is not None and not 0 < timeout <= TIMEOUT_MAX:
+        raise ValueError(f"The timeout must be above 0, and at most {TIMEOUT_MAX} seconds.")
+    if not isinstance(retries, int) or retries < 0:
+        raise ValueError("retries must be a whole number, and at least 0.")
+    return Atomic(aliases, savepoint, durable, math.ceil(timeout) if timeout else None, retries)

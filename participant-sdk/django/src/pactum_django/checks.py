@@ -1,0 +1,90 @@
+"""System checks. `manage.py check --database ALIAS` also asks the gateway."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
+from typing import Any
+
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, Error, connections
+
+from . import gateway, middleware
+from .backend import PactumMixin
+from .blocks import member
+from .shared import independent
+
+
+@checks.register("pactum")
+def check_settings(**_: Any) -> list[checks.CheckMessage]:
+    return [*_databases(), *_middleware()]
+
+
+def _databases() -> Iterator[checks.CheckMessage]:
+    if not isinstance(independent(), list | tuple | set) or not set(independent()) <= set(connections):
+        yield checks.Error("PACTUM_INDEPENDENT must be a list of aliases from DATABASES.", id="pactum.E001")
+        return
+    for database in connections.all():
+        alias, given = database.alias, database.settings_dict
+        if not isinstance(database, PactumMixin):
+            if alias not in independent() and not given["TEST"]["MIRROR"] and given["NAME"]:
+                hint = "Give it the ENGINE 'pactum_django', or list it in PACTUM_INDEPENDENT."
+                yield checks.Warning(
+                    f"Writes to {alias!r} are refused in Pactum's transactions.", hint, id="pactum.W001"
+                )
+            continue
+        address = given.get("GATEWAY", {})
+        if not isinstance(address, dict) or not all(str(key).islower() for key in address):
+            hint = 'Use the parameters of libpq, such as {"host": "127.0.0.1", "port": 7602}.'
+            yield checks.Error(f"The GATEWAY of {alias!r} is invalid.", hint, id="pactum.E002")
+        elif str(address.get("dbname", "")) == f"{given['NAME']}_strict":
+            hint = "The backend itself keeps writes inside their transaction. Use the plain name."
+            yield checks.Error(f"{alias!r} has a strict name, which refuses ordinary writes.", hint, id="pactum.E003")
+        elif (str(given["PORT"]), given["HOST"] or "localhost") in _spellings(address):
+            hint = "Tests need the server there. The gateway's address belongs in GATEWAY."
+            yield checks.Warning(f"HOST and PORT of {alias!r} are those of its gateway.", hint, id="pactum.W002")
+        if not given["AUTOCOMMIT"] and alias not in independent():
+            yield checks.Error(f"Database {alias!r} needs AUTOCOMMIT.", id="pactum.E004")
+
+
+def _spellings(address: dict[str, Any]) -> list[tuple[str, str]]:
+    return [(str(address.get("port", 7602)), address.get("host", host)) for host in ("127.0.0.1", "localhost")]
+
+
+def _middleware() -> Iterator[checks.CheckMessage]:
+    try:
+        if middleware.check_order():
+            member(DEFAULT_DB_ALIAS)
+            middleware.trusted_caller()
+        elif (
+            sum(each.settings_dict["ATOMIC_REQUESTS"] for each in connections.all() if each.alias not in independent())
+            > 1
+        ):
+            hint = "Add 'pactum_django.AtomicRequests' to the end of MIDDLEWARE."
+            yield checks.Warning("ATOMIC_REQUESTS commits each database alone.", hint, id="pactum.W003")
+    except (ImproperlyConfigured, ImportError) as error:
+        yield checks.Error(str(error), id="pactum.E005")
+
+
+@checks.register(checks.Tags.database, "pactum")
+def check_gateway(databases: Sequence[str] | None = None, **_: Any) -> list[checks.CheckMessage]:
+    """Begins one transaction in all of these databases, and rolls it back."""
+    context = None
+    with ExitStack() as stack:
+        for alias in databases or ():
+            database = connections.create_connection(alias)
+            if not isinstance(database, PactumMixin) or database.is_for_tests or database.vendor != "postgresql":
+                continue
+            try:
+                stack.enter_context(closing(database)).set_autocommit(False)
+                stack.callback(_roll_back, database)
+                answer = gateway.call(database, "join" if context else "begin", context)
+                context = context or answer
+            except (Error, ImproperlyConfigured) as error:
+                hint = "Start `pactum gateway` with this database, and compare its address with GATEWAY."
+                return [checks.Error(f"Database {alias!r} cannot take part: {error}", hint, id="pactum.E006")]
+    return []
+
+
+def _roll_back(database: PactumMixin) -> None:
+    with suppress(Error):
+        database.rollback()

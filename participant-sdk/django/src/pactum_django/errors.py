@@ -1,0 +1,31 @@
+"""The errors that the package adds to Django's."""
+
+from django.db import DatabaseError, InterfaceError, OperationalError
+
+#: Conflicts, deadlocks, and a server or gateway that is stopping or not ready.
+PASSING = {"40001", "40P01", "57P01", "57P03"}
+
+
+class Aborted(OperationalError):
+    """The transaction cannot commit, in any database."""
+
+
+class OutcomeUnknown(DatabaseError):
+    """The transaction may have committed. This is no `OperationalError`, since programs often repeat after those."""
+
+    def __init__(self, message: str, receipt: str | None = None) -> None:
+        super().__init__(message)
+        #: For `pactum_django.outcome`. There is none if the transaction had only one database.
+        self.receipt = receipt
+
+
+def sqlstate(error: BaseException) -> str:
+    """The code that the server or the gateway has sent. Empty if the connection has failed."""
+    return getattr(getattr(error.__cause__, "diag", None), "sqlstate", None) or ""
+
+
+def may_pass(error: BaseException | None) -> bool:
+    """Whether the same work may succeed in a new transaction."""
+    if isinstance(error, OperationalError | InterfaceError) and not isinstance(error, Aborted):
+        return error.__cause__ is not None and sqlstate(error) in {"", *PASSING}
+    return isinstance(error, DatabaseError) and may_pass(error.__cause__)

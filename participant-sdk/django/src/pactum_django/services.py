@@ -1,0 +1,41 @@
+"""Passes the transaction on to another service."""
+
+import inspect
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from django.db.transaction import TransactionManagementError
+
+from .errors import Aborted
+from .shared import current
+
+CONTEXT, ENLISTED = "pactum-context", "pactum-enlisted"
+
+R = TypeVar("R")
+
+
+def call(send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
+    """Sends a request whose work joins this transaction: `call(requests.post, url, json=order)`.
+
+    `send` is a function or method of requests or httpx, and gets the other arguments.
+    """
+    if inspect.iscoroutinefunction(send):
+        raise TypeError("Django's transactions are synchronous. Use a synchronous client.")
+    if not (shared := current()):
+        raise TransactionManagementError("pactum_django.call needs pactum_django.atomic or the middleware.")
+    branches = shared.branches
+    if branches.is_test:
+        return send(*args, **kwargs)
+    branches.check()
+    branches.join_all()
+    kwargs["headers"] = {**dict(kwargs.get("headers") or {}), CONTEXT: branches.context}
+    result = send(*args, **kwargs)
+    with branches.or_abort():
+        response: Any = result
+        enlisted = [each.headers[ENLISTED] for each in (*response.history, response) if each.headers.get(ENLISTED)]
+        if not enlisted and response.status_code < 400:
+            raise Aborted(f"The response has no header {ENLISTED}. The service may have committed its work alone.")
+        branches.remote += enlisted
+        for level in shared.levels:
+            level.has_called_service |= bool(enlisted)
+    return result

@@ -1,0 +1,1 @@
+"""The `ENGINE` for a project whose tests run on SQLite."""

@@ -1,0 +1,166 @@
+"""Blocks on several databases act like those on one."""
+
+import random
+from contextlib import ExitStack, suppress
+
+import pytest
+from django.core.exceptions import ImproperlyConfigured
+from django.db import IntegrityError, connections, transaction
+from django.db.transaction import TransactionManagementError
+from shop.models import Row, names, write
+from support import No, rows, sql
+
+from pactum_django import Aborted, atomic
+from pactum_django.foreign import may_write
+
+ALIASES = ["default", "stock", "third"]
+
+
+def program(seed, real):
+    """Runs random blocks. Unless they are `real`, Django runs them on one database. Returns the hooks that ran."""
+    dice, ran = random.Random(seed), []
+
+    def database(alias):
+        return alias if real else "plain"
+
+    def ours(savepoint=True):
+        named = dice.sample(ALIASES, dice.randint(0, 3))
+        return atomic(*named, savepoint=savepoint) if real else transaction.atomic("plain", savepoint)
+
+    def work(alias):
+        name = f"{alias} {dice.random()}"
+        if dice.random() < 0.7:
+            write(name, database(alias))
+        transaction.on_commit(lambda: ran.append((name, name in names(database(alias)))), database(alias))
+
+    def steps(depth):
+        for _ in range(dice.randint(0, 4)):
+            alias, step = dice.choice(ALIASES), dice.random()
+            if step < 0.55 or depth == 3:
+                work(alias)
+            elif step < 0.85:
+                with suppress(No, IntegrityError), ours() if step < 0.65 else transaction.atomic(database(alias)):
+                    steps(depth + 1)
+                    if dice.random() < 0.2:
+                        transaction.set_rollback(True, database(dice.choice(ALIASES)))
+            elif step < 0.92:
+                with ours(False) if step < 0.88 else transaction.atomic(database(alias), savepoint=False):
+                    steps(depth + 1)
+            elif step < 0.96:
+                write(None, database(alias))
+            else:
+                raise No
+
+    def outer(depth):
+        """Plain blocks that are open before the first one of Pactum."""
+        alias = dice.choice(ALIASES)
+        with suppress(No, IntegrityError), transaction.atomic(database(alias)) if depth else ours():
+            work(alias)
+            if depth:
+                outer(depth - 1)
+            steps(0)
+
+    outer(dice.choice([0, 0, 1, 2, 3, 4]))
+    return ran
+
+
+def test_random_programs_have_the_rows_and_hooks_of_one_database():
+    for seed in range(150):
+        assert program(seed, real=True) == program(seed, real=False), seed
+        assert {name for alias in ALIASES for name in names(alias)} == names("plain"), seed
+    assert len(names("plain")) > 200
+
+
+def test_decorators_and_durable_blocks():
+    @atomic
+    def count(number):
+        write(str(number))
+        return number and count(number - 1) + 1
+
+    assert count(2) == 2 and rows() == {"0", "1", "2"}
+    for outer, inner in [
+        (atomic(), transaction.atomic("third", durable=True)),
+        (transaction.atomic("third"), atomic(durable=True)),
+    ]:
+        with pytest.raises(RuntimeError, match="durable"), outer, inner:
+            pass
+
+
+def test_locks_cursors_and_savepoints_by_hand_work_in_a_database_that_was_not_named():
+    with connections["stock"].cursor() as old, atomic():
+        savepoint = transaction.savepoint()
+        old.execute("INSERT INTO shop_row (name) VALUES ('undone')")
+        transaction.savepoint_rollback(savepoint)
+        write("kept")
+        assert [row.name for row in Row.objects.using("stock").select_for_update().iterator()] == ["kept"]
+    assert rows() == {"kept"}
+
+
+def test_one_database_alone_is_not_prepared():
+    with atomic():
+        sql("stock", "NOTIFY news")
+        write("one", "stock")
+    assert names("stock") == {"one"}
+
+
+@pytest.mark.parametrize("alias", ["default", "stock"])
+@pytest.mark.parametrize("outer", [[], ["default"], ["stock", "default", "default"]])
+def test_a_commit_that_fails_runs_no_hook(alias, outer):
+    with pytest.raises(IntegrityError), ExitStack() as stack:
+        for each in outer:
+            stack.enter_context(transaction.atomic(each))
+        with atomic("default", "stock"):
+            write("one")
+            write("orphan", alias, parent_id=-1)
+            for each in [*ALIASES, "plain"]:
+                transaction.on_commit(pytest.fail, each)
+    assert rows() == set()
+
+
+def test_a_caught_error_is_no_success():
+    with pytest.raises(Aborted) as raised, atomic():
+        write("one")
+        with suppress(IntegrityError):
+            write("one", "stock")
+    assert isinstance(raised.value.__cause__, IntegrityError) and rows() == set()
+
+
+@pytest.mark.parametrize("depth", [1, 2])
+def test_a_plain_block_does_not_drop_another_databases_work_in_silence(depth):
+    with pytest.raises(Aborted, match="caught"), ExitStack() as stack:
+        for _ in range(depth):
+            stack.enter_context(transaction.atomic())
+        atomic(write)("one")
+        with suppress(IntegrityError):
+            write("one", "stock")
+    assert rows() == set()
+
+
+def test_another_backend_reads_and_writes_only_if_it_is_independent():
+    with pytest.raises(TransactionManagementError, match="PACTUM_INDEPENDENT"), atomic():
+        assert names("plain") == set()
+        write("one", "default", "log", "plain")
+    assert [names(alias) for alias in ("default", "log", "plain")] == [set(), {"one"}, set()]
+    reads = ['/* x */ (SELECT "update" FROM t) FOR UPDATE', "with a as (select 'delete') select 1;"]
+    writes = [
+        "-- select\nINSERT t VALUES (1)",
+        "WITH a AS (DELETE FROM t) SELECT",
+        "SELECT 1; CALL f()",
+        "SELECT 1 INTO t",
+    ]
+    assert [text for text in reads + writes if may_write(text)] == writes
+
+
+def test_mistakes_are_named():
+    async def later():
+        pass
+
+    for error, mistake in [
+        (TypeError, lambda: atomic(later)),
+        (TypeError, lambda: atomic(["default", "stock"])),
+        (TypeError, atomic(retries=1).__enter__),
+        (ValueError, lambda: atomic(timeout=0)),
+        (ImproperlyConfigured, atomic("default", "plain").__enter__),
+    ]:
+        with pytest.raises(error):
+            mistake()

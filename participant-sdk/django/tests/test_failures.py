@@ -1,0 +1,128 @@
+"""Deadlocks, timeouts, lost connections and lost answers."""
+
+import select
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from socketserver import ThreadingTCPServer
+
+import pytest
+from django.db import DatabaseError, OperationalError, connections, transaction
+from shop.models import write
+from support import rows, sql
+
+from pactum_django import Aborted, OutcomeUnknown, atomic, gateway, outcome
+
+
+@pytest.mark.parametrize("named", [["default", "stock"], []])
+def test_the_loser_of_a_deadlock_runs_again_although_it_catches_the_error(named):
+    both, runs = threading.Barrier(2), []
+
+    @atomic(*named, retries=5)
+    def lock(first, second):
+        runs.append(first)
+        with suppress(DatabaseError), transaction.atomic():
+            sql(first, "SELECT pg_advisory_xact_lock(1)")
+            if runs.count(first) == 1:
+                both.wait()
+            sql(second, "SELECT pg_advisory_xact_lock(1)")
+            write(first)
+        transaction.on_commit(connections.close_all)
+
+    with ThreadPoolExecutor(2) as threads:
+        list(threads.map(lock, ["default", "stock"], ["stock", "default"]))
+    assert len(runs) >= 3 and rows() == {"default", "stock"}
+
+
+def test_a_timeout_that_is_caught_still_aborts():
+    with pytest.raises(OperationalError), atomic(timeout=1):
+        write("late")
+        with suppress(DatabaseError), transaction.atomic():
+            sql("stock", "SELECT pg_sleep(600)")
+    assert rows() == set()
+
+
+@pytest.mark.parametrize("alias", ["default", "stock"])
+@pytest.mark.parametrize("outer", [atomic(), transaction.atomic()])
+@pytest.mark.parametrize("harm", ["COMMIT", "ROLLBACK", "SELECT pg_terminate_backend(pg_backend_pid())", None])
+def test_nothing_commits_after_a_local_transaction_has_ended(alias, outer, harm):
+    with pytest.raises(DatabaseError), outer:
+        with atomic():
+            write("before")
+        with suppress(DatabaseError), transaction.atomic():
+            sql(alias, harm) if harm else connections[alias].close()
+        with suppress(DatabaseError), transaction.atomic():
+            write("after", alias)
+    assert rows() == set()
+
+
+def test_the_error_of_a_hook_repeats_nothing():
+    @atomic(retries=3)
+    def work():
+        write("once")
+        transaction.on_commit(lambda: 1 / 0, robust=True)
+        transaction.on_commit(lambda: sql("stock", "DO $$BEGIN RAISE SQLSTATE '40001'; END$$"))
+
+    with pytest.raises(OperationalError):
+        work()
+    assert rows() == {"once"}
+
+
+@contextmanager
+def commit_is_cut(arrives, stays_down=False):
+    """The first COMMIT of the default database gets no answer."""
+    address, cut = connections["default"].settings_dict["GATEWAY"], threading.Event()
+    port = address["port"]
+
+    def relay(client, *_):
+        with socket.create_connection(("127.0.0.1", port)) as server:
+            while not (stays_down and cut.is_set()):
+                source = select.select([client, server], [], [])[0][0]
+                if not (data := source.recv(65536)):
+                    return
+                if b"COMMIT" in data and source is (server if arrives else client) and not cut.is_set():
+                    return cut.set()
+                (server if source is client else client).sendall(data)
+
+    with ThreadingTCPServer(("127.0.0.1", 0), relay) as proxy:
+        threading.Thread(target=proxy.serve_forever, args=[0.01]).start()
+        connections.close_all()
+        address["port"] = proxy.server_address[1]
+        try:
+            yield
+        finally:
+            connections.close_all()
+            address["port"] = port
+            proxy.shutdown()
+    assert cut.is_set()
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+def test_after_a_lost_answer_the_work_is_done_once(arrives):
+    runs, hooks = [], []
+
+    @atomic(retries=1)
+    def work():
+        runs.append(str(len(runs)))
+        write(runs[-1])
+        transaction.on_commit(lambda: hooks.append(rows()))
+
+    with commit_is_cut(arrives):
+        work()
+    assert hooks == [rows()] == [{"0" if arrives else "1"}]
+
+
+def test_a_commit_that_did_not_arrive_is_an_abort():
+    with commit_is_cut(arrives=False), pytest.raises(Aborted), atomic():
+        write("one")
+    assert rows() == set()
+
+
+def test_an_unknown_outcome_is_not_repeated_and_has_a_receipt(monkeypatch):
+    monkeypatch.setitem(gateway.outcome.__kwdefaults__, "wait", 0.1)
+    with commit_is_cut(arrives=True, stays_down=True), pytest.raises(OutcomeUnknown) as raised:
+        atomic(retries=3)(write)("one")
+    assert outcome(raised.value.receipt, wait=60) == "committed" and rows() == {"one"}
+    with commit_is_cut(arrives=True), pytest.raises(OutcomeUnknown):
+        atomic(retries=3)(write)("local", "default")

@@ -1,0 +1,61 @@
+"""The commands of a project: its own tests, and the system checks."""
+
+import os
+import socket
+import subprocess
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+from support import rows
+
+SQLITE = "DATABASES = {alias: {'ENGINE': 'pactum_django.sqlite3', 'NAME': ':memory:'} for alias in DATABASES}"
+POOL = "for each in DATABASES.values(): each['OPTIONS'] = {'pool': {'min_size': 1}}" if find_spec("psycopg") else ""
+
+
+def python(*arguments, **variables):
+    options = {"cwd": Path(__file__).parent / "project", "env": os.environ | variables, "stderr": subprocess.STDOUT}
+    ended = subprocess.run([sys.executable, *arguments], stdout=subprocess.PIPE, text=True, **options)
+    return ended.returncode, ended.stdout
+
+
+@pytest.fixture
+def no_gateway():
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield {"GATEWAY_PORT": str(reserved.getsockname()[1])}
+
+
+@pytest.mark.parametrize(
+    ("command", "more"),
+    [
+        ("manage.py test --parallel 2", ""),
+        ("manage.py test", SQLITE),
+        ("-m pytest -c /dev/null --rootdir . --noconftest -p no:cacheprovider shop/tests.py", POOL),
+    ],
+)
+def test_its_tests_need_no_gateway(command, more, no_gateway):
+    status, output = python(*command.split(), MORE=more, **no_gateway)
+    assert status == 0 and ("Ran 8 tests" in output or "8 passed" in output), output
+
+
+def test_a_pool_works_and_sqlite_is_only_for_tests():
+    start = "from pactum_django import atomic; from shop.models import write; atomic('default', 'stock')(write)('one')"
+    assert python("manage.py", "shell", "-c", start, MORE=POOL)[0] == 0 and rows() == {"one"}
+    assert "only in tests" in python("manage.py", "shell", "-c", start, MORE=SQLITE)[1]
+
+
+@pytest.mark.parametrize(
+    ("more", "found"),
+    [
+        ("PACTUM_INDEPENDENT = 'log'; PACTUM_TRUSTED_CALLER = True", "E001 E005"),
+        ("DATABASES['third'].update(GATEWAY='host:1', AUTOCOMMIT=False)", "E002 E004 W001"),
+        ("DATABASES['third']['GATEWAY']['dbname'] = 'third_strict'", "E003"),
+        ("DATABASES['stock']['GATEWAY']['port'] = SERVER['PORT']", "E006 W002"),
+        ("MIDDLEWARE.pop()\nfor each in DATABASES.values(): each['ATOMIC_REQUESTS'] = True", "W003"),
+    ],
+)
+def test_checks_name_a_wrong_setting(more, found):
+    status, output = python("manage.py", "check", "--database=default", "--database=stock", MORE=more)
+    assert status == ("E" in found) and all(f"pactum.{each}" in output for each in found.split()), output
