@@ -32,7 +32,7 @@ func open(database string) *gorm.DB {
 }
 
 func main() {
-	name, orders, stock := os.Args[1], open("orders"), open("stock")
+	name, orders, stock := os.Args[1], open("orders_strict"), open("stock_strict")
 	err := AtomicEverywhere(orders, func(orders *gorm.DB, join Join) error {
 		if err := orders.Create(&Order{Item: name}).Error; err != nil {
 			return err

@@ -5,7 +5,8 @@ import { atomicEverywhere } from "./everywhere.js";
 
 const name = process.argv[2];
 const gateway = `postgres://me:secret@127.0.0.1:${process.env.GATEWAY_PORT ?? 7602}`;
-const databases = ["orders", "stock"].map((database) => knex({ client: "pg", connection: `${gateway}/${database}` }));
+const open = (database) => knex({ client: "pg", connection: `${gateway}/${database}` });
+const databases = [open("orders_strict"), open("stock_strict")];
 
 await atomicEverywhere(databases, async (orders, stock) => {
   await orders("orders").insert({ item: name });

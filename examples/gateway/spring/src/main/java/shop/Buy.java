@@ -30,7 +30,7 @@ public class Buy {
     }
 
     public static void main(String[] arguments) {
-        EntityManager orders = open("orders", Order.class), stock = open("stock", Item.class);
+        EntityManager orders = open("orders_strict", Order.class), stock = open("stock_strict", Item.class);
         var order = new Order();
         order.item = arguments[0];
         Everywhere.atomic(orders, everywhere -> {
