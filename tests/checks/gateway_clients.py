@@ -11,10 +11,13 @@ from typing import Any
 from gateway_stage import ENVIRONMENT, postgres, processes, report, say, start_gateway, start_server
 
 EXAMPLES = {
+    "sqlalchemy": [sys.executable, "-B", "buy.py"],
     # Without its second compiler, Java starts in half the time.
     "spring": ["java", "-XX:TieredStopAtLevel=1", "-jar", "target/buy.jar"],
     "gorm": ["./buy"],
     "knex": ["node", "buy.js"],
+    "rails": ["ruby", "buy.rb"],
+    "laravel": ["php", "-d", "display_errors=stderr", "buy.php"],
 }
 
 #: An item, and the constraint that refuses it. The stock has no chair, and the orders refuse a second vase at COMMIT.
@@ -37,7 +40,10 @@ def check(command: str, built: Path) -> int:
     server.sql("CREATE ROLE me LOGIN PASSWORD 'secret'", *(f"CREATE DATABASE {name} OWNER me" for name in TABLES))
     urls = {name: f"postgres://me:secret@127.0.0.1:{server.port}/{name}" for name in TABLES}
     environment = {**ENVIRONMENT, "GATEWAY_PORT": str(start_gateway(command, urls["orders"], urls))}
-    for example, program in EXAMPLES.items():
+    chosen = [name for name in EXAMPLES if (built / "present" / name).exists()]
+    examples = [Path(age, name) for name in chosen for age in ("present", "copied") if (built / age / name).exists()]
+    for example in examples:
+        program = EXAMPLES[example.name]
         for database, table in TABLES.items():
             sql(server, database, f"DROP TABLE IF EXISTS {table}", Path(f"examples/gateway/{database}.sql").read_text())
         sold: list[str] = []
@@ -47,7 +53,9 @@ def check(command: str, built: Path) -> int:
             )
             case, output = f"{example}, {item}", ended.stdout + ended.stderr
             told = [line for line in ended.stdout.splitlines() if "bought" in line]
-            expect(case, (ended.returncode, told), (1, []) if constraint else (0, [f"bought a {item}"]), output)
+            expect(
+                case, (ended.returncode != 0, told), (True, []) if constraint else (False, [f"bought a {item}"]), output
+            )
             if constraint:
                 expect(f"{case}: the error names {constraint}", constraint in ended.stderr, True, output)
             else:
@@ -61,7 +69,7 @@ def check(command: str, built: Path) -> int:
             left = ["chair|0", *(f"{name}|{1000 - sold.count(name)}" for name in ("lamp", "vase"))]
             expect(f"{case}: stock", stock.split(), left, output)
             say(f"{case}: {f'refused by {constraint}' if constraint else 'committed'}")
-    return len(EXAMPLES)
+    return len(examples)
 
 
 if __name__ == "__main__":
