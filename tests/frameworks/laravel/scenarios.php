@@ -1,5 +1,5 @@
 <?php
-// See tests/frameworks/README.md.
+// See tests/frameworks/README.txt.
 
 use Illuminate\Database\Capsule\Manager as DB;
 

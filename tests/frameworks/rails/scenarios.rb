@@ -1,4 +1,4 @@
-# See tests/frameworks/README.md.
+# See tests/frameworks/README.txt.
 
 require_relative "everywhere"
 

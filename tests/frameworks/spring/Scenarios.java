@@ -11,7 +11,7 @@ import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.support.*;
 
-/** See tests/frameworks/README.md. */
+/** See tests/frameworks/README.txt. */
 public class Scenarios {
     @Entity
     @Table(name = "notes")
