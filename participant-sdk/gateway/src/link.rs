@@ -148,7 +148,12 @@ impl Link {
         let flush = async |side: &mut Side, bytes: &mut BytesMut| {
             let written = poll_fn(|context| {
                 while side.write(context, bytes) {}
-                if bytes.is_empty() && !side.needs_flush { Poll::Ready(()) } else { Poll::Pending }
+                // Some frameworks reconnect only if TLS has ended in order.
+                if bytes.is_empty() {
+                    Pin::new(&mut side.socket).poll_shutdown(context).map(drop)
+                } else {
+                    Poll::Pending
+                }
             });
             tokio::time::timeout(LAST_BYTES_WITHIN, written).await.ok();
         };

@@ -192,7 +192,7 @@ async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, 
                 tls.shake_hands(client).await?;
             }
             (Some(SSL_REQUEST | GSS_REQUEST), _) => {
-                client.socket.write_u8(Encryption::Declined.into()).await?
+                client.socket.write_u8(Encryption::Declined.into()).await?;
             }
             _ => return Ok(body),
         }

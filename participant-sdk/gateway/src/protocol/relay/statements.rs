@@ -166,7 +166,7 @@ impl Relay {
             Meaning::Savepoint(Verb::Release, _) => self.complete(b"RELEASE\0"),
             Meaning::Savepoint(..) => self.complete(b"ROLLBACK\0"),
             Meaning::Call(_, Value::Parameter) => {
-                self.refuse(Report::error("42P02", "there is no parameter $1"))
+                self.refuse(Report::error("42P02", "there is no parameter $1"));
             }
             Meaning::Call(function, Value::Known(ref argument)) => {
                 let Some(refusal) = self.block.refusal(function) else {
