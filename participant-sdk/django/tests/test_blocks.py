@@ -1,17 +1,20 @@
 """Blocks on several databases act like those on one."""
 
+import io
 import random
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.db import IntegrityError, connections, transaction
+from django.db.backends.postgresql.psycopg_any import is_psycopg3
 from django.db.transaction import TransactionManagementError
 from shop.models import Row, names, write
 from support import No, rows, sql
 
-from pactum_django import Aborted, atomic
-from pactum_django.foreign import may_write
+from pactum_django import Aborted, OutcomeUnknown, atomic
+from pactum_django.statements import may_write
 
 ALIASES = ["default", "stock", "third"]
 
@@ -96,6 +99,40 @@ def test_locks_cursors_and_savepoints_by_hand_work_in_a_database_that_was_not_na
     assert rows() == {"kept"}
 
 
+def test_a_copy_on_an_older_cursor_joins():
+    text = "COPY shop_row (name) FROM STDIN"
+    with connections["stock"].cursor() as old, suppress(No), atomic():
+        if is_psycopg3:
+            with old.copy(text) as copy:
+                copy.write("one\n")
+        else:
+            old.copy_expert(text, io.StringIO("one\n"))
+        raise No
+    assert rows() == set()
+
+
+@pytest.mark.parametrize("named", [["default", "stock"], []])
+def test_the_isolation_level_can_be_set_first(named):
+    with atomic(*named):
+        for alias in ("default", "stock"):
+            sql(alias, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+        write("one")
+        assert sql("stock", "SHOW transaction_isolation") == [("serializable",)]
+    assert rows() == {"one"}
+
+
+def test_a_commit_by_hand_is_refused_or_reported():
+    with pytest.raises(Aborted), atomic():
+        sql("default", "DO $$BEGIN PERFORM '; commit;'; END; $$")
+        write("one", "default")
+        sql("default", "SELECT 1; commit")
+    assert rows() == set()
+    with pytest.raises(OutcomeUnknown), atomic():
+        write("one", "default")
+        connections["default"].connection.commit()
+        write("one", "stock")
+
+
 def test_one_database_alone_is_not_prepared():
     with atomic():
         sql("stock", "NOTIFY news")
@@ -149,6 +186,45 @@ def test_another_backend_reads_and_writes_only_if_it_is_independent():
         "SELECT 1 INTO t",
     ]
     assert [text for text in reads + writes if may_write(text)] == writes
+
+
+def test_a_database_that_is_added_meanwhile_is_refused():
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(TransactionManagementError, match="added"), atomic():
+        patch.setitem(connections.settings, "late", connections.settings["stock"])
+        write("one", "late")
+
+
+def test_the_first_database_of_an_inner_block_guards_the_others_or_its_lock_is_refused():
+    @atomic("stock", "default")
+    def number():
+        sql("stock", "SELECT pg_advisory_xact_lock(1)")
+        write(str(len(names("default"))))
+
+    def requests(_):
+        for _ in range(15):
+            with atomic():
+                names("default")
+                number()
+        connections.close_all()
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(requests, range(4)))
+    assert len(rows()) == 60
+    with pytest.raises(TransactionManagementError, match="would not guard"), atomic():
+        write("earlier")
+        number()
+
+
+def test_reads_are_not_prepared_and_a_write_inside_one_is_found():
+    sql("stock", "CREATE FUNCTION hidden() RETURNS void LANGUAGE sql AS $$INSERT INTO shop_row (name) VALUES ('x')$$")
+    write("one")
+    with atomic():
+        sql("default", "NOTIFY news")
+        assert names("stock") == {"one"}
+    with pytest.raises(IntegrityError), atomic():
+        write("orphan", "default", parent_id=-1)
+        sql("stock", 'SELECT hidden() FROM "shop_row"')
+    assert rows() == {"one"}
 
 
 def test_mistakes_are_named():

@@ -57,6 +57,17 @@ def test_nothing_commits_after_a_local_transaction_has_ended(alias, outer, harm)
     assert rows() == set()
 
 
+def test_a_session_lock_is_freed_although_its_unlock_comes_after_the_abort():
+    sql("stock", "SELECT pg_advisory_lock(7)")
+    with pytest.raises(OperationalError), atomic(timeout=1):
+        try:
+            sql("stock", "SELECT pg_sleep(600)")
+        finally:
+            with suppress(DatabaseError):
+                sql("stock", "SELECT pg_advisory_unlock(7)")
+    assert sql("stock", "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 7") == []
+
+
 def test_the_error_of_a_hook_repeats_nothing():
     @atomic(retries=3)
     def work():

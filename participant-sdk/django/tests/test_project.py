@@ -8,7 +8,10 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from django.conf import settings
 from support import rows
+
+from pactum_django.checks import check_settings
 
 SQLITE = "DATABASES = {alias: {'ENGINE': 'pactum_django.sqlite3', 'NAME': ':memory:'} for alias in DATABASES}"
 POOL = "for each in DATABASES.values(): each['OPTIONS'] = {'pool': {'min_size': 1}}" if find_spec("psycopg") else ""
@@ -53,9 +56,17 @@ def test_a_pool_works_and_sqlite_is_only_for_tests():
         ("DATABASES['third'].update(GATEWAY='host:1', AUTOCOMMIT=False)", "E002 E004 W001"),
         ("DATABASES['third']['GATEWAY']['dbname'] = 'third_strict'", "E003"),
         ("DATABASES['stock']['GATEWAY']['port'] = SERVER['PORT']", "E006 W002"),
+        ("DATABASES['third'].update(NAME='stock', PORT=1)", "E008"),
         ("MIDDLEWARE.pop()\nfor each in DATABASES.values(): each['ATOMIC_REQUESTS'] = True", "W003"),
     ],
 )
 def test_checks_name_a_wrong_setting(more, found):
     status, output = python("manage.py", "check", "--database=default", "--database=stock", MORE=more)
     assert status == ("E" in found) and all(f"pactum.{each}" in output for each in found.split()), output
+
+
+def test_a_query_cache_is_refused(monkeypatch):
+    monkeypatch.setattr(settings, "INSTALLED_APPS", ["cachalot"])
+    for named, found in [("supported_only", []), (["log"], []), (["stock"], ["pactum.E007"])]:
+        monkeypatch.setattr(settings, "CACHALOT_DATABASES", named, raising=False)
+        assert [each.id for each in check_settings() if each.is_serious()] == found

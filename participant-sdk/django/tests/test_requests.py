@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import httpx
@@ -52,6 +53,12 @@ def test_a_request_commits_in_all_databases_or_in_none(client):
     }
     assert {path: client.post(f"/{path}").status_code for path in cases} == cases
     assert rows() == {"f", "g"} and hooks == [{"f"}, {"f", "g"}]
+
+
+def test_the_lock_of_a_plain_block_still_guards_another_database(service):
+    write("lock", "stock")
+    with ThreadPoolExecutor(6) as threads:
+        assert all(threads.map(requests.post, [f"{service}/number/n{each}" for each in range(60)]))
 
 
 def test_a_view_can_stay_outside():

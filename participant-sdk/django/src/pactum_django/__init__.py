@@ -3,7 +3,8 @@
 * `blocks`, `middleware`, `services`: what a project uses. `checks`: the system checks.
 * `backend`, `base`: the database backend. It reports each block and statement to a `shared` transaction.
 * `branches`: the local transactions of that, and their commit. `gateway`: the statements for the gateway.
-* `foreign`: databases with another backend.
+* `order`: which database commits last.
+* `foreign`: databases with another backend. `statements`: what the words of SQL tell.
 """
 
 from . import checks as checks

@@ -5,12 +5,15 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from django.db import DEFAULT_DB_ALIAS, transaction
-from django.db.backends.base.base import BaseDatabaseWrapper
+from asgiref.local import Local
+from django.db import DEFAULT_DB_ALIAS, Error, transaction
+from django.db.backends.base.base import NO_DB_ALIAS, BaseDatabaseWrapper
 from django.db.backends.base.creation import BaseDatabaseCreation
 
+from . import statements
 from .errors import Aborted
 
 if TYPE_CHECKING:
@@ -28,6 +31,14 @@ Hook = tuple[set[Any], Callable[[], object], bool]
 
 #: Orders the savepoints and hooks of all connections.
 _ticks = itertools.count()
+
+
+# It has the same scope as Django's connections.
+thread = Local(thread_critical=True)
+
+
+def current() -> SharedTransaction | None:
+    return getattr(thread, "shared", None)
 
 
 def tick_of(hook: Hook) -> int:
@@ -54,6 +65,22 @@ class Creation(BaseDatabaseCreation):
         self.connection.close()
         if close_pool := getattr(self.connection, "close_pool", None):
             close_pool()
+
+
+@cache
+def _joining(usual: Any) -> type:
+    """A class of cursors whose other ways to run a statement join too. Django has no `execute_wrapper` for them."""
+
+    def method(name: str) -> property:
+        def get(cursor: Any) -> Any:
+            if cursor.db.shared:
+                cursor.db.shared.use(cursor.db, name)
+            return getattr(usual, name).__get__(cursor) if hasattr(usual, name) else getattr(cursor.cursor, name)
+
+        return property(get)
+
+    names = "callproc", "copy", "copy_expert", "copy_from", "stream"
+    return type(usual.__name__, (usual,), {name: method(name) for name in names})
 
 
 class PactumMixin(BaseDatabaseWrapper):
@@ -152,16 +179,34 @@ class PactumMixin(BaseDatabaseWrapper):
     # What Django calls.
 
     def ensure_connection(self) -> None:
-        if self.shared:
-            self.shared.use(self)
+        if not self.shared and (shared := current()) and self.alias not in (*shared.aliases, NO_DB_ALIAS):
+            raise transaction.TransactionManagementError(
+                f"Database {self.alias!r} was added inside the transaction, and cannot join it."
+            )
+        # After a failure, the statement itself is refused.
+        if self.shared and not (self.shared.branches.failure and self in self.shared.branches.begun):
+            self.shared.open(self)
         super().ensure_connection()
+
+    def make_cursor(self, cursor: Any) -> Any:
+        usual: Any = type(super().make_cursor(cursor))
+        return _joining(usual)(cursor, self)
+
+    def make_debug_cursor(self, cursor: Any) -> Any:
+        usual: Any = type(super().make_debug_cursor(cursor))
+        return _joining(usual)(cursor, self)
 
     def _execute(self, execute: Callable[..., Any], *statement: Any) -> Any:
         if not self.shared:
             return execute(*statement)
-        # The cursor may be older than the innermost block.
-        self.shared.use(self)
-        result = execute(*statement)
+        sql = str(statement[0])
+        try:
+            self.shared.use(self, sql)
+            result = execute(*statement)
+        except Error:
+            if statements.only_unlocks(sql):
+                self.shared.branches.unlocks.append((self, sql, statement[1]))
+            raise
         self.shared.branches.has_run(self)
         return result
 

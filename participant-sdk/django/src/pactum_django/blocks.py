@@ -1,7 +1,6 @@
 """`atomic`, as a context manager and as a decorator."""
 
 import inspect
-import math
 import random
 import time
 from collections.abc import Callable, Collection, Iterator
@@ -16,10 +15,10 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.utils.asyncio import async_unsafe
 
-from .backend import PactumMixin
+from .backend import PactumMixin, current
 from .errors import may_pass
 from .gateway import TIMEOUT_MAX
-from .shared import SharedTransaction, current, independent
+from .shared import SharedTransaction, independent
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -44,15 +43,23 @@ def is_inside_block() -> bool:
 
 @contextmanager
 def block(
-    first: PactumMixin, *, savepoint: bool = True, without: Collection[str] = (), caller: str | None = None
+    first: PactumMixin,
+    named: list[PactumMixin],
+    *,
+    savepoint: bool = True,
+    without: Collection[str] = (),
+    caller: str | None = None,
 ) -> Iterator[SharedTransaction]:
     """A plain atomic block in the shared transaction, which begins now if there is none."""
     shared = current() or SharedTransaction(first, without, caller)
-    is_outermost = not shared.levels
+    depth = len(shared.levels)
+    is_outermost = depth == 0
     try:
-        if len(shared.branches.begun) > 1 and not shared.needs_rollback:
-            shared.branches.join_all()
         with transaction.atomic(first.alias, savepoint=savepoint or is_outermost):
+            if len(shared.levels) > depth:
+                shared.levels[-1].named = named
+            if len(named) > 1:
+                shared.branches.name(named)
             yield shared
     finally:
         # Only after an interrupt. Later blocks of this thread would be inside it, and never commit.
@@ -67,7 +74,7 @@ class Atomic:
     aliases: tuple[str, ...]
     savepoint: bool
     durable: bool
-    timeout: int | None
+    timeout: float | None
     retries: int
 
     @async_unsafe
@@ -76,13 +83,10 @@ class Atomic:
         named = [member(alias) for alias in self.aliases]
         if self.durable and is_inside_block():
             raise RuntimeError("A durable atomic block cannot be inside another atomic block.")
-        with block(named[0], savepoint=self.savepoint) as shared:
+        with block(named[0], named, savepoint=self.savepoint) as shared:
             branches = shared.branches
-            branches.timeout = branches.timeout or self.timeout
-            # The order of the names is that of the commit. A test may have no access to all of them.
-            if (len(named) > 1 or self.timeout) and not branches.is_test:
-                for each in named:
-                    branches.use(each)
+            if self.timeout and not branches.deadline:
+                branches.deadline = time.monotonic() + self.timeout
             yield shared
             shared.check_no_error_was_caught()
 
@@ -155,4 +159,4 @@ def atomic(
         raise ValueError(f"The timeout must be above 0, and at most {TIMEOUT_MAX} seconds.")
     if not isinstance(retries, int) or retries < 0:
         raise ValueError("retries must be a whole number, and at least 0.")
-    return Atomic(aliases, savepoint, durable, math.ceil(timeout) if timeout else None, retries)
+    return Atomic(aliases, savepoint, durable, timeout, retries)

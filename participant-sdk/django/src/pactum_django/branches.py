@@ -1,7 +1,10 @@
-"""The local transactions of a shared one. With the second, they become branches at the gateway."""
+"""The local transactions of a shared one. When a second one locks or writes, they become branches at the gateway."""
 
+import math
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from typing import Any
 
 from django.db import Error
 
@@ -9,21 +12,27 @@ from . import gateway
 from .backend import PactumMixin
 from .errors import Aborted, OutcomeUnknown, sqlstate
 from .gateway import Status
+from .order import CommitOrder
 
 
 class Branches:
     def __init__(self, root: PactumMixin, begun: list[PactumMixin], caller: str | None, is_test: bool) -> None:
         self.root, self.begun = root, begun
+        #: Those that may have locks or changes.
+        self.holders = set(begun)
+        self.order = CommitOrder(begun)
         #: Tests have no gateway. Their databases commit one after the other.
         self.is_test = is_test
         #: Whether another service has the root. A commit then only prepares.
         self.has_caller = caller is not None
         self.context = caller
-        self.timeout: int | None = None
+        self.deadline: float | None = None
         #: What called services have returned.
         self.remote: list[str] = []
         self.failure: BaseException | None = None
         self.may_have_committed = False
+        #: Statements that should have freed locks of a session, with their parameters. No rollback frees these locks.
+        self.unlocks: list[tuple[PactumMixin, str, Any]] = []
         self._joined: dict[PactumMixin, str] = {}
         self._in_transaction: set[PactumMixin] = set()
         self._hooks_can_run = not self.has_caller or is_test
@@ -48,7 +57,8 @@ class Branches:
         # The driver would begin a new transaction, which would commit alone.
         for member in self._in_transaction:
             if gateway.status(member) == Status.IDLE:
-                self.fail(Aborted(f"A COMMIT or ROLLBACK by hand has ended the transaction of {member.alias!r}."))
+                self.may_have_committed = True
+                raise OutcomeUnknown(f"The program has ended the transaction of {member.alias!r} through the driver.")
         if self.failure:
             raise Aborted(f"The transaction cannot commit: {self.failure}") from self.failure
 
@@ -61,26 +71,43 @@ class Branches:
     def has_run(self, member: PactumMixin) -> None:
         self._in_transaction.add(member)
 
-    def use(self, member: PactumMixin) -> None:
-        self.check()
-        self._begin(member)
-        if len(self.begun) > 1 or self.context or self.timeout:
+    def name(self, members: list[PactumMixin]) -> None:
+        """A block has named several databases."""
+        self.order.named(members)
+        self.holders.update(members)
+        # A test may have no access to all of them.
+        for member in [] if self.is_test else members:
+            self.begin(member)
+
+    def join_for_commit(self) -> None:
+        """The servers know whether what looked like a read has written."""
+        if len(self.begun) > 1 and not (self.context or self.is_test):
+            self.holders.update([each for each in self.begun if each not in self.holders and gateway.has_written(each)])
+        self.join_if_needed()
+
+    def join_if_needed(self) -> None:
+        if len(self.holders) > 1 or self.context or self.deadline:
             self.join_all()
 
     def join_all(self) -> None:
+        self.root, *others = self.order.fix(self.begun, self.root)
         if self.is_test:
             return
         with self.or_abort():
+            self.begin(self.root)
             if not self.context:
-                self._begin(self.root)
-                self.context = gateway.call(self.root, "begin", self.timeout)
+                seconds = math.ceil(self.deadline - time.monotonic()) if self.deadline else None
+                if seconds is not None and seconds <= 0:
+                    raise Aborted("The timeout has passed.")
+                self.context = gateway.call(self.root, "begin", seconds)
                 self.has_run(self.root)
-            for member in self.begun:
-                if member not in self._joined and (self.has_caller or member is not self.root):
+            for member in [self.root, *others] if self.has_caller else others:
+                if member not in self._joined:
                     self._joined[member] = gateway.call(member, "join", self.context)
                     self.has_run(member)
 
-    def _begin(self, member: PactumMixin) -> None:
+    def begin(self, member: PactumMixin) -> None:
+        self.check()
         if member not in self.begun:
             if not member.test_blocks:
                 with member.unshared():
@@ -112,8 +139,10 @@ class Branches:
                 member.commit()
             self._commit_last(self.root, receipt)
         elif members:
-            (only,) = members
-            self._commit_last(only, None)
+            *readers, last = sorted(members, key=self.holders.__contains__)
+            for reader in readers:
+                reader.commit()
+            self._commit_last(last, None)
         self.may_have_committed = True
 
     def _commit_last(self, member: PactumMixin, receipt: str | None) -> None:
@@ -149,11 +178,14 @@ class Branches:
                     member.set_autocommit(True)
                 except Error:
                     member.close()
+        for member, sql, values in self.unlocks:
+            with suppress(Error), member.cursor() as cursor:
+                cursor.execute(sql, values)
 
     def check_hooks_can_run(self) -> None:
         """A called service must be allowed to ask for the outcome."""
         if not self._hooks_can_run:
-            self.use(self.root)
+            self.join_all()
             with self.or_abort():
                 gateway.call(self.root, "outcome", self.context)
             self._hooks_can_run = True

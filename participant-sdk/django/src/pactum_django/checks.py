@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from typing import Any
 
+from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, connections
@@ -16,13 +17,14 @@ from .shared import independent
 
 @checks.register("pactum")
 def check_settings(**_: Any) -> list[checks.CheckMessage]:
-    return [*_databases(), *_middleware()]
+    return [*_databases(), *_middleware(), *_caches()]
 
 
 def _databases() -> Iterator[checks.CheckMessage]:
     if not isinstance(independent(), list | tuple | set) or not set(independent()) <= set(connections):
         yield checks.Error("PACTUM_INDEPENDENT must be a list of aliases from DATABASES.", id="pactum.E001")
         return
+    servers: dict[str, tuple[str, str]] = {}
     for database in connections.all():
         alias, given = database.alias, database.settings_dict
         if not isinstance(database, PactumMixin):
@@ -32,14 +34,19 @@ def _databases() -> Iterator[checks.CheckMessage]:
                     f"Writes to {alias!r} are refused in Pactum's transactions.", hint, id="pactum.W001"
                 )
             continue
-        address = given.get("GATEWAY", {})
+        address, server = given.get("GATEWAY", {}), (str(given["PORT"] or 5432), given["HOST"] or "localhost")
         if not isinstance(address, dict) or not all(str(key).islower() for key in address):
             hint = 'Use the parameters of libpq, such as {"host": "127.0.0.1", "port": 7602}.'
             yield checks.Error(f"The GATEWAY of {alias!r} is invalid.", hint, id="pactum.E002")
         elif str(address.get("dbname", "")) == f"{given['NAME']}_strict":
             hint = "The backend itself keeps writes inside their transaction. Use the plain name."
             yield checks.Error(f"{alias!r} has a strict name, which refuses ordinary writes.", hint, id="pactum.E003")
-        elif (str(given["PORT"]), given["HOST"] or "localhost") in _spellings(address):
+        elif servers.setdefault(f"{_spellings(address)} {address.get('dbname', given['NAME'])}", server) != server:
+            hint = "Give it a name of its own there, as dbname in GATEWAY. A replica keeps Django's ENGINE."
+            yield checks.Error(
+                f"{alias!r} would reach another server's database at the gateway.", hint, id="pactum.E008"
+            )
+        elif server in _spellings(address):
             hint = "Tests need the server there. The gateway's address belongs in GATEWAY."
             yield checks.Warning(f"HOST and PORT of {alias!r} are those of its gateway.", hint, id="pactum.W002")
         if not given["AUTOCOMMIT"] and alias not in independent():
@@ -48,6 +55,22 @@ def _databases() -> Iterator[checks.CheckMessage]:
 
 def _spellings(address: dict[str, Any]) -> list[tuple[str, str]]:
     return [(str(address.get("port", 7602)), address.get("host", host)) for host in ("127.0.0.1", "localhost")]
+
+
+def _caches() -> Iterator[checks.CheckMessage]:
+    """These take the end of a database's own block for its commit."""
+    ours = {each.alias for each in connections.all() if isinstance(each, PactumMixin)}
+    # By default, cachalot leaves an ENGINE alone that it does not know.
+    widened = any(
+        getattr(settings, f"CACHALOT_{name}_DATABASE{end}", None)
+        for name, end in [("USE_UNSUPPORTED", ""), ("ADDITIONAL", "S")]
+    )
+    named = getattr(settings, "CACHALOT_DATABASES", "")
+    cached = {"cacheops": ours, "cachalot": ours if widened and isinstance(named, str) else ours & set(named)}
+    for app in {each.partition(".")[0] for each in settings.INSTALLED_APPS} & set(cached):
+        if cached[app]:
+            hint = "Cache only models that no transaction of Pactum changes, and then silence this check."
+            yield checks.Error(f"{app} would keep rows that Pactum rolls back.", hint, id="pactum.E007")
 
 
 def _middleware() -> Iterator[checks.CheckMessage]:

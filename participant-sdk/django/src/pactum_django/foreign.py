@@ -1,6 +1,5 @@
 """A database with another backend cannot join, so its writes are refused."""
 
-import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -8,16 +7,7 @@ from typing import Any
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import TransactionManagementError
 
-NOT_CODE = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/""", re.DOTALL)
-READ = re.compile(r"[\s(]*(select|with|values|show|explain|pragma|set|begin|savepoint|release|rollback)\b", re.I)
-WRITE = re.compile(r"\b(into|update|delete|merge|create|drop|alter|truncate(?!\s*\())\b", re.I)
-LOCK = re.compile(r"\bfor\s+(no\s+key\s+)?update\b", re.I)
-
-
-def may_write(sql: str) -> bool:
-    """Judges by the words alone. So a function that writes inside a SELECT is not seen."""
-    code = LOCK.sub(" ", NOT_CODE.sub(" ", sql))
-    return any(not READ.match(each) or WRITE.search(each) for each in code.split(";") if each.strip())
+from .statements import may_write
 
 
 @contextmanager

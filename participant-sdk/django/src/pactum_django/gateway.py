@@ -60,13 +60,20 @@ def call(database: BaseDatabaseWrapper, function: str, argument: object = None) 
         raise
 
 
+def has_written(database: BaseDatabaseWrapper) -> bool:
+    ask = "SELECT (pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL)::text"
+    return database.vendor != "postgresql" or run(database, ask) == "true"
+
+
 def outcome(receipt: str, *, using: str = DEFAULT_DB_ALIAS, wait: float = 10) -> str:
     """Asks how a transaction has ended: "committed", "aborted", or another outcome of the gateway's manual.
 
     It asks again for `wait` seconds, while the transaction is undecided or no gateway answers.
     """
     until, pause = time.monotonic() + wait, 0.01
-    with closing(connections.create_connection(using)) as database:
+    with closing(connections[using].copy()) as database:
+        # The transaction may need all connections of the pool before it can end.
+        database.settings_dict["OPTIONS"].pop("pool", None)
         while True:
             try:
                 database.ensure_connection()

@@ -56,13 +56,13 @@ class View:
 
     def begin(self, without: set[str], caller: str | None) -> None:
         root = member(DEFAULT_DB_ALIAS)
-        self.shared = self.stack.enter_context(block(root, without=without, caller=caller))
+        self.shared = self.stack.enter_context(block(root, [], without=without, caller=caller))
         if caller is not None:
             if len(self.shared.levels) > 1:
                 raise ImproperlyConfigured("A request cannot join its caller inside another middleware's atomic block.")
             # The response needs a branch, even if the view uses no database.
             try:
-                self.shared.branches.use(root)
+                self.shared.branches.join_all()
             except DataError as error:
                 raise BadRequest(f"The header {CONTEXT} is invalid.") from error
 
@@ -78,6 +78,7 @@ class View:
             can_refuse_and_commit = not (branches.has_caller or branches.failure or shared.needs_rollback)
             if response is None or has_failed or response.status_code >= (500 if can_refuse_and_commit else 400):
                 branches.root.set_rollback(True)
+            shared.check_no_error_was_caught()
         if branches.has_caller and branches.may_have_committed:
             self.enlisted = branches.enlisted
 
@@ -96,8 +97,7 @@ class AtomicRequests:
             response = self.get_response(request)
         finally:
             view.end(response)
-        # If a template fails after the prepare, the caller must not include the branches.
-        if view.enlisted and response.status_code < 400:
+        if view.enlisted:
             response[ENLISTED] = view.enlisted
         return response
 
@@ -123,5 +123,7 @@ class AtomicRequests:
         getattr(request, VIEW).end(None)
 
     def process_template_response(self, request: HttpRequest, response: HttpResponseBase) -> HttpResponseBase:
-        getattr(request, VIEW).end(response)
+        # For a caller, the end only prepares. The template would not find the rows then.
+        if CONTEXT not in request.headers or response.status_code >= 400:
+            getattr(request, VIEW).end(response)
         return response

@@ -6,8 +6,8 @@ from typing import Any, TypeVar
 
 from django.db.transaction import TransactionManagementError
 
+from .backend import current
 from .errors import Aborted
-from .shared import current
 
 CONTEXT, ENLISTED = "pactum-context", "pactum-enlisted"
 
@@ -34,7 +34,7 @@ def call(send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
         response: Any = result
         enlisted = [each.headers[ENLISTED] for each in (*response.history, response) if each.headers.get(ENLISTED)]
         if not enlisted and response.status_code < 400:
-            raise Aborted(f"The response has no header {ENLISTED}. The service may have committed its work alone.")
+            raise Aborted(f"The response has no header {ENLISTED}: the service has rolled back, or committed alone.")
         branches.remote += enlisted
         for level in shared.levels:
             level.has_called_service |= bool(enlisted)

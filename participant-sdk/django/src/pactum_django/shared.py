@@ -9,25 +9,17 @@ from collections.abc import Collection
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field
 
-from asgiref.local import Local
 from django.conf import settings
 from django.db import Error, connections
 from django.db.backends.utils import debug_transaction  # type: ignore[attr-defined, unused-ignore]
 from django.db.transaction import TransactionManagementError
 
-from . import foreign, gateway
-from .backend import BEGINNING, PREFIX, Hook, PactumMixin, tick_of
+from . import foreign, gateway, statements
+from .backend import BEGINNING, PREFIX, Hook, PactumMixin, thread, tick_of
 from .branches import Branches
 from .errors import Aborted
 
 logger = logging.getLogger("pactum_django")
-
-# It has the same scope as Django's connections.
-_local = Local(thread_critical=True)
-
-
-def current() -> SharedTransaction | None:
-    return getattr(_local, "shared", None)
 
 
 def independent() -> Collection[str]:
@@ -42,6 +34,8 @@ class Level:
     sid: str
     #: For each database that was used inside: the savepoint before that. Several levels may have the same.
     savepoints: dict[PactumMixin, str] = field(default_factory=dict)
+    #: What a block of Pactum has named. A plain block stands for its owner.
+    named: list[PactumMixin] | None = None
     has_called_service: bool = False
     is_rolled_back: bool = False
     #: The exception in whose handler it began.
@@ -56,6 +50,7 @@ class SharedTransaction:
 
     def __init__(self, first: PactumMixin, without: Collection[str], caller: str | None) -> None:
         covered = [each for each in connections.all() if each.alias not in {*independent(), *without}]
+        self.aliases = set(connections)
         self.members = [each for each in covered if isinstance(each, PactumMixin)]
         for member in self.members:
             member.check_can_share()
@@ -80,11 +75,33 @@ class SharedTransaction:
         for each in covered:
             if each not in self.members:
                 self._guards.enter_context(foreign.only_reads(each, root))
-        _local.shared = self
+        thread.shared = self
 
-    def use(self, member: PactumMixin) -> None:
-        """The program is about to run a statement."""
-        self.branches.use(member)
+    def use(self, member: PactumMixin, sql: str) -> None:
+        """The program is about to run this statement."""
+        branches = self.branches
+        if statements.ends_transaction(sql):
+            branches.fail(Aborted("COMMIT and ROLLBACK are not allowed inside an atomic block."))
+        branches.begin(member)
+        if not statements.is_plain_read(sql):
+            branches.holders.add(member)
+            if statements.takes_lock(sql):
+                branches.order.locks(member, self._nesting())
+            if statements.may_write(sql):
+                branches.order.writes(member, self._nesting())
+        if not statements.sets_mode(sql):
+            branches.join_if_needed()
+        self.open(member)
+
+    def _nesting(self) -> list[PactumMixin]:
+        """The databases of the open blocks, from the outside. Several names in one block count before the others."""
+        blocks = [[level.owner] if level.named is None else level.named for level in self.levels]
+        several = [named for named in reversed(blocks) if len(named) > 1]
+        return [*itertools.chain(self.branches.order.outer, *several, *blocks)]
+
+    def open(self, member: PactumMixin) -> None:
+        """Begins its local transaction and the savepoints. Until it joins, its isolation level can be set."""
+        self.branches.begin(member)
         if not member.test_blocks:
             self.levels[0].savepoints.setdefault(member, BEGINNING)
         if member not in self.levels[-1].savepoints:
@@ -98,7 +115,7 @@ class SharedTransaction:
         try:
             # At once, for libraries that use the driver's connection.
             if owner in self.branches.begun:
-                self.use(owner)
+                self.open(owner)
         except BaseException:
             self.levels.pop()
             raise
@@ -139,6 +156,8 @@ class SharedTransaction:
         # After an abort at the gateway, a transaction stays failed although the level was rolled back.
         if not level.is_rolled_back:
             self.branches.check_statements(level.savepoints)
+            if place == 0:
+                self.branches.join_for_commit()
         if not self.branches.failure:
             for member, name in level.savepoints.items():
                 if name not in (BEGINNING, outer.get(member)):
@@ -169,7 +188,7 @@ class SharedTransaction:
         hooks = sorted(
             (hook for each in self.members if not each.test_blocks for hook in each.run_on_commit), key=tick_of
         )
-        _local.shared = None
+        thread.shared = None
         self._guards.close()
         for member in self.members:
             member.unshare()

@@ -32,6 +32,15 @@ def work(request, name, end):
     return HttpResponse(status=int(end) if end.isdigit() else 200)
 
 
+def number(request, name):
+    names("stock")
+    write(name, "default")
+    with transaction.atomic("stock"):
+        Row.objects.using("stock").select_for_update().get()
+        write(str(sum(map(str.isdigit, names("default")))), "default")
+    return HttpResponse()
+
+
 async def in_thread(request, **arguments):
     return await sync_to_async(work)(request, **arguments)
 
@@ -53,5 +62,6 @@ urlpatterns = [
     path("async/<name>/<end>", in_thread),
     path("api/<name>/<end>", api_view(["POST"])(work)),
     path("alone/<name>/<end>", transaction.non_atomic_requests(lambda request, **rest: work(request, **rest))),
+    path("number/<name>", number),
     path("health", lambda _: HttpResponse()),
 ]

@@ -1,0 +1,47 @@
+"""What the words of a program's SQL tell. A function that is called in it may do anything."""
+
+import re
+from functools import lru_cache
+
+NOT_CODE = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/|(\$\w*\$).*?\1""", re.DOTALL)
+READ = re.compile(r"[\s(]*(select|with|values|show|explain|pragma|set|begin|savepoint|release|rollback)\b", re.I)
+WRITE = re.compile(r"\b(into|update|delete|merge|create|drop|alter|truncate(?!\s*\())\b", re.I)
+LOCK = re.compile(r"\bfor\s+(no\s+key\s+)?update\b", re.I)
+TAKES_LOCK = re.compile(r"^\s*lock\b|\bfor\s+(update|share|no\s+key|key)\b|advisory_xact_lock", re.I)
+OF_ORM = re.compile(r'\sFROM "|^\s*(SET|SHOW)\s', re.I)
+END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
+UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\([^;]*\)\s*", re.I)
+MODE = re.compile(r"\s*set\s+transaction\s[\w\s,]*;?\s*", re.I)
+
+
+@lru_cache(maxsize=16)
+def _statements(sql: str) -> list[str]:
+    return [each for each in NOT_CODE.sub(" ", sql).split(";") if each.strip()]
+
+
+def may_write(sql: str) -> bool:
+    return any(not READ.match(each) or WRITE.search(LOCK.sub(" ", each)) for each in _statements(sql))
+
+
+def ends_transaction(sql: str) -> bool:
+    # The body of a function may have an END of its own, after BEGIN ATOMIC.
+    each = _statements(sql)
+    return any(map(END.fullmatch, each)) and not re.search(r"\bbegin\s+atomic\b", ";".join(each), re.I)
+
+
+def sets_mode(sql: str) -> bool:
+    """Whether it must come before the first query of its transaction."""
+    return bool(MODE.fullmatch(sql))
+
+
+def only_unlocks(sql: str) -> bool:
+    return all(map(UNLOCK.fullmatch, _statements(sql)))
+
+
+def takes_lock(sql: str) -> bool:
+    return any(map(TAKES_LOCK.search, _statements(sql)))
+
+
+def is_plain_read(sql: str) -> bool:
+    """Whether it looks like a query of the ORM. Other queries often call a function."""
+    return bool(OF_ORM.search(sql)) and not may_write(sql) and not takes_lock(sql)
