@@ -72,3 +72,11 @@ find_kafka() {
     run mvn -q -B -f tests/checks/kafka.pom.xml dependency:copy-dependencies "-DoutputDirectory=$PACTUM_KAFKA_JARS.new"
     mv "$PACTUM_KAFKA_JARS.new" "$PACTUM_KAFKA_JARS"
 }
+
+# Installs HAProxy and nginx if they are missing.
+use_proxies() {
+    tests/install proxies
+    # tests/install may have unpacked the proxies and their libraries there.
+    export PATH=$PATH:/usr/sbin:$target/proxies/usr/sbin
+    for place in "$target"/proxies/{,usr/}lib/*-linux-*; do export LD_LIBRARY_PATH=${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$place; done
+}
