@@ -215,6 +215,13 @@ def test_the_first_database_of_an_inner_block_guards_the_others_or_its_lock_is_r
         number()
 
 
+def test_a_write_without_a_read_needs_no_order():
+    with atomic("default", "stock"), atomic("stock", "default"):
+        sql("stock", "SELECT pg_advisory_xact_lock(1)")
+        write("one")
+    assert rows() == {"one"}
+
+
 def test_reads_are_not_prepared_and_a_write_inside_one_is_found():
     sql("stock", "CREATE FUNCTION hidden() RETURNS void LANGUAGE sql AS $$INSERT INTO shop_row (name) VALUES ('x')$$")
     write("one")

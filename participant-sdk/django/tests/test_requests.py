@@ -55,10 +55,12 @@ def test_a_request_commits_in_all_databases_or_in_none(client):
     assert rows() == {"f", "g"} and hooks == [{"f"}, {"f", "g"}]
 
 
-def test_the_lock_of_a_plain_block_still_guards_another_database(service):
+@pytest.mark.parametrize("lock", ["select", "update"])
+@pytest.mark.parametrize("post", [requests.post, atomic(lambda url: call(requests.post, url, headers=OURS))])
+def test_the_lock_of_a_plain_block_still_guards_another_database(service, lock, post):
     write("lock", "stock")
     with ThreadPoolExecutor(6) as threads:
-        assert all(threads.map(requests.post, [f"{service}/number/n{each}" for each in range(60)]))
+        assert all(threads.map(post, [f"{service}/number/{lock}{each}" for each in range(30)]))
 
 
 def test_a_view_can_stay_outside():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
@@ -225,7 +226,11 @@ class PactumMixin(BaseDatabaseWrapper):
 
     def savepoint(self) -> str | None:
         if self.shared:
-            return self.shared.savepoint(self)
+            # Whoever has entered the block.
+            caller = sys._getframe(1).f_back
+            return self.shared.savepoint(
+                self, is_of_orm=caller is not None and caller.f_globals.get("__package__") == "django.db.models"
+            )
         if name := super().savepoint():
             self._opened[name] = next(_ticks)
         return name

@@ -83,10 +83,14 @@ class Branches:
         """The servers know whether what looked like a read has written."""
         if len(self.begun) > 1 and not (self.context or self.is_test):
             self.holders.update([each for each in self.begun if each not in self.holders and gateway.has_written(each)])
+        # A caller needs a branch, even if no database was used.
+        if self.has_caller:
+            self.join_all()
         self.join_if_needed()
 
     def join_if_needed(self) -> None:
-        if len(self.holders) > 1 or self.context or self.deadline:
+        has_others = len(self.holders) > 1 or self.context or self.deadline
+        if self.holders if self.has_caller else has_others:
             self.join_all()
 
     def join_all(self) -> None:
@@ -185,7 +189,7 @@ class Branches:
     def check_hooks_can_run(self) -> None:
         """A called service must be allowed to ask for the outcome."""
         if not self._hooks_can_run:
-            self.join_all()
+            self.begin(self.root)
             with self.or_abort():
                 gateway.call(self.root, "outcome", self.context)
             self._hooks_can_run = True

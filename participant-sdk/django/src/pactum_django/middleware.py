@@ -7,7 +7,7 @@ from typing import Any
 
 from django.conf import settings
 from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied
-from django.db import DEFAULT_DB_ALIAS, DataError
+from django.db import DEFAULT_DB_ALIAS
 from django.http import HttpRequest, HttpResponseBase
 from django.utils.module_loading import import_string
 
@@ -16,7 +16,7 @@ from .services import CONTEXT, ENLISTED
 from .shared import SharedTransaction
 
 #: What is passed to the gateway, which checks the rest.
-CONTEXT_TEXT = re.compile(r"[\w-]{1,200}", re.ASCII)
+CONTEXT_TEXT = re.compile(r"\w{32}-\w{32}-\d{1,7}", re.ASCII)
 
 #: The attribute of a request that has its `View`.
 VIEW = "_pactum_view"
@@ -57,14 +57,8 @@ class View:
     def begin(self, without: set[str], caller: str | None) -> None:
         root = member(DEFAULT_DB_ALIAS)
         self.shared = self.stack.enter_context(block(root, [], without=without, caller=caller))
-        if caller is not None:
-            if len(self.shared.levels) > 1:
-                raise ImproperlyConfigured("A request cannot join its caller inside another middleware's atomic block.")
-            # The response needs a branch, even if the view uses no database.
-            try:
-                self.shared.branches.join_all()
-            except DataError as error:
-                raise BadRequest(f"The header {CONTEXT} is invalid.") from error
+        if caller is not None and len(self.shared.levels) > 1:
+            raise ImproperlyConfigured("A request cannot join its caller inside another middleware's atomic block.")
 
     def end(self, response: HttpResponseBase | None) -> None:
         """Without a response, it rolls back."""

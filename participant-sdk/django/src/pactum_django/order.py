@@ -8,6 +8,7 @@ from collections.abc import Collection
 
 from django.db.transaction import TransactionManagementError
 
+from . import statements
 from .backend import PactumMixin
 
 
@@ -20,21 +21,35 @@ class CommitOrder:
         self._fixed: list[PactumMixin] = []
         self._by_locks = dict.fromkeys(outer)
         self._by_writes: dict[PactumMixin, None] = {}
+        self._open: list[PactumMixin] = []
+        #: Those with a lock, also that of an UPDATE.
         self._locked: set[PactumMixin] = set()
+        #: One of them, and a database that was read under its lock.
+        self._guards: set[tuple[PactumMixin, PactumMixin]] = set()
 
     def named(self, members: list[PactumMixin]) -> None:
         self._by_locks |= dict.fromkeys(members)
 
-    def locks(self, member: PactumMixin, nesting: list[PactumMixin]) -> None:
-        self._locked.add(member)
-        self.named([*nesting, member])
+    def runs(self, member: PactumMixin, sql: str, nesting: list[PactumMixin], is_of_orm: bool) -> None:
+        """The program is about to run this statement, inside the blocks of `nesting`."""
+        self._open, nesting = nesting, [*nesting, member]
+        around = self._locked.intersection(nesting[: nesting.index(member)])
+        if statements.takes_lock(sql):
+            self._locked.add(member)
+            (self._by_writes if is_of_orm else self._by_locks).update(dict.fromkeys(nesting))
+        elif statements.has_word(sql, "select"):
+            self._guards.update((guard, member) for guard in around)
+        if statements.may_write(sql):
+            self._by_writes |= dict.fromkeys(nesting)
+            if statements.has_word(sql, "update|delete"):
+                self._locked.add(member)
+            self._check(member, around)
 
-    def writes(self, member: PactumMixin, nesting: list[PactumMixin]) -> None:
-        nesting = [*nesting, member]
-        self._by_writes |= dict.fromkeys(nesting)
+    def _check(self, member: PactumMixin, around: set[PactumMixin]) -> None:
+        """A write that depends on no read cannot lose an update."""
         place = self._wanted().index
-        for guard in self._locked.intersection(nesting[: nesting.index(member)]):
-            if place(guard) > place(member):
+        for guard in around:
+            if (guard, member) in self._guards and place(guard) > place(member):
                 raise TransactionManagementError(
                     f"The lock in {guard.alias!r} would not guard this write to {member.alias!r}. "
                     "Earlier work has fixed another commit order. Put all of it in one pactum_django.atomic, "
@@ -48,4 +63,4 @@ class CommitOrder:
         return self._fixed
 
     def _wanted(self) -> list[PactumMixin]:
-        return [*self._fixed, *self._by_locks, *self._by_writes]
+        return [*self._fixed, *self._by_locks, *self._open, *self._by_writes]

@@ -36,6 +36,8 @@ class Level:
     savepoints: dict[PactumMixin, str] = field(default_factory=dict)
     #: What a block of Pactum has named. A plain block stands for its owner.
     named: list[PactumMixin] | None = None
+    #: A block such as that of `get_or_create` is not meant to guard another database.
+    is_of_orm: bool = False
     has_called_service: bool = False
     is_rolled_back: bool = False
     #: The exception in whose handler it began.
@@ -85,17 +87,16 @@ class SharedTransaction:
         branches.begin(member)
         if not statements.is_plain_read(sql):
             branches.holders.add(member)
-            if statements.takes_lock(sql):
-                branches.order.locks(member, self._nesting())
-            if statements.may_write(sql):
-                branches.order.writes(member, self._nesting())
-        if not statements.sets_mode(sql):
+        branches.order.runs(member, sql, self._nesting(), self.levels[-1].is_of_orm)
+        if statements.publishes(sql):
+            branches.join_all()
+        elif not statements.sets_mode(sql):
             branches.join_if_needed()
         self.open(member)
 
     def _nesting(self) -> list[PactumMixin]:
         """The databases of the open blocks, from the outside. Several names in one block count before the others."""
-        blocks = [[level.owner] if level.named is None else level.named for level in self.levels]
+        blocks = [[level.owner] if level.named is None else level.named for level in self.levels if not level.is_of_orm]
         several = [named for named in reversed(blocks) if len(named) > 1]
         return [*itertools.chain(self.branches.order.outer, *several, *blocks)]
 
@@ -110,8 +111,8 @@ class SharedTransaction:
             for level in self.levels:
                 level.savepoints.setdefault(member, name)
 
-    def savepoint(self, owner: PactumMixin) -> str:
-        self.levels.append(level := Level(owner, next(self._names)))
+    def savepoint(self, owner: PactumMixin, is_of_orm: bool) -> str:
+        self.levels.append(level := Level(owner, next(self._names), is_of_orm=is_of_orm))
         try:
             # At once, for libraries that use the driver's connection.
             if owner in self.branches.begun:

@@ -7,7 +7,7 @@ NOT_CODE = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/|(\$\w*\$).*
 READ = re.compile(r"[\s(]*(select|with|values|show|explain|pragma|set|begin|savepoint|release|rollback)\b", re.I)
 WRITE = re.compile(r"\b(into|update|delete|merge|create|drop|alter|truncate(?!\s*\())\b", re.I)
 LOCK = re.compile(r"\bfor\s+(no\s+key\s+)?update\b", re.I)
-TAKES_LOCK = re.compile(r"^\s*lock\b|\bfor\s+(update|share|no\s+key|key)\b|advisory_xact_lock", re.I)
+TAKES_LOCK = re.compile(r"^\s*lock\b|\bfor\s+(update|share|no\s+key|key)\b|advisory_xact_lock|\.claim_key\(", re.I)
 OF_ORM = re.compile(r'\sFROM "|^\s*(SET|SHOW)\s', re.I)
 END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
 UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\([^;]*\)\s*", re.I)
@@ -45,3 +45,12 @@ def takes_lock(sql: str) -> bool:
 def is_plain_read(sql: str) -> bool:
     """Whether it looks like a query of the ORM. Other queries often call a function."""
     return bool(OF_ORM.search(sql)) and not may_write(sql) and not takes_lock(sql)
+
+
+def publishes(sql: str) -> bool:
+    """The relay holds a message back for the other databases only if it is published in a branch."""
+    return any("pactum_participant.publish" in each.lower() for each in _statements(sql))
+
+
+def has_word(sql: str, pattern: str) -> bool:
+    return any(re.search(rf"\b({pattern})\b", each, re.I) for each in _statements(sql))

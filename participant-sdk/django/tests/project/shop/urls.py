@@ -34,9 +34,11 @@ def work(request, name, end):
 
 def number(request, name):
     names("stock")
-    write(name, "default")
+    if "pactum-context" not in request.headers:
+        Row.objects.update_or_create(name=name)
     with transaction.atomic("stock"):
-        Row.objects.using("stock").select_for_update().get()
+        locks = Row.objects.using("stock")
+        locks.update(parent=None) if name.startswith("update") else locks.select_for_update().get()
         write(str(sum(map(str.isdigit, names("default")))), "default")
     return HttpResponse()
 
