@@ -144,6 +144,7 @@
 //! * `embedded`: run a coordinator inside the service (with the feature of that name)
 //! * [`error`]: errors, which say whether something may have happened
 //! * `journal`: a payment provider or another remote system as a resource (with the feature of that name)
+//! * `idempotency`: a key with which a repeated request takes effect once (with the feature `outbox`)
 //! * `outbox`: messages that are sent if the transaction commits (with the feature of that name)
 //! * [`participant`]: connect a service's resources to the coordinators
 //! * [`resource`]: PostgreSQL, MySQL and MariaDB (with the feature `mysql`), and the trait for your own resource
@@ -180,7 +181,7 @@ pub use crate::participant::Participant;
 pub use crate::resource::journal;
 pub use crate::resource::postgres::follow_primary;
 #[cfg(feature = "outbox")]
-pub use crate::resource::postgres::outbox;
+pub use crate::resource::postgres::{idempotency, outbox};
 pub use crate::resource::{
     Lease, LeaseError, PostgresBranch, PostgresResource, Resource, SqlError, Statement,
 };

@@ -7,6 +7,7 @@
 mod databases;
 mod provider;
 
+use pactum::idempotency::{self, Key};
 use pactum::journal::{self, Confirmation, Journaled, Reservation};
 use pactum::{BoxError, Certainty, Pactum, TransactionError};
 use pactum_process::Child;
@@ -51,18 +52,15 @@ async fn main() -> Result<(), BoxError> {
         })
         .build()?;
     pactum.attach(payments.clone()).await?;
-    sqlx::query("CREATE TABLE requests (id int PRIMARY KEY)").execute(&pool).await?;
+    idempotency::install(&pool).await?;
     let orders = pactum.postgres("orders", pool).await?;
     let stock = pactum.postgres("stock", PgPool::connect(stock).await?).await?;
 
     // The first is sent twice, the second is declined, and the third is not in stock.
     for (request, pieces, cents) in [(1, 1, 4_900), (1, 1, 4_900), (2, 3, 14_700), (3, 20, 9_800)] {
-        let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
+        let key = Key::new("customer 7", request, &(pieces, cents))?;
+        let ordered = pactum.idempotent(&orders, &key, async |tx| -> Result<_, BoxError> {
             let mut order = orders.begin(&tx).await?;
-            let name = sqlx::query("INSERT INTO requests VALUES ($1) ON CONFLICT DO NOTHING").bind(request);
-            if name.execute(&mut *order).await?.rows_affected() == 0 {
-                return Ok(()); // an earlier request with this id has committed, and this one has done nothing
-            }
             let hold = payments.reserve(&tx, cents).await?; // before rows that other requests need
             let item = format!("lamp, hold {}", hold.number);
             sqlx::query("INSERT INTO orders VALUES ($1)").bind(item).execute(&mut *order).await?;
@@ -75,7 +73,7 @@ async fn main() -> Result<(), BoxError> {
             Err(error) => match error.downcast_ref().map(TransactionError::certainty) {
                 None | Some(Certainty::DidNotHappen) => println!("{cents} cents: failed"),
                 // The outcome is unknown, or the order stands and its hold had expired.
-                Some(_) => println!("{cents} cents: do not order again: {error}"),
+                Some(_) => println!("{cents} cents: use no other key: {error}"),
             },
         }
     }

@@ -6,7 +6,7 @@ import django
 import pytest
 from django.core.management import call_command
 from django.db import connections
-from gateway_stage import postgres, processes, start_gateway, start_server
+from gateway_stage import ENVIRONMENT, postgres, processes, start_gateway, start_server
 
 
 def pytest_configure():
@@ -17,6 +17,7 @@ def pytest_configure():
     )
     urls = {name: f"postgres://me:secret@127.0.0.1:{server.port}/{name}" for name in names[:3]}
     port = start_gateway(os.environ["PACTUM"], urls["orders"], urls, "--set=timeout_default=5min", "--set=lease=1min")
+    processes.run([os.environ["PACTUM"], "outbox", "install", "--keys", "--database", urls["orders"]], env=ENVIRONMENT)
     os.environ.update(SERVER_PORT=str(server.port), GATEWAY_PORT=str(port), DJANGO_SETTINGS_MODULE="settings")
     django.setup()
     for alias in connections:

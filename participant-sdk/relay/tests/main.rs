@@ -6,6 +6,7 @@
 mod bad_days;
 #[cfg(feature = "all-tests")]
 mod brokers;
+mod idempotency;
 mod publishing;
 mod stand;
 mod waiting;

@@ -59,6 +59,8 @@ mod finish;
 mod guard;
 mod hooked;
 mod hooks;
+#[cfg(feature = "outbox")]
+pub mod idempotency;
 mod inside;
 mod install;
 #[cfg(feature = "journal")]

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use pactum::{idempotency, outbox};
 use pactum_proto::error::ErrorCode;
 use pactum_relay::{Backlog, Outbox, OutboxError, Waiting};
 use pactum_terminal::table::{age, cut, render, table};
@@ -29,6 +30,9 @@ pub(crate) enum OutboxCommand {
         /// Only print the SQL, for a tool that migrates the database
         #[arg(long)]
         print: bool,
+        /// Also add idempotency keys to the inbox
+        #[arg(long)]
+        keys: bool,
     },
     /// Show what waits and since when: first for each destination, then the messages, rejected ones first
     #[command(visible_alias = "ls")]
@@ -117,11 +121,13 @@ impl OutboxCommand {
     pub(crate) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
         let open = async |database: Database| database.connect(global).await.map(Outbox::new);
         match self {
-            Self::Install { print: true, .. } => {
-                output.text(pactum::outbox::install_sql()).map(|()| Exit::Ok)
-            }
-            Self::Install { database, print: false } => {
-                let installed = pactum::outbox::install(&database.connect(global).await?).await;
+            Self::Install { print: true, keys, .. } => output
+                .text(if keys { idempotency::install_sql() } else { outbox::install_sql() })
+                .map(|()| Exit::Ok),
+            Self::Install { database, print: false, keys } => {
+                let pool = database.connect(global).await?;
+                let installed =
+                    if keys { idempotency::install(&pool).await } else { outbox::install(&pool).await };
                 installed.map_err(|error| Failure::failed("the outbox was not installed").because(&error))?;
                 done(output, "the outbox is installed", &json!({ "installed": true }))
             }

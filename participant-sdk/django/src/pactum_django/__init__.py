@@ -1,6 +1,6 @@
 """`transaction.atomic()` for several PostgreSQL databases, through `pactum gateway`.
 
-* `blocks`, `middleware`, `services`: what a project uses. `checks`: the system checks.
+* `blocks`, `middleware`, `services`, `idempotency`: what a project uses. `checks`: the system checks.
 * `backend`, `base`: the database backend. It reports each block and statement to a `shared` transaction.
 * `branches`: the local transactions of that, and their commit. `gateway`: the statements for the gateway.
 * `order`: which database commits last.
@@ -12,7 +12,8 @@ from .backend import PactumMixin
 from .blocks import atomic
 from .errors import Aborted, OutcomeUnknown
 from .gateway import outcome
+from .idempotency import idempotent
 from .middleware import AtomicRequests
 from .services import call
 
-__all__ = ["Aborted", "AtomicRequests", "OutcomeUnknown", "PactumMixin", "atomic", "call", "outcome"]
+__all__ = ["Aborted", "AtomicRequests", "OutcomeUnknown", "PactumMixin", "atomic", "call", "idempotent", "outcome"]

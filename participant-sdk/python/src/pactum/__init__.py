@@ -23,8 +23,9 @@ from ._channel import Tls
 from ._client import Pactum, Transaction, connect, transaction
 from ._context import Context, current
 from ._http import AsgiMiddleware, WsgiMiddleware, carry
+from ._idempotency import idempotent, idempotent_async
 from ._postgres import Postgres
-from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
+from .errors import Aborted, HeuristicOutcome, KeyReused, OutcomeUnknown, PactumError, Refused
 
 __all__ = [
     "Aborted",
@@ -32,6 +33,7 @@ __all__ = [
     "BranchWork",
     "Context",
     "HeuristicOutcome",
+    "KeyReused",
     "OutcomeUnknown",
     "Pactum",
     "PactumError",
@@ -43,5 +45,7 @@ __all__ = [
     "carry",
     "connect",
     "current",
+    "idempotent",
+    "idempotent_async",
     "transaction",
 ]

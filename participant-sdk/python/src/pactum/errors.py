@@ -13,6 +13,10 @@ class Refused(PactumError):
     """A request was refused, or a setting is wrong. Nothing was committed."""
 
 
+class KeyReused(Refused):
+    """The idempotency key was used for another request."""
+
+
 class Aborted(PactumError):
     """The transaction was aborted. Nothing was committed, in any database."""
 

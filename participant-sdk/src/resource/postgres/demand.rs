@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begin::LocalTransaction;
+use super::driver::Row;
 use super::sql::abort_reason;
 use super::statement::Statement;
 use crate::resource::errors::BranchError;
@@ -37,6 +38,15 @@ pub(super) fn ask<'a>(
     statement: Statement,
     failure: &'static str,
 ) -> BoxFuture<'a, Result<bool, BranchError>> {
+    Box::pin(async move { Ok(!rows(local, statement, failure).await?.is_empty()) })
+}
+
+/// Runs a statement, and returns its rows.
+pub(super) fn rows<'a>(
+    local: &'a mut LocalTransaction,
+    statement: Statement,
+    failure: &'static str,
+) -> BoxFuture<'a, Result<Vec<Row>, BranchError>> {
     Box::pin(async move {
         if let Some(reason) = &local.unmet {
             return Err(BranchError::Ended(reason.clone()));
@@ -47,6 +57,6 @@ pub(super) fn ask<'a>(
         let rows = async { Ok(local.session().query(statement.sql.as_str(), &values).await?) };
         let rows = limited(time_max, rows).await.map_err(|error| abort_reason(failure, &error));
         local.unmet = rows.as_ref().err().cloned();
-        rows.map(|rows| !rows.is_empty()).map_err(BranchError::Ended)
+        rows.map_err(BranchError::Ended)
     })
 }

@@ -191,6 +191,9 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
             AbortKind::LocalFailure,
             "this server takes no writes (it is a standby, or read-only), or the branch was rolled back by hand",
         ),
+        "3F000" | "42883" if doing.contains("idempotency key") => {
+            (AbortKind::VotedNo, "call pactum::idempotency::install, or run `pactum outbox install --keys`")
+        }
         "3F000" | "42883" if names(error, "pactum_participant") => {
             (AbortKind::VotedNo, "call pactum::outbox::install, or run `pactum outbox install`")
         }

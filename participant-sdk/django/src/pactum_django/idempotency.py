@@ -1,0 +1,126 @@
+"""The header `Idempotency-Key`. The rules are in two SQL functions: see docs/idempotency.md."""
+
+import base64
+import hashlib
+import inspect
+import json
+from collections.abc import Callable
+from datetime import timedelta
+from functools import partial, wraps
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied
+from django.core.files import File
+from django.db import DEFAULT_DB_ALIAS, DataError, IntegrityError, ProgrammingError, connections, transaction
+from django.http import HttpResponse, JsonResponse
+from django.utils.module_loading import import_string
+
+from .blocks import atomic
+from .errors import sqlstate
+
+View = Callable[..., Any]
+
+FORMS = "multipart/form-data", "application/x-www-form-urlencoded"
+
+
+def user_of(request: Any) -> str:
+    user = getattr(request, "user", None)
+    if not (user and user.is_authenticated):
+        raise PermissionDenied("An Idempotency-Key needs a user who is logged in.")
+    return f"user {user.pk}"
+
+
+def idempotent(
+    view: View | None = None,
+    /,
+    *,
+    scope: Callable[[Any], object] = user_of,
+    keep: float | None = None,
+    using: str = DEFAULT_DB_ALIAS,
+) -> Any:
+    """Runs a view in `atomic()`, and once for each `Idempotency-Key`. A repetition gets the first response.
+
+    `scope` says whose key it is. It is kept for `keep` seconds, by default a day, in the database `using`.
+    """
+    if view is None:
+        return partial(idempotent, scope=scope, keep=keep, using=using)
+    if inspect.iscoroutinefunction(view):
+        raise TypeError("An async view would run after the transaction. Decorate a plain function.")
+    expiry = None if keep is None else timedelta(seconds=keep)
+
+    def run(sql: str, *values: object) -> Any:
+        with connections[using].cursor() as cursor:
+            cursor.execute(f"SELECT pactum_participant.{sql}", values)  # type: ignore[arg-type, unused-ignore]
+            return cursor.fetchone()[0]
+
+    def once(request: Any, key: str, work: Callable[[], Any]) -> Any:
+        owner, digest = scope(request), _digest(request)
+        try:
+            stored = run("claim_key(%s::text, %s, %s, %s)", owner, key, digest, expiry)
+        except (DataError, IntegrityError) as error:
+            return JsonResponse(
+                {"detail": str(error).splitlines()[0]}, status=400 if isinstance(error, DataError) else 422
+            )
+        except ProgrammingError as error:
+            if sqlstate(error) in ("3F000", "42883"):
+                raise ImproperlyConfigured(f"Run `pactum outbox install --keys` on database {using!r}.") from error
+            raise
+        if stored is not None:
+            return _replay(json.loads(stored))
+        if (response := work()).status_code < 400:
+            run("store_result(%s::text, %s, %s)", owner, key, _record(response))
+        return response
+
+    @wraps(view)
+    def decorated(request: Any, *args: Any, **kwargs: Any) -> Any:
+        key, work = request.headers.get("Idempotency-Key"), partial(view, request, *args, **kwargs)
+        with atomic(using):
+            response = work() if key is None else once(request, key, work)
+            if response.status_code >= 400:
+                transaction.set_rollback(True, using)
+        return response
+
+    return decorated
+
+
+def _digest(request: Any) -> str:
+    """A form counts by its fields, since its boundary and its CSRF token may differ each time."""
+    if hasattr(request, "accepted_renderer"):
+        parts = [request.data]
+    elif request.method == "POST" and request.content_type in FORMS:
+        parts = [request.POST, request.FILES]
+    else:
+        parts = [request.body]
+    parts = [dict(each.lists(), csrfmiddlewaretoken=None) if hasattr(each, "lists") else each for each in parts]
+    text = json.dumps([request.method, request.get_full_path(), parts], sort_keys=True, default=_content)
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def _content(value: object) -> str:
+    if not isinstance(value, File):
+        return value.hex() if isinstance(value, bytes) else str(value)
+    digest = hashlib.sha256()
+    for chunk in value.chunks():
+        digest.update(chunk)
+    value.seek(0)
+    return f"{digest.hexdigest()} {value.name}"
+
+
+def _record(response: Any) -> str:
+    head = {"status": response.status_code, "headers": dict(response.headers)}
+    if response.streaming:
+        raise TypeError("A streamed response cannot be stored for an Idempotency-Key.")
+    # Django REST framework chooses the format only after the view.
+    if hasattr(response, "data") and hasattr(response, "render") and not hasattr(response, "accepted_renderer"):
+        encoder = import_string("rest_framework.utils.encoders.JSONEncoder")
+        return json.dumps({**head, "data": response.data}, cls=encoder)
+    if hasattr(response, "render"):
+        response = response.render()
+    return json.dumps({**head, "headers": dict(response.headers), "body": base64.b64encode(response.content).decode()})
+
+
+def _replay(record: dict[str, Any]) -> Any:
+    record["headers"]["Idempotent-Replayed"] = "true"
+    if "data" in record:
+        return import_string("rest_framework.response.Response")(**record)
+    return HttpResponse(base64.b64decode(record.pop("body")), **record)

@@ -1,0 +1,222 @@
+//! A transaction that takes effect once, however often its request is sent. Needs the feature `outbox`.
+//!
+//! ```no_run
+//! # async fn example(pactum: pactum::Pactum, orders: pactum::PostgresResource, header: &str) -> Result<(), pactum::BoxError> {
+//! use pactum::idempotency::{self, Key};
+//!
+//! idempotency::install(orders.own_pool()).await?; // once for the database
+//! let key = Key::new("customer 7", header, &("order", "lamp"))?;
+//! let number: i64 = pactum
+//!     .idempotent(&orders, &key, async |tx| -> Result<_, pactum::BoxError> {
+//!         let insert = sqlx::query_scalar("INSERT INTO orders (item) VALUES ('lamp') RETURNING id");
+//!         Ok(insert.fetch_one(&mut *orders.begin(&tx).await?).await?)
+//!     })
+//!     .await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! All rules are in the SQL functions of `idempotency.sql`, which other languages call too. `docs/idempotency.md` describes them.
+
+use std::fmt::{self, Display};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sqlx::PgPool;
+
+use super::demand::rows;
+use super::driver::{Driver, SqlError};
+use super::statement::Statement;
+use super::{PostgresResource, install, outbox};
+use crate::application::{Begin, Pactum};
+use crate::context::Context;
+use crate::error::{AsError, TransactionError};
+use crate::resource::errors::BranchError;
+use crate::resource::hooks::HookError;
+use crate::resource::options::BeginOptions;
+
+const INSTALL: &str = include_str!("idempotency.sql");
+
+const CLAIM: &str = "SELECT result FROM pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval) AS result \
+     WHERE result IS NOT NULL";
+
+const STORE: &str = "SELECT FROM pactum_participant.store_result($1::text, $2::text, $3::text)";
+
+/// Creates [the outbox and the inbox](outbox::install), and adds keys to the inbox. Can be repeated.
+///
+/// # Errors
+/// The database cannot be reached, its inbox is busy for 2 s, or the role may not change it. In that case run [`install_sql`] as
+/// its owner.
+pub async fn install(pool: &PgPool) -> Result<(), HookError> {
+    outbox::install(pool).await?;
+    install::install(pool, INSTALL).await
+}
+
+/// The SQL that [`install()`] runs.
+pub fn install_sql() -> String {
+    [&outbox::install_sql(), INSTALL].join("\n")
+}
+
+/// The name that a caller has given to a request, with that request.
+#[derive(Clone)]
+#[must_use = "pass it to `idempotent`"]
+pub struct Key {
+    scope: String,
+    name: String,
+    request: String,
+    keep: Option<Duration>,
+    options: BeginOptions,
+}
+
+impl Key {
+    /// `scope` says whose key it is, such as the caller's account: everyone with the same scope can get the result. `request` is
+    /// all that makes it this request: the operation and its arguments.
+    ///
+    /// # Errors
+    /// The request cannot be written as JSON.
+    pub fn new(
+        scope: impl Display,
+        key: impl Display,
+        request: &(impl Serialize + ?Sized),
+    ) -> Result<Self, KeyError> {
+        let mut request = serde_json::to_value(request).map_err(KeyError::json)?;
+        // A hash map has another order each time.
+        request.sort_all_objects();
+        let (scope, name) = (scope.to_string(), key.to_string());
+        Ok(Self { scope, name, request: request.to_string(), keep: None, options: BeginOptions::new() })
+    }
+
+    /// How long a repetition is recognised: 1 second to 366 days. Default: 24 hours.
+    pub fn keep(self, time: Duration) -> Self {
+        Self { keep: Some(time), ..self }
+    }
+
+    /// The options of the branch that stores the key. Give those with which the work begins that database.
+    pub fn begin_with(self, options: BeginOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    fn statement(&self, sql: &'static str, text: &str) -> Statement {
+        Statement::new(sql).bind(&*self.scope).bind(&*self.name).bind(text)
+    }
+
+    async fn claim<D: Driver>(
+        &self,
+        database: &PostgresResource<D>,
+        tx: &Context,
+    ) -> Result<Option<String>, KeyError> {
+        let keep = self.keep.map(|time| format!("{} seconds", time.as_secs()));
+        let claim = self.statement(CLAIM, &self.request).bind(keep);
+        let mut branch = database.begin_with(tx, self.options).await?;
+        let found = rows(branch.local(), claim, "the idempotency key was not claimed").await?;
+        found.first().map(|row| row.get(0)).transpose().map_err(KeyError::json)
+    }
+
+    async fn store<D: Driver>(
+        &self,
+        database: &PostgresResource<D>,
+        tx: &Context,
+        result: &str,
+    ) -> Result<(), KeyError> {
+        let mut branch = database.begin_with(tx, self.options).await?;
+        rows(branch.local(), self.statement(STORE, result), "the result was not stored").await?;
+        Ok(())
+    }
+}
+
+/// Leaves out the request, which may be confidential.
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Key").field("scope", &self.scope).field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// This run has no effect. An earlier one with the same key may have committed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum KeyError {
+    /// The caller's mistake. HTTP has the status 422 for it.
+    #[error("the idempotency key was used for another request")]
+    Reused,
+    /// The key, its scope or its request is over a limit.
+    #[error("{0}")]
+    Invalid(String),
+    /// The request or the result cannot be written as JSON, or the result cannot be read again.
+    #[error("the request or the result of an idempotency key does not fit JSON: {0}")]
+    Json(String),
+    /// The key's database has failed, or the result is too large.
+    #[error("the idempotency key could not be used")]
+    Branch(#[source] BranchError),
+}
+
+impl KeyError {
+    fn json(error: impl Display) -> Self {
+        Self::Json(error.to_string())
+    }
+}
+
+impl From<BranchError> for KeyError {
+    fn from(error: BranchError) -> Self {
+        let BranchError::Ended(reason) = &error else { return Self::Branch(error) };
+        match SqlError::of(reason) {
+            Some(cause) if cause.constraint() == Some("pactum_idempotency_key") => Self::Reused,
+            Some(cause) if cause.sqlstate().is_some_and(|code| code.starts_with("22")) => {
+                Self::Invalid(reason.to_string())
+            }
+            Some(_) | None => Self::Branch(error),
+        }
+    }
+}
+
+impl Pactum {
+    /// Like [`atomic`](Self::atomic), but `work` commits at most once for a [`Key`]. Its result is stored with the key in
+    /// `database`, which commits last. A repetition returns that result, and one that comes meanwhile waits.
+    ///
+    /// # Errors
+    /// As of `atomic`, or a [`KeyError`]. An error is not stored. After each, also an unknown outcome, the call may be repeated.
+    pub async fn idempotent<T, E, W, Kind>(
+        &self,
+        database: &PostgresResource<impl Driver>,
+        key: &Key,
+        work: impl FnOnce(Context) -> W + Clone,
+    ) -> Result<T, E>
+    where
+        T: Serialize + DeserializeOwned,
+        W: Future<Output = Result<T, E>>,
+        E: From<TransactionError> + From<KeyError> + AsError<Kind>,
+    {
+        self.begin().idempotent(database, key, work).await
+    }
+}
+
+impl Begin {
+    /// [`Pactum::idempotent`] with these options.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn idempotent<T, E, W, Kind>(
+        self,
+        database: &PostgresResource<impl Driver>,
+        key: &Key,
+        work: impl FnOnce(Context) -> W + Clone,
+    ) -> Result<T, E>
+    where
+        T: Serialize + DeserializeOwned,
+        W: Future<Output = Result<T, E>>,
+        E: From<TransactionError> + From<KeyError> + AsError<Kind>,
+    {
+        let once = move |tx: Context| async move {
+            let result = if let Some(earlier) = key.claim(database, &tx).await? {
+                earlier
+            } else {
+                let result = serde_json::to_string(&work(tx.clone()).await?).map_err(KeyError::json)?;
+                key.store(database, &tx, &result).await?;
+                result
+            };
+            // The first run reads it too. So it returns the same, and commits nothing that a repetition could not read.
+            Ok(serde_json::from_str(&result).map_err(KeyError::json)?)
+        };
+        self.atomic(once).await
+    }
+}
