@@ -14,7 +14,6 @@ use crate::vote::{Evidence, Vote};
 
 /// One branch, as the coordinator knows it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct BranchState {
     pub(super) branch: Branch,
     ballot: Ballot,
@@ -29,8 +28,6 @@ pub(super) struct BranchState {
     pub(super) depth: Option<u8>,
     /// Outer branches do not wait for it any longer.
     pub(super) is_overtaken: bool,
-    /// The commit does not name it (`withdrawal.rs`).
-    pub(super) is_unnamed: bool,
 }
 
 /// A vote or, until it is there, the operation to execute.
@@ -38,6 +35,8 @@ pub(super) struct BranchState {
 enum Ballot {
     /// No vote yet. The operation of a one-shot transaction is executed at Prepare.
     Awaited(Option<Operation>),
+    /// The commit does not name the branch, so it is asked whether it was withdrawn (`withdrawal.rs`).
+    Unnamed,
     In(Vote),
 }
 
@@ -53,19 +52,26 @@ impl BranchState {
             is_ordered: false,
             depth: None,
             is_overtaken: false,
-            is_unnamed: false,
         }
     }
 
     pub(super) fn vote(&self) -> Option<&Vote> {
         match &self.ballot {
             Ballot::In(vote) => Some(vote),
-            Ballot::Awaited(_) => None,
+            Ballot::Awaited(_) | Ballot::Unnamed => None,
         }
     }
 
     pub(super) fn has_voted(&self) -> bool {
         matches!(self.ballot, Ballot::In(_))
+    }
+
+    pub(super) fn is_unnamed(&self) -> bool {
+        matches!(self.ballot, Ballot::Unnamed)
+    }
+
+    pub(super) fn mark_unnamed(&mut self) {
+        self.ballot = Ballot::Unnamed;
     }
 
     /// Stores the vote. The operation is not needed any more.
@@ -77,7 +83,7 @@ impl BranchState {
     pub(super) fn operation(&self) -> Option<&Operation> {
         match &self.ballot {
             Ballot::Awaited(operation) => operation.as_ref(),
-            Ballot::In(_) => None,
+            Ballot::Unnamed | Ballot::In(_) => None,
         }
     }
 

@@ -93,7 +93,8 @@ impl Transaction {
     /// The first difference between the branches named at Commit and those enlisted: a branch enlisted but not
     /// named, or one id named for two branches.
     fn set_difference(&self, named: &BTreeSet<Branch>) -> Option<String> {
-        let unnamed = self.branches.iter().find(|state| !named.contains(&state.branch) && !state.is_unnamed);
+        let unnamed =
+            self.branches.iter().find(|state| !named.contains(&state.branch) && !state.is_unnamed());
         // The set is sorted by id first, so two branches with the same id are neighbours.
         let twice = named.iter().zip(named.iter().skip(1)).find(|(one, next)| one.id == next.id);
         match (unnamed, twice) {
@@ -141,7 +142,7 @@ impl Transaction {
     pub(super) fn send_prepares(&mut self, step: &mut Step<'_>) {
         self.schedule_retry(step);
         if self.has_unnamed() {
-            return self.ask(|state| state.is_unnamed, self.attempts, step);
+            return self.ask(BranchState::is_unnamed, self.attempts, step);
         }
         let turn = self.turn();
         #[cfg(pactum_mutants)]
@@ -186,7 +187,7 @@ impl Transaction {
             return self.vote_of_stranger(voter, &vote, step);
         }
         match self.state {
-            State::Preparing if state.is_unnamed => {
+            State::Preparing if state.is_unnamed() => {
                 self.unnamed_answers(voter, vote, step);
                 Ok(())
             }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{State, Step, Transaction};
+use super::{BranchState, State, Step, Transaction};
 use crate::id::Branch;
 use crate::vote::{AbortKind, AbortReason, Vote};
 
@@ -21,12 +21,14 @@ impl Transaction {
     pub(super) fn mark_unnamed(&mut self, named: &BTreeSet<Branch>) {
         for state in self.branches.iter_mut() {
             let id = state.branch.id;
-            state.is_unnamed = id.is_withdrawable() && named.iter().all(|branch| branch.id != id);
+            if id.is_withdrawable() && named.iter().all(|branch| branch.id != id) {
+                state.mark_unnamed();
+            }
         }
     }
 
     pub(super) fn has_unnamed(&self) -> bool {
-        self.branches.iter().any(|state| state.is_unnamed)
+        self.branches.iter().any(BranchState::is_unnamed)
     }
 
     pub(super) fn unnamed_answers(&mut self, voter: &Branch, vote: Vote, step: &mut Step<'_>) {
