@@ -55,12 +55,21 @@ def test_a_request_commits_in_all_databases_or_in_none(client):
     assert rows() == {"f", "g"} and hooks == [{"f"}, {"f", "g"}]
 
 
+@pytest.mark.parametrize("query", ["", "bare"])
 @pytest.mark.parametrize("lock", ["select", "update"])
 @pytest.mark.parametrize("post", [requests.post, atomic(lambda url: call(requests.post, url, headers=OURS))])
-def test_the_lock_of_a_plain_block_still_guards_another_database(service, lock, post):
+def test_the_lock_of_a_view_guards_another_database(service, lock, post, query):
     write("lock", "stock")
     with ThreadPoolExecutor(6) as threads:
-        assert all(threads.map(post, [f"{service}/number/{lock}{each}" for each in range(30)]))
+        assert all(threads.map(post, [f"{service}/number/{lock}{each}?{query}" for each in range(30)]))
+
+
+@pytest.mark.parametrize("query", ["late", "late&bare"])
+def test_a_lock_that_comes_too_late_is_refused(query):
+    write("lock")
+    with pytest.raises(transaction.TransactionManagementError, match="would not guard"):
+        Client().post(f"/number/select?{query}")
+    assert rows() == {"lock"}
 
 
 def test_a_view_can_stay_outside():

@@ -20,11 +20,15 @@ class CommitOrder:
         self.outer = list(outer)
         self._fixed: list[PactumMixin] = []
         self._by_locks = dict.fromkeys(outer)
+        self._by_updates: dict[PactumMixin, None] = {}
         self._by_writes: dict[PactumMixin, None] = {}
+        #: The blocks around the latest statement.
         self._open: list[PactumMixin] = []
         #: Those with a lock, also that of an UPDATE.
         self._locked: set[PactumMixin] = set()
-        #: One of them, and a database that was read under its lock.
+        #: Those that a view has locked outside of any block. Such a lock is for the rest of the request.
+        self._locked_by_view: set[PactumMixin] = set()
+        #: One with a lock, and a database that was read under its lock.
         self._guards: set[tuple[PactumMixin, PactumMixin]] = set()
 
     def named(self, members: list[PactumMixin]) -> None:
@@ -34,7 +38,11 @@ class CommitOrder:
         """The program is about to run this statement, inside the blocks of `nesting`."""
         self._open, nesting = nesting, [*nesting, member]
         around = self._locked.intersection(nesting[: nesting.index(member)])
+        if member not in self._locked_by_view:
+            around |= self._locked_by_view
         if statements.takes_lock(sql):
+            if not self._open and not is_of_orm:
+                self._locked_by_view.add(member)
             self._locked.add(member)
             (self._by_writes if is_of_orm else self._by_locks).update(dict.fromkeys(nesting))
         elif statements.has_word(sql, "select"):
@@ -42,6 +50,7 @@ class CommitOrder:
         if statements.may_write(sql):
             self._by_writes |= dict.fromkeys(nesting)
             if statements.has_word(sql, "update|delete"):
+                self._by_updates |= dict.fromkeys(nesting)
                 self._locked.add(member)
             self._check(member, around)
 
@@ -63,4 +72,4 @@ class CommitOrder:
         return self._fixed
 
     def _wanted(self) -> list[PactumMixin]:
-        return [*self._fixed, *self._by_locks, *self._open, *self._by_writes]
+        return [*self._fixed, *self._by_locks, *self._open, *self._by_updates, *self._by_writes]

@@ -1,3 +1,5 @@
+from contextlib import nullcontext
+
 from asgiref.sync import sync_to_async
 from django.contrib import admin
 from django.db import IntegrityError, transaction
@@ -36,7 +38,9 @@ def number(request, name):
     names("stock")
     if "pactum-context" not in request.headers:
         Row.objects.update_or_create(name=name)
-    with transaction.atomic("stock"):
+    if "late" in request.GET:
+        write(name, "third")
+    with nullcontext() if "bare" in request.GET else transaction.atomic("stock"):
         locks = Row.objects.using("stock")
         locks.update(parent=None) if name.startswith("update") else locks.select_for_update().get()
         write(str(sum(map(str.isdigit, names("default")))), "default")
