@@ -2,12 +2,14 @@
 
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 from django.contrib.auth.models import User
 from django.core.exceptions import PermissionDenied
 from django.core.files.base import ContentFile
-from django.db import connections
+from django.core.management.sql import emit_post_migrate_signal
+from django.db import connections, transaction
 from django.http import JsonResponse
 from django.test import RequestFactory
 from rest_framework.decorators import api_view
@@ -17,6 +19,7 @@ from shop.models import write
 from support import rows, sql
 
 from pactum_django import atomic, idempotent
+from pactum_django.backend import IS_FOR_TESTS
 
 
 def view(kind):
@@ -56,9 +59,37 @@ def test_a_repetition_gets_the_first_response(kind):
     assert [each.status_code for each in others] == [422, 400, 400, 201, 201] and len(rows()) == 3
 
 
-def test_strangers_share_no_scope():
+@pytest.mark.parametrize(("user", "headers"), [(None, {}), (User(), {}), (User(pk=1), {"Authorization": "other"})])
+def test_strangers_share_no_scope(user, headers):
+    request = RequestFactory().post("/", headers={"Idempotency-Key": "a", **headers})
+    request.user = user
     with pytest.raises(PermissionDenied):
-        view(JsonResponse)(RequestFactory().post("/", headers={"Idempotency-Key": "a"}))
+        view(JsonResponse)(request)
+
+
+def test_the_wait_for_a_key_ends_and_a_dry_run_stores_nothing():
+    @idempotent(scope=lambda _: "all")
+    def dry_run(_):
+        response = JsonResponse({}, headers={"limit": sql("default", "SHOW lock_timeout")[0][0]})
+        transaction.set_rollback(True)
+        return response
+
+    request = RequestFactory().post("/", headers={"Idempotency-Key": "a"})
+    assert dry_run(request)["limit"] == "0" and "Idempotent-Replayed" not in dry_run(request)
+    with closing(connections["default"].copy()) as other, atomic():
+        other.cursor().execute("BEGIN; SELECT pactum_participant.claim_key('all', 'a', '')")
+        sql("default", "SET LOCAL lock_timeout = 50")
+        assert dry_run(request).status_code == 409
+
+
+def test_only_a_test_database_forgets_its_keys(monkeypatch):
+    post = idempotent(lambda _: JsonResponse({}), scope=lambda _: "tests")
+    request = RequestFactory().post("/", headers={"Idempotency-Key": "a"})
+    post(request)
+    for is_kept in (True, False):
+        emit_post_migrate_signal(0, False, "default")
+        assert ("Idempotent-Replayed" in post(request)) == is_kept
+        monkeypatch.setitem(connections["default"].settings_dict, IS_FOR_TESTS, True)
 
 
 def test_a_message_before_the_second_database_belongs_to_a_branch():

@@ -129,7 +129,12 @@ impl OutboxCommand {
                 let installed =
                     if keys { idempotency::install(&pool).await } else { outbox::install(&pool).await };
                 installed.map_err(|error| Failure::failed("the outbox was not installed").because(&error))?;
-                done(output, "the outbox is installed", &json!({ "installed": true }))
+                let text = if keys {
+                    "the outbox and idempotency keys are installed"
+                } else {
+                    "the outbox is installed"
+                };
+                done(output, text, &json!({ "installed": true }))
             }
             Self::List { database, destination, limit } => {
                 list(&open(database).await?, destination.as_deref(), limit, output).await

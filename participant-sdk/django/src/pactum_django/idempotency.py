@@ -8,26 +8,48 @@ from collections.abc import Callable
 from datetime import timedelta
 from functools import partial, wraps
 from typing import Any
+from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.core.files import File
-from django.db import DEFAULT_DB_ALIAS, DataError, IntegrityError, ProgrammingError, connections, transaction
-from django.http import HttpResponse, JsonResponse
+from django.db import DEFAULT_DB_ALIAS, DatabaseError, DataError, connections, transaction
+from django.db.models.signals import post_migrate
+from django.dispatch import receiver
+from django.http import HttpResponse, HttpResponseBase, JsonResponse
 from django.utils.module_loading import import_string
 
+from .backend import IS_FOR_TESTS
 from .blocks import atomic
 from .errors import sqlstate
 
 View = Callable[..., Any]
 
+REFUSALS = {
+    "23505": (422, "The Idempotency-Key was used for another request."),
+    "55P03": (409, "A request with this Idempotency-Key still runs. Send it again later."),
+}
 FORMS = "multipart/form-data", "application/x-www-form-urlencoded"
 
 
 def user_of(request: Any) -> str:
     user = getattr(request, "user", None)
-    if not (user and user.is_authenticated):
+    if not (user and user.is_authenticated and user.pk is not None):
         raise PermissionDenied("An Idempotency-Key needs a user who is logged in.")
+    # Only Django REST framework is known to have put the token's user there.
+    if not hasattr(request, "accepted_renderer") and (hasattr(request, "auth") or "Authorization" in request.headers):
+        raise PermissionDenied("With a token, @idempotent needs scope=, and belongs below the token's check.")
     return f"user {user.pk}"
+
+
+@receiver(post_migrate)
+def forget_keys_of_test(using: str, **_: Any) -> None:
+    """A TransactionTestCase empties only the tables of models, and then sends this signal."""
+    database = connections[using]
+    if IS_FOR_TESTS in database.settings_dict and database.vendor == "postgresql":
+        with database.cursor() as cursor:
+            cursor.execute("SELECT to_regproc('pactum_participant.claim_key')")
+            if cursor.fetchone()[0]:
+                cursor.execute("DELETE FROM pactum_participant.inbox WHERE digest IS NOT NULL")
 
 
 def idempotent(
@@ -55,25 +77,34 @@ def idempotent(
 
     def once(request: Any, key: str, work: Callable[[], Any]) -> Any:
         owner, digest = scope(request), _digest(request)
+        if not isinstance(owner, str | int | UUID):
+            raise TypeError(f"The scope of a key must be a text, a number or a UUID, not {type(owner).__name__}.")
         try:
             stored = run("claim_key(%s::text, %s, %s, %s)", owner, key, digest, expiry)
-        except (DataError, IntegrityError) as error:
-            return JsonResponse(
-                {"detail": str(error).splitlines()[0]}, status=400 if isinstance(error, DataError) else 422
-            )
-        except ProgrammingError as error:
+        except DatabaseError as error:
+            if isinstance(error, DataError):
+                return JsonResponse({"detail": str(error).splitlines()[0]}, status=400)
+            if refusal := REFUSALS.get(sqlstate(error)):
+                return JsonResponse({"detail": refusal[1]}, status=refusal[0])
             if sqlstate(error) in ("3F000", "42883"):
                 raise ImproperlyConfigured(f"Run `pactum outbox install --keys` on database {using!r}.") from error
             raise
         if stored is not None:
             return _replay(json.loads(stored))
-        if (response := work()).status_code < 400:
+        if (response := work()).status_code < 400 and not transaction.get_rollback(using):
             run("store_result(%s::text, %s, %s)", owner, key, _record(response))
         return response
 
     @wraps(view)
     def decorated(request: Any, *args: Any, **kwargs: Any) -> Any:
-        key, work = request.headers.get("Idempotency-Key"), partial(view, request, *args, **kwargs)
+        def work() -> HttpResponseBase:
+            if not isinstance(response := view(request, *args, **kwargs), HttpResponseBase):
+                raise TypeError("A view with @idempotent must return a response, such as a JsonResponse.")
+            return response
+
+        key, database = request.headers.get("Idempotency-Key"), connections[using]
+        if database.vendor == "sqlite" and IS_FOR_TESTS in database.settings_dict:
+            key = None
         with atomic(using):
             response = work() if key is None else once(request, key, work)
             if response.status_code >= 400:

@@ -13,6 +13,7 @@ RETURNS text LANGUAGE plpgsql AS $claim$
 DECLARE
     owner   text := 'request:' || scope;
     asked   bytea;
+    usual   text := current_setting('lock_timeout');
     earlier pactum_participant.inbox;
     problem text := CASE
         WHEN (octet_length(key) BETWEEN 1 AND 256) IS NOT TRUE THEN 'it must have 1 to 256 bytes'
@@ -27,8 +28,11 @@ BEGIN
     asked := pg_catalog.sha256(pg_catalog.convert_to(request, 'UTF8'));
     -- A row can expire and be deleted between two of these statements.
     FOR attempt IN 1..5 LOOP
+        -- A branch has a limit already. Without one, repetitions of a stuck request would take all workers of a service.
+        PERFORM set_config('lock_timeout', '30s', true) WHERE usual = '0';
         INSERT INTO pactum_participant.inbox (consumer, id, digest, expires_at)
         VALUES (owner, key, asked, now() + coalesce(keep, '24 hours')) ON CONFLICT DO NOTHING;
+        usual := set_config('lock_timeout', usual, true);
         IF FOUND THEN RETURN NULL; END IF;
         SELECT * INTO earlier FROM pactum_participant.inbox WHERE consumer = owner AND id = key;
         IF NOT FOUND OR earlier.expires_at < now() THEN
