@@ -9,6 +9,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.db import IntegrityError, connections, transaction
 from django.db.backends.postgresql.psycopg_any import is_psycopg3
+from django.db.backends.postgresql.psycopg_any import sql as composed
 from django.db.transaction import TransactionManagementError
 from shop.models import Row, names, write
 from support import No, rows, sql
@@ -232,6 +233,32 @@ def test_reads_are_not_prepared_and_a_write_inside_one_is_found():
         write("orphan", "default", parent_id=-1)
         sql("stock", 'SELECT hidden() FROM "shop_row"')
     assert rows() == {"one"}
+
+
+@pytest.mark.parametrize("is_debugged", [False, True])
+def test_another_backend_copies_only_outwards(is_debugged, monkeypatch):
+    def copy(text, file):
+        with connections["plain"].cursor() as cursor:
+            if not is_psycopg3:
+                return cursor.copy_expert(text, file)
+            with cursor.copy(text) as stream:
+                stream.write(file.read()) if "STDIN" in text else file.writelines(stream)
+
+    monkeypatch.setattr(connections["plain"], "force_debug_cursor", is_debugged)
+    with pytest.raises(TransactionManagementError, match="commit alone"), atomic():
+        copy("COPY shop_row (name) FROM STDIN", io.BytesIO(b"inside\n"))
+    copy("COPY shop_row (name) FROM STDIN", io.BytesIO(b"outside\n"))
+    with atomic():
+        copy("COPY (SELECT name FROM shop_row) TO STDOUT", found := io.BytesIO())
+    assert found.getvalue() == b"outside\n"
+
+
+def test_composed_sql_is_judged_by_its_text():
+    with pytest.raises(Aborted), atomic():
+        assert sql("plain", composed.SQL("SELECT {}").format(composed.Literal(1))) == [(1,)]
+        write("one", "default")
+        sql("default", composed.SQL("COMMIT"))
+    assert rows() == set()
 
 
 def test_mistakes_are_named():

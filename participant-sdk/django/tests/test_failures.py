@@ -68,6 +68,16 @@ def test_a_session_lock_is_freed_although_its_unlock_comes_after_the_abort():
     assert sql("stock", "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 7") == []
 
 
+def test_no_other_work_is_repeated_with_an_unlock():
+    insert = "INSERT INTO shop_row (name) VALUES (random()) RETURNING id"
+    sql("stock", f"CREATE FUNCTION work() RETURNS int LANGUAGE sql AS '{insert}'")
+    with pytest.raises(DatabaseError), atomic():
+        for each in ("1/0", "pg_advisory_unlock(1), work()", "pg_advisory_unlock(work())"):
+            with suppress(DatabaseError):
+                sql("stock", f"SELECT {each}")
+    assert rows() == set()
+
+
 def test_the_error_of_a_hook_repeats_nothing():
     @atomic(retries=3)
     def work():

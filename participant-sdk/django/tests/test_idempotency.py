@@ -92,6 +92,15 @@ def test_only_a_test_database_forgets_its_keys(monkeypatch):
         monkeypatch.setitem(connections["default"].settings_dict, IS_FOR_TESTS, True)
 
 
+def test_another_host_does_not_get_the_result():
+    post = idempotent(lambda _: JsonResponse({}), scope=lambda _: "user 1 of each tenant")
+    requests = [
+        RequestFactory().post("/", headers={"Idempotency-Key": "a", "Host": host})
+        for host in ("testserver", "127.0.0.1")
+    ]
+    assert [post(each).status_code for each in requests] == [200, 422]
+
+
 def test_a_message_before_the_second_database_belongs_to_a_branch():
     with atomic():
         sql("default", "SELECT pactum_participant.publish('events', 'topic', 'body')")

@@ -52,8 +52,7 @@ pub(crate) async fn outcome(shared: &Shared, receipt: Option<&str>) -> Result<St
     }))
 }
 
-/// Asks the owner if that is a neighbour. Our own coordinator would not know why it has aborted, and would close a transaction
-/// that still runs.
+/// Asks the owner if that is a neighbour. Our own coordinator would not know why it has aborted.
 async fn ask(shared: &Shared, id: TransactionId, branches: &[Branch]) -> Result<Standing, OutcomeError> {
     if let Some(Neighbour::Running(owner)) = shared.neighbour(id).await
         && let Ok(standing) = owner.outcome(id, branches.to_vec()).await

@@ -80,8 +80,7 @@ def _joining(usual: Any) -> type:
 
         return property(get)
 
-    names = "callproc", "copy", "copy_expert", "copy_from", "stream"
-    return type(usual.__name__, (usual,), {name: method(name) for name in names})
+    return type(usual.__name__, (usual,), {name: method(name) for name in statements.UNWRAPPED})
 
 
 class PactumMixin(BaseDatabaseWrapper):
@@ -200,7 +199,7 @@ class PactumMixin(BaseDatabaseWrapper):
     def _execute(self, execute: Callable[..., Any], *statement: Any) -> Any:
         if not self.shared:
             return execute(*statement)
-        sql = str(statement[0])
+        sql = statements.text(statement[0], self.connection)
         try:
             self.shared.use(self, sql)
             result = execute(*statement)

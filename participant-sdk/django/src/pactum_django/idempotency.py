@@ -123,7 +123,9 @@ def _digest(request: Any) -> str:
     else:
         parts = [request.body]
     parts = [dict(each.lists(), csrfmiddlewaretoken=None) if hasattr(each, "lists") else each for each in parts]
-    text = json.dumps([request.method, request.get_full_path(), parts], sort_keys=True, default=_content)
+    text = json.dumps(
+        [request.method, request.get_host(), request.get_full_path(), parts], sort_keys=True, default=_content
+    )
     return hashlib.sha256(text.encode()).hexdigest()
 
 

@@ -2,16 +2,32 @@
 
 import re
 from functools import lru_cache
+from typing import Any
 
 NOT_CODE = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/|(\$\w*\$).*?\1""", re.DOTALL)
-READ = re.compile(r"[\s(]*(select|with|values|show|explain|pragma|set|begin|savepoint|release|rollback)\b", re.I)
+READ = re.compile(
+    r"(?s)\s*copy\b.*\bto\s+stdout\b|"
+    r"[\s(]*(select|with|values|show|explain|pragma|set|begin|savepoint|release|rollback)\b",
+    re.I,
+)
 WRITE = re.compile(r"\b(into|update|delete|merge|create|drop|alter|truncate(?!\s*\())\b", re.I)
 LOCK = re.compile(r"\bfor\s+(no\s+key\s+)?update\b", re.I)
 TAKES_LOCK = re.compile(r"^\s*lock\b|\bfor\s+(update|share|no\s+key|key)\b|advisory_xact_lock|\.claim_key\(", re.I)
 OF_ORM = re.compile(r'\sFROM "|^\s*(SET|SHOW)\s', re.I)
 END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
-UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\([^;]*\)\s*", re.I)
+UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\(([^()]|%\(\w+\)|\bhashtext\w*\([^()]*\))*\)\s*", re.I)
 MODE = re.compile(r"\s*set\s+transaction\s[\w\s,]*;?\s*", re.I)
+
+
+#: The methods of a cursor that run a statement without Django's `execute_wrapper`.
+UNWRAPPED = "callproc", "copy", "copy_expert", "copy_from", "stream"
+
+
+def text(sql: Any, connection: Any) -> str:
+    """The drivers also take bytes, and objects of their module `sql`."""
+    if isinstance(sql, bytes):
+        return sql.decode(errors="replace")
+    return str(sql.as_string(connection) if hasattr(sql, "as_string") else sql)
 
 
 @lru_cache(maxsize=16)
