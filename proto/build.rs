@@ -10,12 +10,14 @@ use prost::Message as _;
 use prost_types::{MethodDescriptorProto, ServiceDescriptorProto};
 use tonic_build::manual::{Builder, Method, Service};
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 7] = [
     "pactum/v1/types.proto",
     "pactum/v1/transactions.proto",
     "pactum/v1/participants.proto",
     "pactum/v1/admin.proto",
     "pactum/v1/relays.proto",
+    "pactum/v1/reports.proto",
+    "pactum/v1/snapshots.proto",
 ];
 
 /// The services whose streams carry the frequent messages.

@@ -7,6 +7,9 @@
 //! |---|---|
 //! | a request | `bounded`, `unlimited` or `none` |
 //! | an event or a record | the same, a colon, and the branches from the outermost on: `bounded:9f3c,71a0` |
+//!
+//! It is the order of the enlistments, whatever list a caller sends. Participants know nothing of it: they are only told later.
+//! How long to wait is no setting of a coordinator, so that a successor waits as the owner would have.
 
 use std::fmt::Write as _;
 use std::str::FromStr;

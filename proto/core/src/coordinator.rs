@@ -356,6 +356,7 @@ impl Coordinator {
             Some(Ending::Forgotten) | None => outcome,
         };
         if let BranchOutcome::Heuristic(outcome) = outcome {
+            self.memory.dispute(id);
             self.commands.push_back(Command::RecordHeuristic { id, branch: branch.clone(), outcome });
         }
         Ok(())

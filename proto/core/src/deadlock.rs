@@ -17,6 +17,9 @@
 //!
 //! A wait for a connection is reported by way of a [`pool`]. It ends when any one of the holders ends. So it is part of a
 //! circle only if none of them can go on.
+//!
+//! The youngest has done the least, and all coordinators choose the same. A closure's next run gets a gid with the time of the
+//! first, so it cannot starve. The abort has the kind `LOCK_TIMEOUT`, after which released programs repeat a transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

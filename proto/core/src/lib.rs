@@ -52,7 +52,8 @@
 //!    else, and the owner after its proposal, can only *close* it: write abort unless there is a decision.
 //! 5. **Unknown is a value.** A lost answer is neither success nor failure. It is settled by proposing again, not
 //!    by a look-up that finds nothing. If the log went back in time, a missing record does not mean abort: the
-//!    branches stay in quarantine until an operator has released the owner's incarnation (B4, B5).
+//!    branches stay in quarantine until an operator has released the owner's incarnation (B4, B5). A question
+//!    closes a transaction only with [`proof`] that no commit of its owner is missing (B20).
 //! 6. **No clock in safety.** Time chooses who works and when to give up on an undecided transaction.
 //! 7. **Forgetting** has a floor in gid order. At or below it nothing is written, and the answer is *forgotten*:
 //!    never abort, never success.
@@ -79,7 +80,9 @@ mod labels;
 pub mod majority;
 pub mod outcome;
 pub mod participant;
+pub mod proof;
 pub mod rendezvous;
+pub mod snapshot;
 pub mod time;
 pub mod verdict;
 pub mod vote;

@@ -23,7 +23,9 @@
 //! 7. A commit or abort hook that fails is run again. The decision stays: a commit that failed is
 //!    never followed by an abort (C8).
 //! 8. A scan may have read a branch just before its end. That is no reappeared branch (D5).
-//! 9. Only the prepare hook says yes. A branch that was merely found prepared votes no (C11).
+//! 9. Only the prepare hook says yes. A branch that was merely found prepared votes no (C11):
+//!    counts of rows are checked after the PREPARE, and the rollback can fail.
+//! 10. A branch counts as aborted from the start of its abort hook, so a late Prepare cannot find it open.
 
 mod branch;
 mod config;

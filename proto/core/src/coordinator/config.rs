@@ -104,4 +104,10 @@ pub enum Mutant {
     /// Commits without a branch that was not named, whatever it answers (law 9).
     #[cfg(pactum_mutants)]
     AnyVoteWithdraws,
+    /// Closes a transaction for a question, although the log may have lost its commit (B20).
+    #[cfg(pactum_mutants)]
+    ClosesWithoutProof,
+    /// Sends a finished commit again for a question (D21).
+    #[cfg(pactum_mutants)]
+    QuestionCommitsAgain,
 }

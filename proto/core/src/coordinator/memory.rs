@@ -44,6 +44,24 @@ pub(super) struct Ended {
     pub(super) ending: Ending,
     /// The digest of a one-shot request. Another body under the same gid is refused (I8).
     pub(super) digest: Option<[u8; 16]>,
+    /// Whether a branch has reported a heuristic outcome since the end.
+    pub(super) is_disputed: bool,
+    /// Whether it did not begin here.
+    pub(super) is_adopted: bool,
+}
+
+impl Ended {
+    /// The ending as an answer. The branches are not remembered, so a later report makes the whole a hazard.
+    pub(super) fn outcome(&self) -> TransactionOutcome {
+        let mut outcome = self.ending.outcome();
+        if let TransactionOutcome::Committed { heuristic, .. } | TransactionOutcome::Aborted { heuristic, .. } =
+            &mut outcome
+            && self.is_disputed
+        {
+            heuristic.get_or_insert(HeuristicOutcome::Hazard);
+        }
+        outcome
+    }
 }
 
 /// The ended transactions, and the start floor: a gid at or below it that is not remembered is never started, but
@@ -62,6 +80,12 @@ impl Memory {
 
     pub(super) fn get(&self, gid: Gid) -> Option<&Ended> {
         self.ended.get(&gid)
+    }
+
+    pub(super) fn dispute(&mut self, id: TransactionId) {
+        if let Some(ended) = self.ended.get_mut(&id.gid).filter(|ended| ended.id == id) {
+            ended.is_disputed = true;
+        }
     }
 
     pub(super) fn may_start(&self, gid: Gid) -> bool {

@@ -2,8 +2,9 @@
 //! Nothing here starts a transaction.
 //!
 //! The answer comes from memory, the floor, a living owner or the register, in this order. A question that names
-//! the branch set gets a definite answer: an undecided transaction is closed. Without the set the answer may be "no
-//! record", which is neither committed nor aborted (law 5, H9).
+//! the branch set closes an undecided transaction, if the log [proves](Proof) that it has lost no commit of the owner.
+//! Without the set the answer may be "no record", which is neither committed nor aborted (law 5, H9). A question about a
+//! finished transaction changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::id::{Branch, BranchId, Gid, Incarnation, TransactionId};
 use crate::outcome::{
     BranchOutcome, DecidedBranch, Decision, DecisionRecord, HeuristicOutcome, LookUpResult, combine,
 };
+use crate::proof::{History, Proof};
 use crate::time::Timestamp;
 use crate::verdict::{Known, Owner, Verdict};
 use crate::vote::{AbortKind, AbortReason, Evidence, Vote};
@@ -28,12 +30,22 @@ const EARLY_KEPT: Duration = Duration::from_mins(5);
 /// A question that waits for a look-up in the log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) enum Question {
-    /// What is the outcome? `pending`: its owner is alive, so no record means undecided.
-    Outcome { request: RequestId, pending: bool },
+    /// What is the outcome? Its owner is alive, so no record means undecided.
+    Outcome { request: RequestId },
+    /// What is the outcome of a transaction whose owner does not work on it? Its branches may be unknown.
+    Definite(Box<Definite>),
     /// What was decided about this prepared branch? `pending` as above.
     Inquiry { request: RequestId, branch: BranchId, evidence: Evidence, pending: bool },
     /// A late vote: the decision must be sent to the branch.
     Vote { branch: Branch, evidence: Evidence },
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(super) struct Definite {
+    request: RequestId,
+    branches: BTreeSet<Branch>,
+    wait: Wait,
+    proof: Proof,
 }
 
 /// The waiting questions, by the number of their look-up. A new one takes the smallest free number, so that two
@@ -70,9 +82,40 @@ impl Questions {
 }
 
 impl Coordinator {
+    /// Whether the [`Command::LookUp`] with this number should be [proved](Self::prove).
+    pub fn needs_proof(&self, look_up: RequestId) -> bool {
+        matches!(self.questions.waiting.get(&look_up), Some(Question::Definite(_)))
+    }
+
+    /// Call this before the look-up is answered. Otherwise the owner's history counts as whole, and a commit as unfinished.
+    pub fn prove(&mut self, look_up: RequestId, proof: Proof) {
+        if let Some(Question::Definite(question)) = self.questions.waiting.get_mut(&look_up) {
+            question.proof = proof;
+        }
+    }
+
     /// Whether another coordinator owns the transaction and is alive.
     fn owned_elsewhere(&self, owner: Incarnation) -> bool {
         Some(owner) != self.incarnation && self.live.contains(&owner)
+    }
+
+    /// Whether it was closed here for another owner. After a release, that is no proof that it never committed (B20).
+    pub(super) fn presumes_abort(&self, id: TransactionId) -> bool {
+        Some(id.incarnation) != self.incarnation
+            && match (self.open.get(&id.gid), self.memory.get(id.gid)) {
+                (Some(open), _) => open.id() == id && open.presumes_abort(),
+                (None, Some(it)) => {
+                    it.id == id && it.is_adopted && matches!(it.ending, Ending::Aborted { .. })
+                }
+                (None, None) => false,
+            }
+    }
+
+    /// Whether its commit has ended here with a heuristic outcome, which an operator may have forgotten since.
+    fn has_ended_badly(&self, id: TransactionId) -> bool {
+        let ended = self.memory.get(id.gid).filter(|it| it.id == id && !it.is_disputed);
+        !self.open.contains_key(&id.gid)
+            && ended.is_some_and(|it| matches!(it.ending, Ending::Committed { heuristic: Some(_), .. }))
     }
 
     /// Answers what is known now. An undecided transaction that is open is pending.
@@ -84,7 +127,7 @@ impl Coordinator {
         now: Timestamp,
     ) {
         match self.open.get(&id.gid) {
-            Some(open) if open.id() == id && !open.is_question() => {
+            Some(open) if open.id() == id && !open.is_question() && !self.presumes_abort(id) => {
                 let outcome = open.outcome();
                 self.reply(request, Answer::Outcome(outcome));
             }
@@ -101,38 +144,102 @@ impl Coordinator {
         request: RequestId,
         now: Timestamp,
     ) {
-        if let Some(open) = self.open.get(&id.gid) {
-            if open.id() == id {
-                self.with(id.gid, now, |transaction, step| {
-                    transaction.wait_for_outcome(request, wait, step);
-                });
+        let branches = branches.unwrap_or_default();
+        let needs_log = !is_own_register(&branches) && (self.presumes_abort(id) || self.has_ended_badly(id));
+        if !needs_log {
+            if self.answer_from_here(id, wait, request, now) {
+                return;
+            }
+            if id.gid <= self.floor {
+                return self.reply(request, Answer::Outcome(TransactionOutcome::Forgotten));
+            }
+            // A living owner may know more branches than the caller (law 9).
+            if self.owned_elsewhere(id.incarnation) {
+                return self.look_up(id, Question::Outcome { request });
+            }
+            if is_own_register(&branches) {
+                return self.make_definite(id, branches, undecided(), wait, request, now);
+            }
+        }
+        let question = Definite { request, branches, wait, proof: Proof::default() };
+        self.look_up(id, Question::Definite(Box::new(question)));
+    }
+
+    /// Returns whether the gid is open or remembered. The request is then answered, or waits.
+    fn answer_from_here(
+        &mut self,
+        id: TransactionId,
+        wait: Wait,
+        request: RequestId,
+        now: Timestamp,
+    ) -> bool {
+        match (self.open.get(&id.gid), self.memory.get(id.gid)) {
+            (Some(open), _) if open.id() == id => {
+                self.with(id.gid, now, |transaction, step| transaction.wait_for_outcome(request, wait, step));
+            }
+            (Some(_), _) => self.reply(request, Answer::Outcome(TransactionOutcome::NoRecord)),
+            (None, Some(ended)) if ended.id == id => self.reply(request, Answer::Outcome(ended.outcome())),
+            (None, _) => return false,
+        }
+        true
+    }
+
+    /// Answers from the log if nothing is left to do, or if nothing can be proved.
+    fn answer_definite(
+        &mut self,
+        id: TransactionId,
+        question: Definite,
+        result: &LookUpResult,
+        heuristics: &[(BranchId, HeuristicOutcome)],
+        now: Timestamp,
+    ) {
+        let Definite { request, branches, wait, proof } = question;
+        #[cfg(pactum_mutants)]
+        let proof = Proof {
+            history: if self.config.plays(Mutant::ClosesWithoutProof) {
+                History::Whole
             } else {
-                self.reply(request, Answer::Outcome(TransactionOutcome::NoRecord));
+                proof.history
+            },
+            is_finished: proof.is_finished && !self.config.plays(Mutant::QuestionCommitsAgain),
+        };
+        let is_commit = matches!(result, LookUpResult::Stands(record) if record.decision == Decision::Commit);
+        let log_knows_better = if is_commit {
+            self.has_ended_badly(id) && proof.is_finished && heuristics.is_empty()
+        } else {
+            self.presumes_abort(id) && (proof.history != History::Whole || *result == LookUpResult::Unknown)
+        };
+        if !log_knows_better && self.answer_from_here(id, wait, request, now) {
+            return;
+        }
+        if self.owned_elsewhere(id.incarnation) {
+            return self.look_up(id, Question::Outcome { request });
+        }
+        let is_plain_abort = !is_commit && heuristics.is_empty();
+        let outcome = match (result, proof.history) {
+            // A release lets prepared branches abort, also those of a commit that the log has lost.
+            (LookUpResult::Stands(_), History::Released | History::Absent) if is_plain_abort => {
+                TransactionOutcome::Forgotten
             }
-            return;
-        }
-        if let Some(ended) = self.memory.get(id.gid).filter(|ended| ended.id == id) {
-            let outcome = ended.ending.outcome();
-            self.reply(request, Answer::Outcome(outcome));
-            return;
-        }
-        if id.gid <= self.floor {
-            self.reply(request, Answer::Outcome(TransactionOutcome::Forgotten));
-            return;
-        }
-        let pending = self.owned_elsewhere(id.incarnation);
-        match branches {
-            // An empty set does not tell which register to close. A living owner may know more branches than the
-            // caller (law 9).
-            Some(branches) if !pending && !branches.is_empty() => {
-                let reason = AbortReason::new(
-                    AbortKind::OwnerEnded,
-                    "it was undecided when its outcome was requested",
-                );
-                self.make_definite(id, branches, reason, wait, request, now);
+            (LookUpResult::Stands(_), History::Doubted) if is_plain_abort => TransactionOutcome::Unknown,
+            (LookUpResult::Stands(record), _) if !is_commit || proof.is_finished || branches.is_empty() => {
+                outcome_of(record, heuristics)
             }
-            Some(_) | None => self.look_up(id, Question::Outcome { request, pending }),
-        }
+            // An empty set does not tell which register to close.
+            (LookUpResult::NoRecord, _) if branches.is_empty() && !log_knows_better => {
+                TransactionOutcome::NoRecord
+            }
+            (LookUpResult::Stands(_), _) | (LookUpResult::NoRecord, History::Whole) => {
+                return self.make_definite(id, branches, undecided(), wait, request, now);
+            }
+            (LookUpResult::Unknown, _) | (LookUpResult::NoRecord, History::Doubted) => {
+                TransactionOutcome::Unknown
+            }
+            (LookUpResult::Forgotten, _) | (LookUpResult::NoRecord, History::Released | History::Absent) => {
+                TransactionOutcome::Forgotten
+            }
+        };
+        self.reply(request, Answer::Outcome(outcome));
     }
 
     /// Closes the transaction in its register: abort, unless there is a decision.
@@ -325,20 +432,20 @@ impl Coordinator {
         let other_owner = matches!(&result, LookUpResult::Stands(record) if record.id != id);
         let result = if other_owner { LookUpResult::NoRecord } else { result };
         match question {
-            Question::Outcome { request, pending } => {
+            Question::Outcome { request } => {
                 let outcome = match result {
                     LookUpResult::Stands(record) => outcome_of(&record, heuristics),
                     LookUpResult::NoRecord if self.config.plays(Mutant::NothingFoundTakenForAborted) => {
                         let reason = AbortReason::new(AbortKind::OwnerEnded, "no record was found");
                         TransactionOutcome::Aborted { reason, unfinished: Vec::new(), heuristic: None }
                     }
-                    LookUpResult::NoRecord if pending => TransactionOutcome::Pending,
-                    LookUpResult::NoRecord => TransactionOutcome::NoRecord,
+                    LookUpResult::NoRecord => TransactionOutcome::Pending,
                     LookUpResult::Forgotten => TransactionOutcome::Forgotten,
                     LookUpResult::Unknown => TransactionOutcome::Unknown,
                 };
                 self.reply(request, Answer::Outcome(outcome));
             }
+            Question::Definite(question) => self.answer_definite(id, *question, &result, heuristics, now),
             Question::Inquiry { request, branch, evidence, pending } => {
                 let known = match &result {
                     LookUpResult::Stands(record) if pending && self.leaves_to_owner(record, branch, now) => {
@@ -368,6 +475,10 @@ impl Coordinator {
         }
         Ok(())
     }
+}
+
+fn undecided() -> AbortReason {
+    AbortReason::new(AbortKind::OwnerEnded, "it was undecided when its outcome was requested")
 }
 
 /// The outcome for an application, from the record and the recorded heuristic outcomes.

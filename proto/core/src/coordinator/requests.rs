@@ -184,7 +184,7 @@ impl Coordinator {
         request: RequestId,
         now: Timestamp,
     ) {
-        if self.open.get(&id.gid).is_some_and(|open| open.id() == id) {
+        if self.open.get(&id.gid).is_some_and(|open| open.id() == id) && !self.presumes_abort(id) {
             self.with(id.gid, now, |transaction, step| {
                 transaction.abort_if_undecided(reason, step);
                 transaction.wait_for_outcome(request, Wait::Finished, step);
@@ -193,7 +193,10 @@ impl Coordinator {
             // It has not begun here, and cannot begin after this.
             let ending = Ending::Aborted { reason, heuristic: None };
             self.reply(request, Answer::Outcome(ending.outcome()));
-            self.memory.insert(Ended { id, ending, digest: None }, self.incarnation);
+            self.memory.insert(
+                Ended { id, ending, digest: None, is_disputed: false, is_adopted: false },
+                self.incarnation,
+            );
         } else {
             self.ask_outcome(id, branches, Wait::Decision, request, now);
         }

@@ -242,8 +242,15 @@ impl Transaction {
 
     /// What memory keeps of it; `None` if it is not over, or if its outcome was not found out.
     pub(super) fn into_ended(self) -> Option<Ended> {
+        let is_adopted = self.is_adopted();
         match self.state {
-            State::Over(ending) => Some(Ended { id: self.id, ending, digest: self.details.digest }),
+            State::Over(ending) => Some(Ended {
+                id: self.id,
+                ending,
+                digest: self.details.digest,
+                is_disputed: false,
+                is_adopted,
+            }),
             State::Active
             | State::Preparing
             | State::OnePhase { .. }
@@ -264,6 +271,16 @@ impl Transaction {
     /// Whether its register is being asked, so that an answer is on its way.
     pub(super) fn is_question(&self) -> bool {
         matches!(self.state, State::Closing { .. } | State::Settling { .. })
+    }
+
+    /// Whether it did not begin here.
+    fn is_adopted(&self) -> bool {
+        self.deadline == Timestamp::ORIGIN
+    }
+
+    /// Whether it aborts, or may abort, only because the log has no commit of it.
+    pub(super) fn presumes_abort(&self) -> bool {
+        self.is_adopted() && matches!(self.state, State::Closing { .. } | State::Aborting { .. })
     }
 
     /// The log can be written again: proposes now, without waiting for the timer.

@@ -9,6 +9,7 @@ mod last_branch;
 mod late;
 mod nesting;
 mod order;
+mod proof;
 mod questions;
 mod registers;
 mod voting;
@@ -21,7 +22,9 @@ use uuid::Uuid;
 
 use pactum_core::coordinator::*;
 use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
-use pactum_core::outcome::{BranchOutcome, DecidedBranch, Decision, DecisionRecord, Details, ProposalResult};
+use pactum_core::outcome::{
+    BranchOutcome, DecidedBranch, Decision, DecisionRecord, Details, LookUpResult, ProposalResult,
+};
 use pactum_core::time::Timestamp;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
 
@@ -176,6 +179,11 @@ impl Core {
 
     fn proposal(&mut self, id: TransactionId, proposed: Decision, result: ProposalResult) -> Vec<Command> {
         self.feed(Event::ProposalAnswered { id, proposed, result })
+    }
+
+    /// Answers the only look-up.
+    fn found(&mut self, id: TransactionId, result: LookUpResult) -> Vec<Command> {
+        self.feed(Event::LookedUp { id, request: RequestId(0), result, heuristics: vec![] })
     }
 
     fn finished(&mut self, id: TransactionId, branch: &Branch) -> Vec<Command> {

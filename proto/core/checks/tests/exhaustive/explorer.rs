@@ -246,7 +246,9 @@ impl State {
         }
         for doubted in &log.doubted {
             // A live coordinator vouches for itself; an operator releases the others.
-            if !log.live.contains(doubted) && log.may_release(*doubted) {
+            if !log.live.contains(doubted)
+                && (log.may_release(*doubted) || self.world.looks_settled(*doubted))
+            {
                 actions.push(Action::Release(*doubted));
             }
         }

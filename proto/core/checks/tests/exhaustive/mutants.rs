@@ -7,7 +7,8 @@ use pactum_core_checked::participant::Mutant as ParticipantFault;
 use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
 use crate::scopes::{
-    NONE, ONE, PAIR, forgetful, gateway, last_branch, marker, nested, ordered, two_instances, unnamed,
+    NONE, ONE, PAIR, RESTORED, forgetful, gateway, last_branch, marker, nested, ordered, two_instances,
+    unnamed,
 };
 use crate::world::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
 
@@ -35,6 +36,8 @@ fn faults_of_the_coordinator_are_caught() {
         (Fault::FreeAbortAfterOnePhase, Explorer::new(1, ONE, late).with(marker)),
         (Fault::ForeignCommitRuns, Explorer::new(2, PAIR, Trouble { suspicions: 1, retries: 1, ..late })),
         (Fault::DoubtTakenForAborted, Explorer::new(2, PAIR, went_back)),
+        (Fault::ClosesWithoutProof, Explorer::new(1, ONE, RESTORED)),
+        (Fault::QuestionCommitsAgain, Explorer::new(1, ONE, RESTORED)),
         (Fault::EndedAbortsProposed, Explorer::new(2, PAIR, taken_over)),
         (Fault::NothingFoundTakenForAborted, Explorer::new(2, PAIR, Trouble { retries: 1, ..NONE })),
         (Fault::LostInstanceAbortsProposed, Explorer::new(1, PAIR, Trouble { lost_instances: 1, ..NONE })),

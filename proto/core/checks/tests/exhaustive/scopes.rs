@@ -247,6 +247,18 @@ fn a_log_that_goes_back_in_time_and_a_dead_owner() {
         .explore("a log that goes back, a dead owner");
 }
 
+/// The application asks again, at a successor of its coordinator.
+pub const RESTORED: Trouble =
+    Trouble { go_backs: 1, coordinator_crashes: 1, retries: 2, timeouts: 1, ..NONE };
+
+/// B20, D21: a commit has finished, the log loses it, and an operator releases its owner. It is never called aborted.
+#[test]
+fn questions_before_and_after_a_release() {
+    Explorer::new(1, ONE, sized(RESTORED, Trouble { lost_answers: 1, ..RESTORED }))
+        .sees(&[Sight::CommittedReported, Sight::AbortedReported])
+        .explore("questions, a log that goes back");
+}
+
 /// A2, A7, F3, F6: three branches, of which one may be slow or dead.
 #[test]
 fn three_branches() {

@@ -114,7 +114,11 @@ impl Simulation {
     /// The first thing that has not ended, in words.
     fn unfinished(&self) -> Option<String> {
         for (number, transaction) in self.world.transactions.iter().enumerate() {
-            if transaction.reported.is_empty() && !self.waits_for_operator(&transaction.id) {
+            // After a release, the log cannot tell an undecided transaction from a lost commit (B20).
+            let (log, id) = (&self.world.log, transaction.id);
+            let has_no_proof = log.released.contains(&id.incarnation)
+                && (!log.committed.contains(&id) || log.lost.contains(&id));
+            if transaction.reported.is_empty() && !has_no_proof && !self.waits_for_operator(&transaction.id) {
                 return Some(format!("AC5: the application of transaction {number} has no answer"));
             }
         }

@@ -4,7 +4,7 @@
 use pactum_core_checked::participant::BranchKey;
 
 use super::seed::Simulation;
-use super::world::{self, Held, Message, Request};
+use super::world::{self, Held, Message, Request, ToCoordinator};
 
 /// A prepared branch that a person ended, and the processes that knew it as prepared.
 #[derive(Debug)]
@@ -37,9 +37,28 @@ impl Simulation {
             }
         }
         self.ask_otherwise();
+        self.enlist_late(by);
         let place = self.random.below(self.world.participants.len());
         if self.random.chance(200) {
             self.world.scan(place, self.now);
+        }
+    }
+
+    /// A very late copy of an enlistment reaches a coordinator that holds its transaction in doubt.
+    fn enlist_late(&mut self, place: usize) {
+        let node = &self.world.coordinators[place];
+        let core =
+            node.core.as_ref().filter(|_| !self.world.log.doubted.is_empty() && !self.world.scope.one_shot);
+        if let Some(held) = core.and_then(|core| core.transactions(self.now).find(|view| view.held.is_some()))
+            && let Some(first) = held.branches.first()
+            && self.random.chance(self.trouble.repeated)
+        {
+            let body = ToCoordinator::Enlist { id: held.id, branch: first.branch.clone() };
+            self.world.send(Message::ToCoordinator {
+                to: node.run,
+                from: world::place_of(first.branch.id),
+                body,
+            });
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) struct Simulation {
 impl Simulation {
     pub(crate) fn new(seed: u64, faults: &Faults) -> Self {
         let mut random = Random(seed);
-        let trouble = Trouble::draw(&mut random);
+        let mut trouble = Trouble::draw(&mut random);
         let resources = 2 + random.below(3);
         // Some resources have a second process, which finds and ends what the first one left.
         let mut homes: Vec<usize> = (0..resources).collect();
@@ -74,6 +74,10 @@ impl Simulation {
         };
         if seed % 4 == 1 && !scope.one_shot {
             scope.commit_order = if seed % 8 == 1 { CommitOrder::Bounded } else { CommitOrder::Unlimited };
+        }
+        // An operator's resolve is the usual way to close a transaction that the log has forgotten.
+        if scope.one_shot && trouble.floor > 0 {
+            (trouble.resolve, trouble.retry) = (trouble.resolve + 10, trouble.retry + 20);
         }
         let mut world = World::new(scope);
         world.encounters.keep();

@@ -146,8 +146,15 @@ impl World {
             Command::LookUp { id, request } => {
                 let result = self.log.look_up(id.gid);
                 let heuristics = self.log.heuristics_of(id.gid);
+                let (proof, core) = (self.log.proof(id), self.coordinators[place].core.as_mut().unwrap());
+                let is_over =
+                    proof.is_finished && !core.is_open(id.gid) && self.log.rows.contains_key(&id.gid);
+                core.prove(request, proof);
                 let event = coordinator::Event::LookedUp { id, request, result, heuristics };
                 self.tell_coordinator(place, event, now);
+                if is_over && self.coordinators[place].core.as_ref().unwrap().is_open(id.gid) {
+                    self.break_promise(format!("D21: a question has opened {id}, which was finished"));
+                }
             }
             Command::Reply { request, answer } => self.reply(place, request, answer),
             Command::RecordFinished { id } => {

@@ -7,6 +7,7 @@ use pactum_core_checked::id::{BranchId, Gid, Incarnation, TransactionId};
 use pactum_core_checked::outcome::{
     Decision, DecisionRecord, HeuristicOutcome, LookUpResult, ProposalResult,
 };
+use pactum_core_checked::proof::{History, Proof};
 use pactum_core_checked::time::Timestamp;
 
 use super::{Scope, World};
@@ -44,6 +45,8 @@ pub struct Log {
     pub writes: Vec<Write>,
     /// Incarnations whose commits may have been lost when the log went back in time.
     pub doubted: BTreeSet<Incarnation>,
+    /// Those whose doubt an operator has lifted.
+    pub released: BTreeSet<Incarnation>,
     /// Every commit that was ever written. Only the checker knows this.
     pub committed: BTreeSet<TransactionId>,
     /// The commits whose record was lost. Only the checker knows this.
@@ -66,6 +69,7 @@ impl Log {
             heuristics: BTreeMap::new(),
             writes: Vec::new(),
             doubted: BTreeSet::new(),
+            released: BTreeSet::new(),
             committed: BTreeSet::new(),
             lost: BTreeSet::new(),
             acknowledged: BTreeSet::new(),
@@ -151,6 +155,15 @@ impl Log {
         self.rows
             .get(&gid)
             .map_or(LookUpResult::NoRecord, |record| LookUpResult::Stands(Box::new(record.clone())))
+    }
+
+    pub fn proof(&self, id: TransactionId) -> Proof {
+        let history = match id.incarnation {
+            owner if self.doubted.contains(&owner) => History::Doubted,
+            owner if self.released.contains(&owner) => History::Released,
+            _ => History::Whole,
+        };
+        Proof { history, is_finished: self.finished.contains(&id.gid) }
     }
 
     pub fn heuristics_of(&self, gid: Gid) -> Vec<(BranchId, HeuristicOutcome)> {

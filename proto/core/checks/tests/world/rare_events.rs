@@ -69,5 +69,15 @@ impl World {
     /// An operator releases the incarnation.
     pub fn release(&mut self, released: Incarnation) {
         self.log.doubted.remove(&released);
+        self.log.released.insert(released);
+    }
+
+    /// Whether an operator would release an incarnation that has lost commits, since no branch of these is left to see (B20).
+    /// No statement and no message lasts from before a restore until then.
+    pub fn looks_settled(&self, owner: Incarnation) -> bool {
+        let mut lost = self.log.lost.iter().filter(|id| id.incarnation == owner);
+        lost.all(|id| self.log.finished.contains(&id.gid))
+            && self.log.writes.is_empty()
+            && self.network.is_empty()
     }
 }

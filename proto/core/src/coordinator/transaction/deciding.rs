@@ -2,6 +2,9 @@
 //!
 //! `SendCommit` comes out of this file only while an answer of the register is handled
 //! (law 2): a won or lost proposal, or a commit that recovery read from the log.
+//!
+//! If the answer to a write is lost, it is repeated, unless a last branch made it. The log accepts one decision, so the repetition
+//! shows which it holds. If it holds another owner's transaction under this gid, this one can never be decided, and aborts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,7 +58,7 @@ impl Transaction {
         evidence: Evidence,
         step: &mut Step<'_>,
     ) -> Self {
-        let Ended { id, ending, digest } = ended;
+        let Ended { id, ending, digest, .. } = ended;
         let details = Arc::new(Details { digest, ..Details::default() });
         let mut transaction = Self::new(id, details, Timestamp::ORIGIN, State::Active, step.now);
         transaction.add_voter(branch, Vote::Commit(evidence));
@@ -218,7 +221,7 @@ impl Transaction {
         self.set_depths(&Nesting::of(&self.details));
         #[cfg(pactum_mutants)]
         if step.config.plays(Mutant::CommitsOutOfTurn)
-            || step.config.plays(Mutant::TakeoverForgetsOrder) && self.deadline == Timestamp::ORIGIN
+            || step.config.plays(Mutant::TakeoverForgetsOrder) && self.is_adopted()
         {
             self.set_depths(&Nesting::of(&Details::default()));
         }
@@ -270,6 +273,9 @@ impl Transaction {
             }
             *maybe_written = true;
         }
+        if self.give_up_question(step) {
+            return;
+        }
         self.schedule_retry(step);
         if self.answer_by.is_none() && !self.waiters.is_empty() {
             self.answer_by = Some(step.now + step.config.unknown_bound);
@@ -284,6 +290,9 @@ impl Transaction {
             self.abort(AbortReason::new(AbortKind::OwnerEnded, "the log has no record of it"), step);
             return;
         }
+        if self.give_up_question(step) {
+            return;
+        }
         if let State::Closing { doubt, .. } = &mut self.state {
             *doubt = Doubt::Held;
         }
@@ -292,6 +301,18 @@ impl Transaction {
         self.answer_unknown(step);
         self.attempts = self.attempts.saturating_add(1);
         self.retry_at = Some(step.now + step.config.retry.after(u32::MAX, self.fraction()));
+    }
+
+    /// Drops a closing that has failed, if only a question wanted it. Its proof may be outdated by the next attempt (B20).
+    fn give_up_question(&mut self, step: &mut Step<'_>) -> bool {
+        let is_question = self.is_adopted()
+            && matches!(&self.state, State::Closing { reason, .. } if reason.kind == AbortKind::OwnerEnded)
+            && self.branches.iter().all(|state| state.vote().is_none());
+        if is_question {
+            self.answer_unknown(step);
+            self.state = State::Dropped;
+        }
+        is_question
     }
 
     /// Asks the register of a one-branch transaction.

@@ -1,5 +1,8 @@
 //! Phase 2: the decision is sent to every branch, and again until each has ended. An abort goes to all at once, and a commit
 //! to each in its turn (`nesting.rs`).
+//!
+//! The answer to an abort waits a limited time for the branches, so that their locks are usually gone. A heuristic outcome is kept
+//! even after its branch was acknowledged, since a failover can lose a finished commit.
 
 use std::sync::Arc;
 

@@ -1,6 +1,9 @@
 //! Up to the proposal: collects branches, checks their set, and counts votes.
 //!
 //! Until something is proposed, the owner may abort without asking the register (law 4).
+//!
+//! In a one-phase commit, a plain *no* is not enough to abort. It may come from an instance that no longer remembers the branch, so
+//! the marker is checked first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -32,6 +32,12 @@ fn held(id: TransactionId) -> Core {
     core
 }
 
+/// Answers the look-up of a question: the log has no record.
+fn no_record(core: &mut Core, asked: &[Command]) -> Vec<Command> {
+    let [Command::LookUp { id, request }] = *asked else { panic!("{asked:?}") };
+    core.feed(Event::LookedUp { id, request, result: LookUpResult::NoRecord, heuristics: vec![] })
+}
+
 #[test]
 fn who_inquires_of_a_held_transaction_is_told_quarantine_at_once() {
     let (id, mut core) = (foreign(10), held(foreign(10)));
@@ -43,13 +49,17 @@ fn who_inquires_of_a_held_transaction_is_told_quarantine_at_once() {
 #[test]
 fn the_outcome_of_a_held_transaction_is_unknown_to_those_who_wait_and_to_those_who_come() {
     let (id, mut core) = (foreign(10), Core::new());
-    core.commit(id, set([branch(1), branch(2)]), 1);
+    core.feed(inquiry(id, 1, 5));
+    let asked = core.commit(id, set([branch(1), branch(2)]), 1);
+    assert_eq!(no_record(&mut core, &asked), []);
     let unknown = |request| reply(request, Answer::Outcome(TransactionOutcome::Unknown));
-    assert_eq!(core.proposal(id, Decision::Abort, DOUBTED), [unknown(1)]);
-    assert_eq!(core.commit(id, set([branch(1), branch(2)]), 2), [unknown(2)]);
+    assert_eq!(core.proposal(id, Decision::Abort, DOUBTED), [told(5, InquiryAnswer::Quarantine), unknown(1)]);
+    let asked = core.commit(id, set([branch(1), branch(2)]), 2);
+    assert_eq!(no_record(&mut core, &asked), [unknown(2)]);
     let branches = Some(set([branch(1), branch(2)]));
     let asked = Event::OutcomeRequested { id, branches: branches.clone(), request: RequestId(3) };
-    assert_eq!(core.feed(asked), [unknown(3)]);
+    let asked = core.feed(asked);
+    assert_eq!(no_record(&mut core, &asked), [unknown(3)]);
     let resolve =
         Event::ResolveRequested { id, branches, reason: reason(AbortKind::Resolved), request: RequestId(4) };
     assert_eq!(core.feed(resolve), [unknown(4)], "resolve asks the log, which cannot tell");
@@ -105,10 +115,8 @@ fn a_lost_answer_does_not_end_doubt_law_5() {
     core.timeout(after(3));
     core.proposal(id, Decision::Abort, ProposalResult::Unknown);
     assert_eq!(core.feed(inquiry(id, 1, 6)), [told(6, InquiryAnswer::Quarantine)]);
-    assert_eq!(
-        core.commit(id, set([branch(1)]), 7),
-        [reply(7, Answer::Outcome(TransactionOutcome::Unknown))]
-    );
+    let asked = core.commit(id, set([branch(1)]), 7);
+    assert_eq!(no_record(&mut core, &asked), [reply(7, Answer::Outcome(TransactionOutcome::Unknown))]);
 }
 
 #[test]

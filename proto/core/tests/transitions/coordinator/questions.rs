@@ -64,7 +64,8 @@ fn a_repeated_submit_is_no_other_request_while_another_owners_transaction_is_clo
         wait: Wait::Decision,
         request: RequestId(6),
     });
-    assert_eq!(orders, [], "it waits for the same close");
+    assert_eq!(orders, [Command::LookUp { id, request: RequestId(0) }]);
+    assert_eq!(core.found(id, LookUpResult::NoRecord), [], "it waits for the same close");
     let orders = core.proposal(id, Decision::Abort, ProposalResult::Won);
     let answered = |order: &Command| {
         matches!(order, Command::Reply { request, answer: Answer::Outcome(TransactionOutcome::Aborted { .. }) }
@@ -172,7 +173,8 @@ fn a_retried_commit_at_another_coordinator_is_a_look_up_h4() {
     assert_eq!(core.feed(nothing), [reply(1, Answer::Outcome(TransactionOutcome::Pending))]);
     // The owner has ended: the transaction is closed, and the answer is definite.
     core.feed(Event::LiveIncarnationsRead { live: [].into() });
-    assert!(closes(&core.commit(id, set([branch(1), branch(2)]), 2), id));
+    core.commit(id, set([branch(1), branch(2)]), 2);
+    assert!(closes(&core.found(id, LookUpResult::NoRecord), id));
     let orders = core.proposal(id, Decision::Abort, ProposalResult::Won);
     // Its branches get the abort at once. The answer waits for them up to a time limit, as in any abort.
     assert_eq!(orders[1..], [send_abort(id, &branch(1)), send_abort(id, &branch(2))]);
@@ -189,7 +191,8 @@ fn without_the_branch_set_absence_is_no_record_and_not_an_abort_h9() {
     let nothing =
         Event::LookedUp { id, request: RequestId(0), result: LookUpResult::NoRecord, heuristics: vec![] };
     assert_eq!(core.feed(nothing), [reply(1, Answer::Outcome(TransactionOutcome::NoRecord))]);
-    assert!(closes(&core.feed(ask(Some(set([branch(1), branch(2)])), 2)), id), "with it, definite");
+    core.feed(ask(Some(set([branch(1), branch(2)])), 2));
+    assert!(closes(&core.found(id, LookUpResult::NoRecord), id), "with it, definite");
 }
 
 #[test]
@@ -236,7 +239,8 @@ fn a_gid_starts_once_also_when_its_ending_was_let_go_h2_law_10() {
     assert_eq!(core.0.start_floor(), own(10).gid);
     assert_eq!(core.enlist(own(10), &branch(1)), [reply(900, Answer::Refused(Refusal::TooOldToStart))]);
     assert_eq!(core.enlist(own(9), &branch(1)), [reply(900, Answer::Refused(Refusal::TooOldToStart))]);
-    assert!(closes(&core.commit(own(10), set([branch(1), branch(2)]), 2), own(10)), "answered from the log");
+    core.commit(own(10), set([branch(1), branch(2)]), 2);
+    assert!(closes(&core.found(own(10), LookUpResult::NoRecord), own(10)), "answered from the log");
     assert_eq!(core.enlist(own(12), &branch(1)), [reply(900, Answer::Enlisted)]);
 }
 
