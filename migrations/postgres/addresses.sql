@@ -1,5 +1,5 @@
 -- The addresses at which the log was used, and the run of the server at that time. By them a copy of the server's files
--- is noticed (coordinator/log/src/postgres/moving.rs). This is no numbered step, so that older coordinators can still start.
+-- is noticed (coordinator/log/src/postgres/history/moving.rs). This is no numbered step, so that older coordinators can still start.
 DO $$
 DECLARE
     given record;

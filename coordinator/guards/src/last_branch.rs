@@ -25,7 +25,7 @@ macro_rules! place {
 }
 
 /// A condition: whether the running transaction could insert a commit record. The insert must see a fence that was set
-/// after the transaction began, and locks that row and the floor's.
+/// after the transaction began, and needs [`Insert::LOCK`].
 ///
 /// A COMMIT accepts what only a PREPARE refuses. A foreign server commits before this one, which can still fail (H7), and a
 /// temporary table would stay in the session. So a transaction that may have used either does not fit.
@@ -59,6 +59,11 @@ pub struct Insert {
     pub prepare: &'static str,
     /// What follows its name in `EXECUTE`.
     pub arguments: Arguments,
+}
+
+impl Insert {
+    /// Must come before the insert. It keeps the fence and the floor as they are until the commit.
+    pub const LOCK: &str = "LOCK pactum.incarnations, pactum.log_state IN ROW SHARE MODE";
 }
 
 /// SQL text in which all values are quoted.

@@ -2,7 +2,7 @@
 //!
 //! * [`durability`] says which settings of a server its storage may replace.
 //! * [`address`] and [`parameters`] read the address of a database, which may list several hosts.
-//! * [`hosts`] tries them, and [`primary`] keeps a pool on the one that is the primary.
+//! * [`survey`] chooses the primary among them. [`primary`] keeps a pool there, and [`hosts`] tries them for the log.
 //! * [`last_branch`] is where a branch in the log's database waits for its commit record.
 //! * [`notices`] reads the WARNINGs of a PostgreSQL server, which turn a success into an unknown result.
 //! * [`pooler`] detects a connection pooler behind which session settings do not hold.
@@ -17,7 +17,9 @@ pub mod hosts;
 pub mod last_branch;
 pub mod notices;
 pub mod parameters;
+mod passfile;
 pub mod pooler;
 pub mod primary;
 pub mod rights;
+pub mod survey;
 pub mod tls;

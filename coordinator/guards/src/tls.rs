@@ -26,7 +26,8 @@ const PARAMETERS: [(&str, &str); 12] = [
 ];
 
 /// Parameters for TLS that demand nothing of the server.
-const HARMLESS: [&str; 7] = [
+const HARMLESS: [&str; 8] = [
+    "gsslib",
     "sslcert",
     "sslkey",
     "sslpassword",
@@ -67,17 +68,17 @@ impl Unsupported {
 }
 
 /// Without case and separators, in which drivers differ: `sslmode`, `ssl-mode`, `sslMode`.
-fn plain(name: &str) -> String {
+pub(crate) fn plain(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
 /// The [`plain`] name and the value of `name=value`, if it may ask for protection.
 fn demand(pair: &str) -> Option<(String, String)> {
-    let (name, value) = url::form_urlencoded::parse(pair.as_bytes()).next()?;
+    let (name, value) = crate::parameters::pair(pair);
     let is_of_server = name.starts_with("options");
     let name = plain(&name);
     let is_about_tls = (name.contains("ssl") || name.starts_with("tls")) && !HARMLESS.contains(&&*name);
-    (is_about_tls && !is_of_server || is_read(&name)).then(|| (name, value.into_owned()))
+    (is_about_tls && !is_of_server || is_read(&name)).then_some((name, value))
 }
 
 /// Whether a demand has become a part of this parameter's value, as after a second `?`.

@@ -8,6 +8,8 @@
 //! ```
 //! The fixture has a method `log(&self) -> Arc<dyn DecisionLog>` and keeps alive what the log needs.
 //!
+//! A log that can be [held](DecisionLog::hold) also names that claim: `decision_log_contract!(make; a_hold_…)`.
+//!
 //! What needs a real server (waits, deadlocks, cancelled commits, lost connections) is tested beside each
 //! implementation.
 
@@ -22,6 +24,7 @@ mod audit;
 mod doubt;
 mod floor;
 mod heuristics;
+mod hold;
 mod listing;
 
 pub use audit::{
@@ -33,7 +36,7 @@ pub use doubt::{
     a_doubted_owner_is_closed_by_nobody_until_it_is_released,
     a_living_coordinator_vouches_for_its_own_incarnation, a_record_that_stands_is_obeyed_whoever_is_in_doubt,
     an_incarnation_that_had_ended_is_not_doubted, an_owner_without_a_row_is_doubted_once_the_log_went_back,
-    whoever_is_in_doubt_is_told_apart,
+    only_an_owner_that_has_lost_nothing_has_a_whole_history, whoever_is_in_doubt_is_told_apart,
 };
 pub use floor::{
     a_gid_of_the_future_does_not_take_the_floor_along,
@@ -46,6 +49,7 @@ pub use heuristics::{
     heuristic_outcomes_that_agree_with_the_decision_clear_themselves,
     heuristics_are_listed_in_pages_that_part_no_transaction,
 };
+pub use hold::a_hold_makes_commits_wait_and_lets_heartbeats_pass;
 pub use listing::{
     a_list_is_paged_and_filtered, a_whole_gid_is_looked_up_exactly,
     heuristic_outcomes_are_listed_with_their_decision, prepare_records_are_listed_until_decided_or_forgotten,
@@ -66,6 +70,7 @@ macro_rules! decision_log_contract {
             an_incarnation_without_a_row_counts_as_ended
             an_owner_without_a_row_is_doubted_once_the_log_went_back
             whoever_is_in_doubt_is_told_apart
+            only_an_owner_that_has_lost_nothing_has_a_whole_history
         }
     };
     // Without the claims that a log on several servers cannot keep: one server does not know what the others lack.

@@ -28,13 +28,15 @@
 //!   acknowledged to it. Otherwise an operator must do it.
 //! * An incarnation without a row (its start was lost) is in doubt as well, once the log has gone back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use pactum_core::id::{Branch, Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{DecisionRecord, Details, LookUpResult, ProposalResult};
+use pactum_core::proof::History;
+use pactum_core::snapshot::Standing;
 use pactum_guards::last_branch::LastBranches;
 
 /// The decision log, as the coordinator uses it.
@@ -66,6 +68,11 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// together.
     fn servers_together(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Names two hosts of the log's address that both take writes, for operators.
+    fn rival_primaries(&self) -> Option<String> {
+        None
     }
 
     /// Starts a new incarnation, whose commits are accepted from then on. Durable on return. A crash before that may
@@ -143,6 +150,49 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
         &self,
         incarnations: &[Incarnation],
     ) -> Result<BTreeSet<Incarnation>, DecisionLogError>;
+
+    /// Whether the log has all commits of each of these incarnations. The default knows only of doubts that last: a log that
+    /// keeps it can call a lost commit aborted after a [release](Self::release).
+    ///
+    /// # Errors
+    /// The log could not be read.
+    async fn histories(
+        &self,
+        incarnations: &[Incarnation],
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        let doubted = self.doubted_of(incarnations).await?;
+        let history = |id| if doubted.contains(id) { History::Doubted } else { History::Whole };
+        Ok(incarnations.iter().map(|id| (*id, history(id))).collect())
+    }
+
+    // ---- Snapshots ----
+
+    /// Waits for the writes that are under way, and makes later ones wait, whoever sends them. Heartbeats and end records go on.
+    /// If this process stands still, others can write again after [`HOLD_MAX`].
+    ///
+    /// # Errors
+    /// [`DecisionLogError::Refused`]: the log is in doubt, or cannot be held, which is the default.
+    async fn hold<'a>(&'a self) -> Result<Box<dyn Hold + 'a>, DecisionLogError> {
+        Err(DecisionLogError::Refused {
+            setting: "the log",
+            found: "of a kind that cannot hold commits back".into(),
+            remedy: "keep it in PostgreSQL or SQLite",
+        })
+    }
+
+    /// Whether each of these transactions has a commit now. Decides nothing. The answer need not be durable.
+    ///
+    /// # Errors
+    /// The log could not be read.
+    async fn standings(&self, ids: &[TransactionId]) -> Result<Vec<Standing>, DecisionLogError> {
+        let found = self.look_up_owned(ids).await?;
+        let doubted = self.doubted_of(&ids.iter().map(|id| id.incarnation).collect::<Vec<_>>()).await?;
+        Ok(ids
+            .iter()
+            .zip(&found)
+            .map(|(id, found)| hold::standing(found, doubted.contains(&id.incarnation)))
+            .collect())
+    }
 
     // ---- Recovery and clean-up ----
 
@@ -584,6 +634,8 @@ pub mod contract;
 mod copy;
 pub mod finisher;
 mod heuristic;
+mod history;
+mod hold;
 mod listing;
 pub mod log_url;
 pub mod majority;
@@ -592,6 +644,7 @@ pub mod postgres;
 #[cfg(feature = "sqlite")]
 pub mod relocation;
 mod schema;
+pub mod snapshots;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 mod status;
@@ -605,6 +658,7 @@ pub use access::Access;
 pub use audit::{AuditDraft, AuditEntry, AuditHash, AuditKind, AuditPage};
 pub use config_error::ConfigError;
 pub use heuristic::HeuristicRecord;
+pub use hold::{HOLD_MAX, Hold};
 pub use listing::{ListPage, StoredHeuristic, StoredState, StoredTransaction};
 use listing::{PageFilter, page_filter, whole_gids};
 pub use schema::{schema_version, schema_version_of_several};
@@ -612,4 +666,4 @@ pub use status::{
     DoubtedIncarnation, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,
     SURVIVES, ServerIdentity, ServerState, standbys_required, waits_for_release,
 };
-pub use unfinished::unfinished_of;
+pub use unfinished::{proofs_of, unfinished_of};

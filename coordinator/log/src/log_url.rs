@@ -6,12 +6,11 @@
 
 use std::fmt;
 
-use pactum_guards::parameters;
+use pactum_guards::address::Address;
 use pactum_guards::tls::Protection;
 use serde::{Deserialize, Serialize};
 
 use crate::config_error::ConfigError;
-use crate::postgres::options::PostgresLogOptions;
 
 /// The URL of a decision log. `Display`, `Debug` and the serialised form leave out the password, and show nothing of an
 /// invalid address.
@@ -91,12 +90,11 @@ impl LogUrl {
                     remedy: refused.remedy,
                 });
             }
-            if is_one
-                && !path.contains('@')
-                && !(end.starts_with('#') && end.contains('@'))
-                && PostgresLogOptions::from_url(&parameters::known(text).0).is_ok()
-            {
-                return Ok(());
+            if is_one && !path.contains('@') && !(end.starts_with('#') && end.contains('@')) {
+                return Address::parse(text).map(drop).map_err(|error| {
+                    let found = format!("not a URL that can be read ({})", error.problem());
+                    ConfigError::OutOfRange { key, found, remedy: ESCAPE }
+                });
             }
             ("not a URL that can be read", ESCAPE)
         } else if let Some(path) = text.strip_prefix("sqlite:") {

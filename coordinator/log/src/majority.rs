@@ -10,12 +10,12 @@
 //! (`writer.rs`). Everybody else, and whatever a crash left unclear, *closes* the transaction (`closing.rs`). There is no
 //! leader, so nothing has to be elected when a server fails.
 //!
-//! Each server is a [`PostgresLog`] with some statements more (`postgres/votes.rs`). It answers for itself only:
+//! Each server is a [`PostgresLog`] with some statements more (`postgres/member/votes.rs`). It answers for itself only:
 //!
 //! * **A server that lost something has no vote** on the incarnations that it had known or may have known. It went back
 //!   in time, or was replaced by an empty one. Its records still count, since they say what it accepted once. When these
 //!   incarnations have ended, it copies their decisions and gets a vote again (`healing.rs`, `copying.rs`).
-//! * **A database votes at one address only.** Each new connection is checked for that (`postgres/seat.rs`).
+//! * **A database votes at one address only.** Each new connection is checked for that (`postgres/member/seat.rs`).
 //! * **The start of an incarnation is sent to a server at most once.** Otherwise a server that lost it would get its vote
 //!   back. One that was away gets it when it returns (`owners.rs`).
 //! * **Whatever says who has ended, or is in doubt, needs a majority** of the answers (`merging.rs`).
@@ -33,6 +33,7 @@ mod growing;
 mod healing;
 mod health;
 mod heuristics;
+mod holding;
 mod merging;
 mod operators;
 mod owners;
@@ -42,7 +43,7 @@ mod server;
 mod surviving;
 mod writer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::majority::{Reading, read};
 use pactum_core::outcome::{DecisionRecord, LookUpResult};
+use pactum_core::proof::History;
+use pactum_core::snapshot::Standing;
 
 pub use self::founding::servers_together;
 pub use self::growing::found;
@@ -59,13 +62,13 @@ use self::merging::by_transaction;
 use self::owners::Owners;
 use self::server::{Servers, Told};
 use self::writer::MajorityWriter;
-use super::postgres::votes::{Asked, Vote};
 use super::postgres::{PostgresLog, PostgresLogOptions};
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
-    HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, ServerState,
+    HeuristicRecord, Hold, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, ServerState,
     StoredHeuristic, StoredTransaction, UndecidedRecord,
 };
+use crate::postgres::member::votes::{Asked, Vote};
 
 /// How long to wait for more answers when a majority has answered and they do not agree. The write of a live owner needs
 /// less.
@@ -234,6 +237,14 @@ impl DecisionLog for MajorityLog {
             .map(drop)
     }
 
+    async fn hold<'a>(&'a self) -> Result<Box<dyn Hold + 'a>, DecisionLogError> {
+        holding::hold(&self.servers).await
+    }
+
+    async fn standings(&self, ids: &[TransactionId]) -> Result<Vec<Standing>, DecisionLogError> {
+        holding::standings(&self.servers, ids.into()).await
+    }
+
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
         Ok(Box::new(MajorityWriter::open(&self.servers).await?))
     }
@@ -244,6 +255,13 @@ impl DecisionLog for MajorityLog {
 
     async fn look_up_owned(&self, ids: &[TransactionId]) -> Result<Vec<LookUpResult>, DecisionLogError> {
         self.read(ids.iter().map(|id| (id.gid, Some(id.incarnation))).collect()).await
+    }
+
+    async fn histories(
+        &self,
+        incarnations: &[Incarnation],
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        surviving::histories(&self.servers, incarnations.to_vec()).await
     }
 
     async fn doubted_of(

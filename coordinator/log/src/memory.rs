@@ -18,6 +18,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use pactum_core::id::{BranchId, Cluster, Gid, Incarnation};
 use pactum_core::outcome::{Decision, DecisionRecord, LookUpResult, ProposalResult};
+use pactum_core::proof::History;
 use uuid::Uuid;
 
 pub use self::faults::MemoryFaults;
@@ -25,8 +26,8 @@ use self::operators::Kept;
 use self::past::Past;
 use super::{
     AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
-    HeuristicRecord, IncarnationView, ListPage, LogEventKind, LogStatus, LogView, NumberedCommit, Proposal,
-    Release, StoredHeuristic, StoredState, StoredTransaction, UndecidedRecord, codec,
+    HeuristicRecord, Hold, IncarnationView, ListPage, LogEventKind, LogStatus, LogView, NumberedCommit,
+    Proposal, Release, StoredHeuristic, StoredState, StoredTransaction, UndecidedRecord, codec,
 };
 
 /// A decision log in memory. Clones share it.
@@ -40,6 +41,8 @@ pub struct MemoryLog {
 struct Shared {
     state: Mutex<State>,
     faults: MemoryFaults,
+    /// Closed by a hold.
+    gate: tokio::sync::RwLock<()>,
 }
 
 #[derive(Debug, Default)]
@@ -218,6 +221,10 @@ impl DecisionLog for MemoryLog {
             state.past.ended();
         }
         Ok(())
+    }
+
+    async fn hold<'a>(&'a self) -> Result<Box<dyn Hold + 'a>, DecisionLogError> {
+        crate::hold::at_gate(self, &self.shared.gate).await
     }
 
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
@@ -407,6 +414,13 @@ impl DecisionLog for MemoryLog {
         Ok(())
     }
 
+    async fn histories(
+        &self,
+        incarnations: &[Incarnation],
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        Ok(self.state()?.histories(incarnations))
+    }
+
     async fn doubted_of(
         &self,
         incarnations: &[Incarnation],
@@ -478,6 +492,7 @@ impl DecisionWriter for MemoryWriter {
         if lost_answer == Some(false) {
             return unknown();
         }
+        let _open = self.shared.gate.read().await;
         let mut state = self.shared.state();
         let results: Vec<_> = proposals.iter().map(|proposal| state.write(incarnation, proposal)).collect();
         if lost_answer.is_some() { unknown() } else { results }

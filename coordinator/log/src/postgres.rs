@@ -3,50 +3,32 @@
 //! * [`PostgresLog::open`] checks the server, and upgrades the schema if it may. [`DecisionLog::open_writer`] opens
 //!   writers; `writer.rs` has the statement that writes decisions.
 //! * A branch in the log's own database may write its commit record itself (`last_branch.rs`).
-//! * Every new connection is checked (`session.rs`). An answer with a WARNING is not a success (`answer.rs`).
-//! * A log that went back in time is noticed before it is used (`adoption.rs`, `ledger.rs`). `doubt.rs` lifts the
+//! * Every new connection is checked (`connections/session.rs`). An answer with a WARNING is not a success (`connections/answer.rs`).
+//! * A log that went back in time is noticed before it is used (`history/adoption.rs`, `history/ledger.rs`). `history/doubt.rs` lifts the
 //!   doubts that follow.
-//! * The log may move between several hosts (`hosts.rs`).
+//! * The log may move between several hosts (`connections/hosts.rs`).
 //! * Forced and lazy statements use separate connections. Heartbeats, finish marks and prepare records run with
 //!   `synchronous_commit = off`, so they cost no flush and delay no decision.
 //! * An idle coordinator holds two connections: a lazy one for heartbeats, and a forced one that its periodic work and its
-//!   writers share (`control.rs`, `resting.rs`).
-//! * To raise the floor or end an incarnation, the table is first locked in EXCLUSIVE mode. Row locks would be safe
-//!   too, but two lanes with overlapping batches could block the UPDATE for ever. The table lock queues, and waits only
-//!   for the batches that are already running.
+//!   writers share (`connections/control.rs`, `resting.rs`).
+//! * To raise the floor or end an incarnation, the table is first locked in EXCLUSIVE mode. Last branches rely on that. It also
+//!   queues, and so waits only for the batches that are already running. Their row locks could block an UPDATE for ever.
 //!
 //! The log does not know votes, sessions or participants.
 
-mod address;
-mod adoption;
-mod answer;
-#[cfg(feature = "sqlite")]
-pub(crate) mod arrival;
-mod audit;
-mod control;
-pub(crate) mod copies;
-mod credentials;
-mod doubt;
-pub(crate) mod healing;
+mod connections;
 mod heartbeat;
-mod heuristics;
-mod hosts;
+pub(crate) mod history;
+pub(crate) mod hold;
 mod last_branch;
-mod ledger;
-mod listing;
 pub(crate) mod member;
 mod migration;
-mod moving;
+mod operators;
 pub(crate) mod options;
-mod pooler;
 mod reading;
 mod resting;
 mod rows;
-pub(crate) mod seat;
-mod session;
 mod sql;
-mod undecided;
-pub(crate) mod votes;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,26 +40,29 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_core::proof::History;
+use pactum_core::snapshot::Standing;
 use pactum_guards::last_branch::LastBranches;
 use sqlx::postgres::PgConnectOptions;
 use uuid::Uuid;
 
-pub use self::address::{AddressError, connect_options};
-use self::answer::{SessionError, watch};
-use self::control::Control;
-pub use self::credentials::Credentials;
-use self::ledger::Ledger;
+pub use self::connections::address::{AddressError, connect_options};
+use self::connections::answer::{SessionError, watch};
+use self::connections::control::Control;
+pub use self::connections::credentials::Credentials;
+use self::connections::session::{Commits, Server, Session};
+use self::history::ledger::Ledger;
+pub use self::history::restoring::{Restored, settle_restored};
 use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
 pub use self::options::PostgresLogOptions;
 use self::resting::RestingWriter;
-use self::session::{Commits, Server, Session};
 use self::writer::PostgresWriter;
 pub use super::schema::Migrated;
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
-    HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Proposal, Release,
+    HeuristicRecord, Hold, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Proposal, Release,
     StoredHeuristic, StoredTransaction, UndecidedRecord,
 };
 
@@ -110,27 +95,18 @@ impl PostgresLog {
     }
 
     async fn connect(options: PostgresLogOptions) -> Result<Self, DecisionLogError> {
-        let PostgresLogOptions { hosts, answer_limit, standbys_min, access, seat } = options;
+        let PostgresLogOptions { mut hosts, answer_limit, standbys_min, access, seat } = options;
         let is_member = seat.is_some();
         let [forced, lazy] = match access {
             Access::Serve | Access::Change => [Commits::Forced, Commits::Lazy],
             Access::Read => [Commits::Never; 2],
         };
-        let (ledger, is_short, is_pooled) = (Ledger::new(seat), AtomicBool::default(), AtomicBool::default());
-        if hosts.are_several() {
-            // If two servers claim to be the primary, the one that was promoted last is right.
-            let primary = async |options: PgConnectOptions| {
-                pooler::check(&options).await.ok()?;
-                let mut session = Session::connect(&options, Commits::Forced, answer_limit).await.ok()?;
-                session.server().await.ok()
-            };
-            for found in hosts.each(primary).await {
-                ledger.note_server(found);
-            }
-        }
+        hosts.survey = hosts.survey().await;
+        let (ledger, is_short, is_pooled) =
+            (Ledger::new(seat, hosts.survey.clone()), AtomicBool::default(), AtomicBool::default());
         let known = &ledger;
         let connect = async |options: PgConnectOptions| {
-            pooler::check(&options).await?;
+            connections::pooler::check(&options).await?;
             let mut session = Session::connect(&options, forced, answer_limit).await?;
             known.check(session.server().await?)?;
             Ok((session, options))
@@ -185,6 +161,10 @@ impl DecisionLog for PostgresLog {
 
     fn is_declared_durable(&self) -> bool {
         self.is_declared_durable
+    }
+
+    fn rival_primaries(&self) -> Option<String> {
+        self.server.hosts.survey.as_ref()?.rivals()
     }
 
     fn cluster(&self) -> &Cluster {
@@ -246,6 +226,14 @@ impl DecisionLog for PostgresLog {
             .await
     }
 
+    async fn hold<'a>(&'a self) -> Result<Box<dyn Hold + 'a>, DecisionLogError> {
+        hold::on(1, vec![self.turn().await?]).await
+    }
+
+    async fn standings(&self, ids: &[TransactionId]) -> Result<Vec<Standing>, DecisionLogError> {
+        hold::standings(&self.lazy, ids).await
+    }
+
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
         let writer = PostgresWriter::open(Arc::clone(&self.server)).await?;
         Ok(Box::new(RestingWriter::new(writer, &self.forced)))
@@ -303,7 +291,7 @@ impl DecisionLog for PostgresLog {
                     let statement = sqlx::query(sql::MARK_RECOVERED).bind(*incarnation.as_uuid());
                     let statement = statement.execute(&mut session.connection);
                     watch(session.limit, statement).await?;
-                    undecided::delete_of_the_dead(session).await
+                    operators::undecided::delete_of_the_dead(session).await
                 })
             })
             .await
@@ -347,7 +335,7 @@ impl DecisionLog for PostgresLog {
         add: &[UndecidedRecord],
         remove: &[Gid],
     ) -> Result<(), DecisionLogError> {
-        let update = undecided::Update::new(add, remove);
+        let update = operators::undecided::Update::new(add, remove);
         self.lazy.run(move |session| Box::pin(update.write(session))).await
     }
 
@@ -403,7 +391,7 @@ impl DecisionLog for PostgresLog {
                         sqlx::query_scalar::<_, i64>(sql::DELETE_BELOW_FLOOR).bind(i64::from(limit));
                     let statement = statement.fetch_one(&mut session.connection);
                     let deleted = watch(session.limit, statement).await?;
-                    undecided::delete_of_the_dead(session).await?;
+                    operators::undecided::delete_of_the_dead(session).await?;
                     Ok(deleted.unsigned_abs())
                 })
             })
@@ -426,7 +414,7 @@ impl DecisionLog for PostgresLog {
 
     async fn list(&self, page: &ListPage) -> Result<Vec<StoredTransaction>, DecisionLogError> {
         let page = page.clone();
-        self.listings.run(move |session| Box::pin(listing::list(session, page))).await
+        self.listings.run(move |session| Box::pin(operators::listing::list(session, page))).await
     }
 
     async fn status(&self) -> Result<LogStatus, DecisionLogError> {
@@ -470,6 +458,17 @@ impl DecisionLog for PostgresLog {
                 Box::pin(async move { session.hear_committed(&server.ledger, &told, &by).await })
             })
             .await
+    }
+
+    async fn histories(
+        &self,
+        incarnations: &[Incarnation],
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        if self.server.ledger.unrecorded().is_some() {
+            return Ok(incarnations.iter().map(|id| (*id, History::Doubted)).collect());
+        }
+        let asked: Vec<Uuid> = incarnations.iter().map(|incarnation| *incarnation.as_uuid()).collect();
+        self.forced.run(move |session| Box::pin(session.histories(asked))).await
     }
 
     async fn doubted_of(

@@ -19,7 +19,7 @@ use std::path::Path;
 use futures::future::BoxFuture;
 
 use crate::postgres::PostgresLogOptions;
-use crate::postgres::arrival::{Arrival, Target};
+use crate::postgres::history::arrival::{Arrival, Target};
 use crate::sqlite::departure::Source;
 use crate::{DecisionLogError, tables};
 

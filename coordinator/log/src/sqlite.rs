@@ -41,6 +41,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_core::outcome::{DecisionRecord, LookUpResult};
+use pactum_core::proof::History;
 use sqlx::Connection as _;
 use sqlx::sqlite::SqliteConnection;
 use uuid::Uuid;
@@ -52,7 +53,7 @@ use self::writer::SqliteWriter;
 pub use super::schema::Migrated;
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
-    HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, StoredHeuristic,
+    HeuristicRecord, Hold, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, StoredHeuristic,
     StoredTransaction, UndecidedRecord, codec,
 };
 use crate::task::{self, Answer, Work};
@@ -76,6 +77,8 @@ struct Inner {
     /// The incarnations that this process started.
     own: Mutex<BTreeSet<Incarnation>>,
     generation_advanced: Mutex<Instant>,
+    /// Closed by a hold.
+    gate: tokio::sync::RwLock<()>,
     /// Never read: closing the file releases the lock.
     _lock: File,
 }
@@ -161,6 +164,7 @@ impl SqliteLog {
                 beats: Mutex::default(),
                 own: Mutex::default(),
                 generation_advanced: Mutex::new(Instant::now()),
+                gate: tokio::sync::RwLock::default(),
                 _lock: lock,
             };
             Ok(Self { cluster, inner: Arc::new(inner), unrecorded })
@@ -246,6 +250,10 @@ impl DecisionLog for SqliteLog {
                 })
             })
             .await
+    }
+
+    async fn hold<'a>(&'a self) -> Result<Box<dyn Hold + 'a>, DecisionLogError> {
+        crate::hold::at_gate(self, &self.inner.gate).await
     }
 
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
@@ -452,6 +460,17 @@ impl DecisionLog for SqliteLog {
     async fn fork(&self, reason: &str) -> Result<Cluster, DecisionLogError> {
         let (from, reason) = (self.cluster.clone(), reason.to_owned());
         self.inner.run(move |connection| Box::pin(moving::fork(connection, from, reason))).await
+    }
+
+    async fn histories(
+        &self,
+        incarnations: &[Incarnation],
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        if self.unrecorded.is_some() {
+            return Ok(incarnations.iter().map(|id| (*id, History::Doubted)).collect());
+        }
+        let asked = json(&incarnations.iter().map(Incarnation::to_string).collect::<Vec<_>>());
+        self.inner.run(move |connection| Box::pin(doubt::histories(connection, asked))).await
     }
 
     async fn doubted_of(

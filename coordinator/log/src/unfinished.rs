@@ -1,30 +1,28 @@
-//! Which transactions may have a branch that has not ended. Relays ask this before they send a message.
+//! What the log proves of a transaction's end: for relays before they send a message, and for questions about an outcome.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::LookUpResult;
+use pactum_core::proof::{History, Proof};
 use uuid::Uuid;
 
-use crate::{DecisionLog, DecisionLogError, ListPage};
+use crate::{DecisionLog, DecisionLogError, ListPage, LogEventKind};
 
 /// How many unfinished transactions are read at once.
 const PAGE: u32 = 1000;
 
-/// Those of these transactions that the log does not show as finished. The caller must have seen a branch of each committed,
-/// so each is decided.
-///
-/// Finish marks and stragglers are never ahead of the branches. A transaction without a record was committed in one phase,
-/// or is finished and forgotten, unless its owner is in doubt.
+/// The proof for each of these transactions. One without a commit record may count as finished.
 ///
 /// # Errors
 /// The log could not be read.
-pub async fn unfinished_of(
+pub async fn proofs_of(
     log: &dyn DecisionLog,
     ids: &BTreeSet<TransactionId>,
-) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+) -> Result<BTreeMap<TransactionId, Proof>, DecisionLogError> {
     if ids.is_empty() {
-        return Ok(BTreeSet::new());
+        return Ok(BTreeMap::new());
     }
     let (mut unread, mut listed) = (ids.iter().map(|id| id.gid).collect::<BTreeSet<_>>(), BTreeSet::new());
     while let Some(highest) = unread.last() {
@@ -37,13 +35,52 @@ pub async fn unfinished_of(
         listed.extend(page.iter().map(|stored| stored.id.gid).filter(|gid| read.contains(gid)));
     }
     let owners: BTreeSet<Incarnation> = ids.iter().map(|id| id.incarnation).collect();
-    let doubted = log.doubted_of(&Vec::from_iter(owners)).await?;
-    let doubted: Vec<_> = ids.iter().copied().filter(|id| doubted.contains(&id.incarnation)).collect();
+    let histories = log.histories(&Vec::from_iter(owners)).await?;
+    let proof = |id: &TransactionId| Proof {
+        history: histories.get(&id.incarnation).copied().unwrap_or(History::Doubted),
+        is_finished: !listed.contains(&id.gid),
+    };
+    Ok(ids.iter().map(|id| (*id, proof(id))).collect())
+}
+
+/// Those of these transactions that the log does not show as finished. The caller must have seen a branch of each committed,
+/// so each is decided.
+///
+/// Finish marks and stragglers are never ahead of the branches. A transaction without a record was committed in one phase,
+/// or is finished and forgotten, or an operator has settled it. That does not hold if its owner is in doubt. Nor does it if the
+/// log lacks the owner, as a former primary does, unless an operator has released all since the transaction began.
+///
+/// # Errors
+/// The log could not be read.
+pub async fn unfinished_of(
+    log: &dyn DecisionLog,
+    ids: &BTreeSet<TransactionId>,
+) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+    let proofs = proofs_of(log, ids).await?;
+    let mut released_at = None;
+    if proofs.values().any(|proof| proof.history == History::Absent) {
+        let mut events = log.status().await?.events.into_iter();
+        released_at =
+            events.find(|it| it.kind == LogEventKind::Released && it.incarnation.is_none()).map(|it| it.at);
+    }
+    let (mut unfinished, mut doubted) = (BTreeSet::new(), Vec::new());
+    for (id, Proof { history, is_finished }) in proofs {
+        if !is_finished || history == History::Absent && released_at.is_none_or(|at| at < began(id.gid)) {
+            unfinished.insert(id);
+        } else if history == History::Doubted {
+            doubted.push(id);
+        }
+    }
     if !doubted.is_empty() {
         let records = doubted.iter().zip(log.look_up_owned(&doubted).await?);
-        listed.extend(
-            records.filter(|(_, found)| !matches!(found, LookUpResult::Stands(_))).map(|(id, _)| id.gid),
+        unfinished.extend(
+            records.filter(|(_, found)| !matches!(found, LookUpResult::Stands(_))).map(|(id, _)| *id),
         );
     }
-    Ok(ids.iter().filter(|id| listed.contains(&id.gid)).copied().collect())
+    Ok(unfinished)
+}
+
+/// By the log's clock, from which applications take the time in their gids.
+fn began(gid: Gid) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_millis(gid.millis())
 }

@@ -2,6 +2,7 @@
 
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_core::proof::History;
 use uuid::Uuid;
 
 use super::{Log, abort, commit, gid, lost, started, write_one};
@@ -44,6 +45,8 @@ pub async fn a_doubted_owner_is_closed_by_nobody_until_it_is_released(log: Log) 
     assert_eq!(doubted(&log).await, [dead], "whatever else happens to it");
     let lifted = log.release(Release::One(dead), "compared with the banks").await;
     assert_eq!(lifted.expect("it is released"), 1);
+    let histories = log.histories(&[dead, own]).await.expect("histories are read");
+    assert_eq!(histories, [(dead, History::Released), (own, History::Whole)].into());
     assert_eq!(log.release(Release::One(dead), "again").await.expect("it is repeatable"), 0);
     assert_eq!(write_one(&mut *writer, own, abort(dead, gid(3))).await, won);
     assert_eq!(doubted(&log).await, []);
@@ -53,6 +56,28 @@ pub async fn a_doubted_owner_is_closed_by_nobody_until_it_is_released(log: Log) 
         |(kind, detail): &(LogEventKind, &str)| *kind == LogEventKind::Doubted && detail.starts_with(REASON);
     assert!(told.iter().any(is_the_doubt), "{told:?}");
     assert!(told.contains(&(LogEventKind::Released, "compared with the banks")), "{told:?}");
+}
+
+/// B20: a release does not make a history whole, and another log's incarnation has none.
+///
+/// # Panics
+pub async fn only_an_owner_that_has_lost_nothing_has_a_whole_history(log: Log) {
+    let (stopped, _) = started(&log).await;
+    log.end_incarnation(stopped).await.expect("it may be ended");
+    let ((dead, _), (running, _)) = (started(&log).await, started(&log).await);
+    let owners = [stopped, dead, running, Incarnation::from_uuid(Uuid::from_u128(7))];
+    let histories = async || {
+        let found = log.histories(&owners).await.expect("histories are read");
+        owners.map(|owner| found[&owner])
+    };
+    assert_eq!(histories().await, [History::Whole, History::Whole, History::Whole, History::Absent]);
+    // An end at the time of the doubt would count as its effect.
+    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    log.doubt_all(REASON).await.expect("it is taken in");
+    log.heartbeat(running).await.expect("it vouches");
+    assert_eq!(histories().await, [History::Whole, History::Doubted, History::Whole, History::Doubted]);
+    log.release(Release::All, "compared with the banks").await.expect("they are released");
+    assert_eq!(histories().await, [History::Whole, History::Released, History::Whole, History::Absent]);
 }
 
 /// A running coordinator that finds everything acknowledged to it needs no operator. Its incarnation has ended anyway.

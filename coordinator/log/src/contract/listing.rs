@@ -220,6 +220,13 @@ pub async fn relays_are_told_exactly_what_may_be_unfinished(log: Log) {
     let asked = [2, 3, 10, 11, 200, 201, 1200, 5000].map(id).into();
     let told = crate::unfinished_of(&*log, &asked).await.expect("the log is read");
     assert_eq!(told, [3, 11, 200, 201, 1200].map(id).into());
+    // A former primary has not heard of the coordinators at its successor.
+    let later = [TransactionId {
+        incarnation: pactum_core::id::Incarnation::from_uuid(uuid::Uuid::from_u128(7)),
+        gid: gid(5001),
+    }]
+    .into();
+    assert_eq!(crate::unfinished_of(&*log, &later).await.expect("the log is read"), later);
     log.doubt_all("it was restored").await.expect("it is taken in");
     let told = crate::unfinished_of(&*log, &asked).await.expect("the log is read");
     assert_eq!(told, [3, 11, 200, 201, 1200, 5000].map(id).into());

@@ -19,8 +19,8 @@ use super::copying::PAGE;
 use super::merging::by_transaction;
 use super::server::{Server, Servers, Told};
 use crate::postgres::PostgresLog;
-use crate::postgres::healing::includes;
-use crate::postgres::votes::{Asked, Chosen, Vote, Votes};
+use crate::postgres::member::healing::includes;
+use crate::postgres::member::votes::{Asked, Chosen, Vote, Votes};
 use crate::{DecisionLogError, Proposal};
 
 /// How often a higher ballot is tried. More is left to the caller, who asks again.

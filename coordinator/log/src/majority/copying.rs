@@ -14,8 +14,8 @@ use super::server::Servers;
 use crate::DecisionLogError;
 use crate::codec::{self, DecisionColumns};
 use crate::postgres::PostgresLog;
-use crate::postgres::healing::StoredCommit;
-use crate::postgres::votes::{Asked, Vote};
+use crate::postgres::member::healing::StoredCommit;
+use crate::postgres::member::votes::{Asked, Vote};
 
 /// So many commits are copied at once.
 pub(super) const PAGE: u32 = 1000;

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use super::merging;
 use super::server::{Connected, Servers};
+use crate::postgres::member::seat::{Seat, not_admitted_by_a_reader, of_another_log, refused};
 use crate::postgres::member::{Membership, REPLACED};
-use crate::postgres::seat::{Seat, not_admitted_by_a_reader, of_another_log, refused};
 use crate::postgres::{PostgresLog, PostgresLogOptions};
 use crate::{Access, AuditPage, DecisionLog as _, DecisionLogError, IncarnationView};
 

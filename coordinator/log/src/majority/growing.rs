@@ -17,7 +17,7 @@ use pactum_proto::audit::CHAIN_STEP;
 use super::founding::{self, at};
 use super::server::Servers;
 use super::{MajorityLog, healing};
-use crate::postgres::seat::{Seat, given_twice, not_admitted_by_a_reader};
+use crate::postgres::member::seat::{Seat, given_twice, not_admitted_by_a_reader};
 use crate::postgres::{Inspected, PostgresLog, PostgresLogOptions, inspect, make_member};
 use crate::{Access, DecisionLog as _, DecisionLogError};
 

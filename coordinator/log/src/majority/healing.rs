@@ -26,8 +26,8 @@ use tokio::time::Instant;
 use super::server::Servers;
 use super::{auditing, closing, copying, heuristics, recovering, surviving};
 use crate::postgres::PostgresLog;
-use crate::postgres::copies::Releases;
-use crate::postgres::healing::{History, Known, includes};
+use crate::postgres::member::copies::Releases;
+use crate::postgres::member::healing::{History, Known, includes};
 use crate::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
 
 /// How often the servers are compared while one of them lacks a vote. It takes longer after each failure.

@@ -7,7 +7,7 @@ use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_core::majority::majority;
 
 use super::server::{Servers, Told};
-use crate::postgres::votes::Vote;
+use crate::postgres::member::votes::Vote;
 use crate::status::EVENTS_MAX;
 use crate::{IncarnationStatus, IncarnationView, LogStatus, LogView};
 

@@ -15,7 +15,7 @@ use super::server::{Server, Servers, Told};
 use super::{closing, finishing, merging};
 use crate::postgres::PostgresLog;
 use crate::postgres::member::Left;
-use crate::postgres::votes::Asked;
+use crate::postgres::member::votes::Asked;
 use crate::{DecisionLog as _, DecisionLogError, FinishUpdate, NumberedCommit, Proposal};
 
 /// The incarnations that so many servers name that the others are no majority.

@@ -21,9 +21,9 @@ use super::server::Servers;
 use super::{finishing, founding, healing, heuristics, merging, recovering, surviving};
 use crate::codec::{self, DecisionColumns};
 use crate::postgres::PostgresLog;
-use crate::postgres::healing::{History, StoredCommit};
-use crate::postgres::seat::refused;
-use crate::postgres::votes::Asked;
+use crate::postgres::member::healing::{History, StoredCommit};
+use crate::postgres::member::seat::refused;
+use crate::postgres::member::votes::Asked;
 use crate::{DecisionLog as _, DecisionLogError, Release};
 
 /// As long as a majority votes on an incarnation, it is not released: a server that has lost votes could contradict the

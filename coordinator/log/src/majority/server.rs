@@ -21,8 +21,8 @@ use super::finishing::Backlog;
 use super::founding;
 use super::health::{AGAIN, Health};
 use super::merging::Live;
+use crate::postgres::member::seat::{self, Seat};
 use crate::postgres::member::{Membership, NO_SCHEMA, REPLACED};
-use crate::postgres::seat::{self, Seat};
 use crate::postgres::{PostgresLog, PostgresLogOptions};
 use crate::{Access, DecisionLogError, ServerState};
 

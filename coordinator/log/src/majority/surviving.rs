@@ -3,19 +3,20 @@
 //! Most likely it was, and a database may have carried it out. But the lost servers may also have aborted the transaction
 //! without the others. So it is shown to operators, and waits until one of them releases its owner (`releasing.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::majority::{Answer, Choice, Reading, choose, majority, read};
 use pactum_core::outcome::Decision;
+use pactum_core::proof::History;
 
 use super::merging::by_transaction;
 use super::server::{Servers, Told};
 use super::{closing, merging};
 use crate::postgres::PostgresLog;
-use crate::postgres::healing::History;
-use crate::postgres::votes::{Asked, Vote, Votes};
+use crate::postgres::member::healing;
+use crate::postgres::member::votes::{Asked, Vote, Votes};
 use crate::{DecisionLog as _, DecisionLogError, Proposal, StoredState, StoredTransaction, UndecidedRecord};
 
 /// The incarnations on which no majority votes.
@@ -38,9 +39,32 @@ pub(super) async fn doubted_of(
     Ok(merging::by_too_many(servers.count(), doubted).into_iter().collect())
 }
 
+/// Every server notes a release, so one that still knows of it is enough.
+pub(super) async fn histories(
+    servers: &Servers,
+    asked: Vec<Incarnation>,
+) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+    let (doubted, all) = (doubted_of(servers, asked.clone()).await?, asked.clone());
+    let ask = move |log: Arc<PostgresLog>, _| {
+        let asked = asked.clone();
+        async move { log.histories(&asked).await }
+    };
+    let agree = |told: &[Told<_>]| told.iter().all(|other| other.answer == told[0].answer);
+    let told = servers.read(ask, || Some(BTreeMap::new()), agree, closing::MORE).await?;
+    let history = |id: Incarnation| {
+        let is_told = |history: &History| told.iter().any(|told| told.answer.get(&id) == Some(history));
+        let first = [History::Released, History::Whole, History::Absent].into_iter().find(is_told);
+        (id, first.filter(|_| !doubted.contains(&id)).unwrap_or(History::Doubted))
+    };
+    Ok(all.into_iter().map(history).collect())
+}
+
 /// Tells new servers of the owners of surviving commits, so that these are listed as in doubt. A takeover does that only
 /// for an owner that was live.
-pub(super) async fn announce(servers: &Servers, histories: &[History]) -> Result<(), DecisionLogError> {
+pub(super) async fn announce(
+    servers: &Servers,
+    histories: &[healing::History],
+) -> Result<(), DecisionLogError> {
     let all: BTreeSet<Incarnation> =
         histories.iter().flat_map(|history| history.coordinators.keys()).copied().collect();
     for owner in all {

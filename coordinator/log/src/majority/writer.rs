@@ -24,7 +24,7 @@ use super::health::Lane;
 use super::server::{Server, Servers};
 use crate::codec::DecisionColumns;
 use crate::postgres::member::is_full;
-use crate::postgres::votes::{Inserted, Vote};
+use crate::postgres::member::votes::{Inserted, Vote};
 use crate::writer::lane::{IDLE_CHECK, RECONNECT};
 use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem, batch};
 

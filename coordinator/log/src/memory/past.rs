@@ -3,12 +3,14 @@
 //! The rules are those of the other logs (`lib.rs`): if the end of an incarnation is still recorded, none of
 //! its records was lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use pactum_core::id::{Cluster, Gid, Incarnation};
+use pactum_core::proof::History;
 
 use super::{MemoryLog, Run, State};
+use crate::history::Stored;
 use crate::status::EVENTS_MAX;
 use crate::{IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release};
 
@@ -23,6 +25,7 @@ pub(super) struct Past {
     /// Whether an owner without a row is in doubt.
     pub(super) absent_doubted: bool,
     events: Vec<LogEvent>,
+    released: BTreeSet<Incarnation>,
 }
 
 impl Past {
@@ -72,6 +75,20 @@ impl MemoryLog {
 impl State {
     pub(super) fn is_doubted(&self, owner: Incarnation) -> bool {
         self.incarnations.get(&owner).map_or(self.past.absent_doubted, |run| run.doubted)
+    }
+
+    pub(super) fn histories(&self, owners: &[Incarnation]) -> BTreeMap<Incarnation, History> {
+        // No times are needed, since the releases are known.
+        let released =
+            self.past.released.iter().map(|id| (LogEventKind::Released, Some(*id), SystemTime::UNIX_EPOCH));
+        let events: Vec<_> = released.collect();
+        let stored = |id| Stored {
+            id,
+            has_row: self.incarnations.contains_key(&id),
+            is_doubted: self.is_doubted(id),
+            ended_at: None,
+        };
+        owners.iter().map(|id| stored(*id).history(&events)).collect()
     }
 
     /// Ends every live incarnation and puts it in doubt.
@@ -127,6 +144,7 @@ impl State {
             Release::All => None,
         };
         self.past.note(LogEventKind::Released, of, reason);
+        self.past.released.extend(&released);
         released.len() as u64
     }
 

@@ -8,10 +8,11 @@ use pactum_core::id::{Gid, Incarnation};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::answer::{SessionError, watch};
+use super::connections::answer::{SessionError, watch};
+use super::connections::session::{Server, Session};
+use super::history::doubt;
 use super::rows::get;
-use super::session::{Server, Session};
-use super::{doubt, rows, sql};
+use super::{rows, sql};
 use crate::{DecisionLogError, IncarnationView, LogView};
 
 /// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat). Also returns the log's [place](pactum_guards::place).

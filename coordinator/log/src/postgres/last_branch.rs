@@ -1,8 +1,14 @@
 //! A commit record that a branch in the log's database inserts in its own transaction.
 //!
-//! The statement keeps the rules of `writer.rs`: it reads the fence and then the floor `FOR SHARE`, and the ledger knows of
-//! it. But the branch must not commit without its record, so whatever keeps the row out is an error: a missing fence or a
-//! passed floor gives a NULL, and an existing record a duplicate key.
+//! It reads the fence and the floor without a row lock, since many transactions that share one make multixacts. Whoever
+//! changes either first locks its table in EXCLUSIVE mode, in all versions. So a ROW SHARE lock on both tables is enough. It is
+//! taken by a statement of its own, so that the insert sees what it has waited for. `proto/core/checks/tests/fence` models this.
+//!
+//! The ledger knows of the insert, as in `writer.rs`. But the branch must not commit without its record, so whatever keeps the row
+//! out is an error: a missing fence or a passed floor gives a NULL, and an existing record a duplicate key.
+//!
+//! The row exists only together with the work. So an unknown result is settled by an abort, never by the same write again. The row
+//! names the branch like any other, since a mixed outcome would otherwise look like an abort.
 
 use std::fmt::{self, Write as _};
 use std::sync::atomic::Ordering;
@@ -11,7 +17,7 @@ use pactum_core::id::TransactionId;
 use pactum_core::outcome::ProposalResult;
 use pactum_guards::last_branch::{Arguments, Insert, LastBranch, LastBranches};
 
-use super::session::Server;
+use super::connections::session::Server;
 use super::writer::written;
 use crate::Proposal;
 use crate::codec::DecisionColumns;
@@ -72,8 +78,8 @@ const NOT_NULL: &str = "23502";
 const PREPARE: &str = "\
 PREPARE pactum_decide (uuid, uuid, int8, text, text, int2) AS
 INSERT INTO pactum.decisions (incarnation, gid, number, decision, branches, details, format, decided_at)
-VALUES ((SELECT id FROM pactum.incarnations WHERE id = $1 AND ended_at IS NULL FOR SHARE),
-        (SELECT $2 FROM pactum.log_state WHERE floor < $2 FOR SHARE),
+VALUES ((SELECT id FROM pactum.incarnations WHERE id = $1 AND ended_at IS NULL),
+        (SELECT $2 FROM pactum.log_state WHERE floor < $2),
         $3, 'commit', $4, $5, $6, pg_catalog.statement_timestamp())";
 
 fn insert(id: TransactionId, columns: &DecisionColumns) -> Insert {

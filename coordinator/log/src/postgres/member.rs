@@ -1,18 +1,23 @@
 //! A server that is one of several: what the log needs of each (`majority.rs`).
 
+pub(crate) mod copies;
+pub(crate) mod healing;
+pub(crate) mod seat;
+pub(crate) mod votes;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 
-pub(crate) use super::answer::{NO_SCHEMA, OUTDATED};
-use super::answer::{SessionError, watch};
-use super::ledger::Era;
-pub(crate) use super::ledger::REPLACED;
+use self::votes::{Asked, Chosen, Votes};
+pub(crate) use super::connections::answer::{NO_SCHEMA, OUTDATED};
+use super::connections::answer::{SessionError, watch};
+use super::connections::session::Commits;
+use super::history::ledger::Era;
+pub(crate) use super::history::ledger::REPLACED;
 use super::rows::{self, get};
-use super::session::Commits;
-use super::votes::{Asked, Chosen, Votes};
 use super::writer::PostgresWriter;
 use super::{PostgresLog, sql, uuids};
 use crate::{DecisionLog, DecisionLogError, NumberedCommit};
@@ -286,10 +291,11 @@ impl PostgresLog {
     }
 }
 
-impl super::session::Server {
+impl super::connections::session::Server {
     async fn prepare(&self) -> Result<(), DecisionLogError> {
         let connect = async |options: sqlx::postgres::PgConnectOptions| {
-            let mut session = super::session::Session::connect(&options, Commits::Forced, self.limit).await?;
+            let mut session =
+                super::connections::session::Session::connect(&options, Commits::Forced, self.limit).await?;
             self.ledger.check(session.server().await?)?;
             Ok((session, options))
         };

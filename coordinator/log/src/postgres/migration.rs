@@ -8,10 +8,13 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{ConnectOptions as _, Connection as _};
 use sqlx_core::migrate::{Migrate as _, MigrateError};
 
-use super::answer::{SessionError, watch};
+use super::connections::answer::{SessionError, watch};
+use super::connections::pooler;
+use super::connections::session::{Commits, Session};
+use super::history::moving;
+use super::member::seat;
 use super::options::PostgresLogOptions;
-use super::session::{Commits, Session};
-use super::{moving, pooler, seat, sql};
+use super::sql;
 use crate::schema::{self, Migrated};
 use crate::{Access, DecisionLogError};
 
@@ -146,7 +149,7 @@ pub(super) async fn has_incarnations(session: &mut Session) -> Result<bool, Deci
 
 pub(super) fn log_of_its_own() -> DecisionLogError {
     DecisionLogError::Refused {
-        setting: super::ledger::REPLACED,
+        setting: super::history::ledger::REPLACED,
         found: "a log of its own".into(),
         remedy: "use an empty database, or turn this log into one on several servers with pactum log found",
     }

@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::credentials::Credentials;
-use super::hosts::Hosts;
-use super::seat::Seat;
+use super::connections::credentials::Credentials;
+use super::connections::hosts::Hosts;
+use super::member::seat::Seat;
 use crate::{Access, DecisionLogError};
 
 /// How to reach a log, and how long to wait for it.

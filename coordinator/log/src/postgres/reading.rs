@@ -7,9 +7,9 @@ use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{DecisionRecord, LookUpResult};
 use uuid::Uuid;
 
-use super::answer::watch;
+use super::connections::answer::watch;
+use super::connections::session::{Server, Session};
 use super::rows::{self, get};
-use super::session::{Server, Session};
 use super::{sql, uuids};
 use crate::{DecisionLogError, NumberedCommit, codec};
 

@@ -1,6 +1,6 @@
 //! A writer that holds a connection only while it has decisions to write.
 //!
-//! A writer that was idle for a while *rests*: it leaves its connection to the forced ones of `control.rs`, and makes its
+//! A writer that was idle for a while *rests*: it leaves its connection to the forced ones of `connections/control.rs`, and makes its
 //! checks on those. For its next decision it takes one of them, or opens another. It never waits for one that is in use.
 //!
 //! While the server accepts no new connection, a writer rests after each batch. Recovery could otherwise never end the
@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
 
-use super::control::{Control, UNUSED_MAX};
+use super::connections::control::{Control, UNUSED_MAX};
 use super::writer::{PostgresWriter, Rested};
 use crate::causes::chain;
 use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};

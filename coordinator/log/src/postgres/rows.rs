@@ -8,7 +8,7 @@ use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::answer::SessionError;
+use super::connections::answer::SessionError;
 use crate::codec::{self, DecisionColumns};
 use crate::{
     DecisionLogError, HeuristicRecord, NumberedCommit, StoredState, StoredTransaction, UndecidedRecord,

@@ -306,7 +306,17 @@ SELECT w.id FROM pactum.log_state s CROSS JOIN unnest($1::uuid[]) AS w (id)
 LEFT JOIN pactum.incarnations i ON i.id = w.id
 WHERE coalesce(i.doubted, s.absent_doubted)";
 
-/// The server's identity. `adoption.rs` explains how the timeline is read.
+/// `$1` incarnations.
+pub(super) const STORED: &str = "\
+SELECT w.id, i.id IS NOT NULL, coalesce(i.doubted, s.absent_doubted), (extract(epoch FROM i.ended_at) * 1000000)::int8
+FROM pactum.log_state s CROSS JOIN unnest($1::uuid[]) AS w (id) LEFT JOIN pactum.incarnations i ON i.id = w.id";
+
+/// `$1` incarnations. Their events, and those of the whole log.
+pub(super) const EVENTS_OF: &str = "\
+SELECT kind, incarnation, (extract(epoch FROM at) * 1000000)::int8 FROM pactum.events
+WHERE incarnation IS NULL OR incarnation = ANY ($1) ORDER BY id";
+
+/// The server's identity. `history/adoption.rs` explains how the timeline is read.
 macro_rules! server_columns {
     () => {
         "c.system_identifier AS system,
@@ -344,7 +354,7 @@ macro_rules! instance {
 pub(super) const DATABASE: &str =
     concat!("SELECT ", instance!(), " || '/' || current_database() FROM pg_control_system() c");
 
-/// Who answers at an address of a log on several servers (`seat.rs`). Works on a log of one server too, which lacks the
+/// Who answers at an address of a log on several servers (`member/seat.rs`). Works on a log of one server too, which lacks the
 /// columns of step 5. A server that is not admitted has no votes, and no second name.
 pub(super) const OCCUPANT: &str = concat!(
     "SELECT s.cluster, to_jsonb(s) ? 'servers' AS is_member,

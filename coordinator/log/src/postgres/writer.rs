@@ -9,11 +9,11 @@
 //! * Existing records are read by a *second* statement, whose snapshot is taken after the wait. A UNION in the first
 //!   one would see neither the new nor the old row.
 //! * An abort locks its owner's row `FOR SHARE`. So putting an owner in doubt waits for aborts that saw no doubt, and
-//!   an abort that waited sees the doubt (`adoption.rs`). This concerns new records only.
+//!   an abort that waited sees the doubt (`history/adoption.rs`). This concerns new records only.
 //! * Existing records are returned after a barrier, a forced write that follows the reading (B6).
 //! * There is one statement and no BEGIN, so no transaction can stay open, and one force serves the batch.
 //! * The statement itself sets `synchronous_commit`, enables the warning for a cancelled wait for a standby, and
-//!   compares the session's mark. Behind a pooler the session's settings may belong to another client (`session.rs`).
+//!   compares the session's mark. Behind a pooler the session's settings may belong to another client (`connections/session.rs`).
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,10 +27,10 @@ use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use sqlx::Row as _;
 use uuid::Uuid;
 
-use super::answer::{SessionError, watch};
-use super::ledger::{Era, Written};
+use super::connections::answer::{SessionError, watch};
+use super::connections::session::{Commits, Server, Session};
+use super::history::ledger::{Era, Written};
 use super::rows::get;
-use super::session::{Commits, Server, Session};
 use super::{rows, sql};
 use crate::batch::rounds;
 use crate::codec::{self, DecisionColumns, FORMAT};

@@ -28,7 +28,7 @@ const AFTER: &str = concat!(columns!(), "WHERE a.number > ?1 ORDER BY a.number L
 /// `?1` before this number, `?2` limit.
 const BEFORE: &str = concat!(columns!(), "WHERE a.number < ?1 ORDER BY a.number DESC LIMIT ?2");
 
-/// `?1` limit. See `postgres/audit.rs`.
+/// `?1` limit. See `postgres/operators/audit.rs`.
 const UNENDED: &str = concat!(
     columns!(),
     "WHERE a.kind = 'begun' AND a.incarnation IS NOT NULL

@@ -1,15 +1,17 @@
 //! Doubts about a log file that went back in time, and how they are lifted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use pactum_core::id::{Cluster, Incarnation};
+use pactum_core::proof::History;
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{Connection as _, Sqlite, Transaction};
 
 use super::rows::{self, get};
 use super::sql;
 use super::values::{database, now};
+use crate::history::Stored;
 use crate::status::EVENTS_MAX;
 use crate::{DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release, codec};
 
@@ -33,9 +35,9 @@ pub(super) async fn doubt_all(
     detail: String,
 ) -> Result<(), DecisionLogError> {
     let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(database)?;
-    let doubted = sqlx::query(sql::DOUBT).bind(now()).execute(&mut *tx).await.map_err(database)?;
-    sqlx::query(sql::SWITCH).execute(&mut *tx).await.map_err(database)?;
     note(&mut tx, LogEventKind::Doubted, None, &detail).await?;
+    let doubted = sqlx::query(sql::DOUBT).execute(&mut *tx).await.map_err(database)?;
+    sqlx::query(sql::SWITCH).execute(&mut *tx).await.map_err(database)?;
     tx.commit().await.map_err(database)?;
     tracing::error!(
         incarnations = doubted.rows_affected(),
@@ -90,6 +92,24 @@ pub(super) async fn doubted_of(
     let statement = sqlx::query_scalar::<_, String>(sql::DOUBTED_OF).bind(asked);
     let found = statement.fetch_all(connection).await.map_err(database)?;
     found.iter().map(|id| id.parse().map_err(rows::unreadable)).collect()
+}
+
+pub(super) async fn histories(
+    connection: &mut SqliteConnection,
+    asked: String,
+) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+    let parse = |id: String| id.parse::<Incarnation>().map_err(rows::unreadable);
+    let statement = sqlx::query_as::<_, (String, bool, bool, Option<i64>)>(sql::STORED).bind(asked);
+    let stored = statement.fetch_all(&mut *connection).await.map_err(database)?;
+    let (statement, mut events) =
+        (sqlx::query_as::<_, (String, Option<String>, i64)>(sql::ALL_EVENTS), Vec::new());
+    for (kind, of, millis) in statement.fetch_all(connection).await.map_err(database)? {
+        events.push((codec::read_event_kind(&kind)?, of.map(parse).transpose()?, at(millis)));
+    }
+    let histories = stored.into_iter().map(|(id, has_row, is_doubted, ended)| {
+        Ok(Stored { id: parse(id)?, has_row, is_doubted, ended_at: ended.map(at) }.history(&events))
+    });
+    histories.collect()
 }
 
 pub(super) async fn status(

@@ -1,4 +1,4 @@
-//! Pages of the log for operators. They work as in PostgreSQL; `postgres/listing.rs` has the reasons.
+//! Pages of the log for operators. They work as in PostgreSQL; `postgres/operators/listing.rs` has the reasons.
 
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 

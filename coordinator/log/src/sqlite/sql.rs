@@ -159,8 +159,9 @@ pub(super) const DELETE_UNDECIDED_OF_THE_DEAD: &str = "\
 DELETE FROM undecided WHERE began_at < ?1 AND NOT EXISTS (
     SELECT 1 FROM incarnations AS i WHERE i.id = undecided.incarnation AND i.recovered_at IS NULL)";
 
-/// `?1` now. Ends every live incarnation and puts it in doubt.
-pub(super) const DOUBT: &str = "UPDATE incarnations SET ended_at = ?1, doubted = 1 WHERE ended_at IS NULL";
+/// Takes the time of its event, which is written first (`history.rs`).
+pub(super) const DOUBT: &str = "\
+UPDATE incarnations SET ended_at = (SELECT at FROM events ORDER BY id DESC LIMIT 1), doubted = 1 WHERE ended_at IS NULL";
 
 /// Used together with [`DOUBT`].
 pub(super) const SWITCH: &str = "UPDATE log_state SET switches = switches + 1, absent_doubted = 1";
@@ -219,3 +220,10 @@ RETURNING gid, branch, incarnation, resource, instance, marker, outcome";
 pub(super) const DOUBTED_OF: &str = "\
 SELECT w.value FROM log_state AS s, json_each(?1) AS w LEFT JOIN incarnations AS i ON i.id = w.value
 WHERE coalesce(i.doubted, s.absent_doubted)";
+
+/// `?1` incarnations.
+pub(super) const STORED: &str = "\
+SELECT w.value, i.id IS NOT NULL, coalesce(i.doubted, s.absent_doubted), i.ended_at
+FROM log_state AS s, json_each(?1) AS w LEFT JOIN incarnations AS i ON i.id = w.value";
+
+pub(super) const ALL_EVENTS: &str = "SELECT kind, incarnation, at FROM events ORDER BY id";

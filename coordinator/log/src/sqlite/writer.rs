@@ -142,7 +142,9 @@ impl DecisionWriter for SqliteWriter {
         for round in rounds(incarnation, proposals) {
             let (places, written): (Vec<usize>, Vec<_>) = round.into_iter().unzip();
             let rows = json(&written.iter().map(row).collect::<Vec<_>>());
+            let open = self.inner.gate.read().await;
             let won = self.inner.run(move |connection| Box::pin(insert(connection, incarnation, rows))).await;
+            drop(open);
             let won = match won {
                 Ok(won) => won,
                 Err(error) => {

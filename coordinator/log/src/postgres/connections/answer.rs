@@ -8,9 +8,9 @@ use pactum_guards::rights::WAL_LEVEL_CURE;
 use crate::DecisionLogError;
 
 /// The kind of pooler that the log cannot use, for people.
-pub(super) const POOLER: &str = "a connection pooler in transaction mode, or with statement pooling";
+pub(crate) const POOLER: &str = "a connection pooler in transaction mode, or with statement pooling";
 /// How to fix it.
-pub(super) const POOLER_REMEDY: &str = "connect the log to the server itself, or set the pooler to session mode (PgBouncer: pool_mode = session)";
+pub(crate) const POOLER_REMEDY: &str = "connect the log to the server itself, or set the pooler to session mode (PgBouncer: pool_mode = session)";
 
 /// The setting that is named if the log's tables are missing.
 pub(crate) const NO_SCHEMA: &str = "the log's schema";
@@ -20,7 +20,7 @@ pub(crate) const OUTDATED: &str = "the log has entered a new era, so this connec
 
 /// An error of a connection to the log.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SessionError {
+pub(crate) enum SessionError {
     /// The statement or the connection failed.
     #[error(transparent)]
     Database(sqlx::Error),
@@ -46,7 +46,7 @@ pub(super) enum SessionError {
 impl SessionError {
     /// Whether the log is reachable but refuses writes, and would refuse those of other connections too: no disk space,
     /// memory or connections left, read-only, starting, a disk error, a missing table or right.
-    pub(super) fn refuses_writes(&self) -> bool {
+    pub(crate) fn refuses_writes(&self) -> bool {
         let Self::Database(error) = self else { return false };
         let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
         code.is_some_and(|code| {
@@ -89,8 +89,8 @@ impl From<SessionError> for DecisionLogError {
                 found: format!("too low to read the position in the write-ahead log ({found})"),
                 remedy: WAL_LEVEL_CURE,
             },
-            Some(_) | None => match pactum_guards::tls::remedy(&error.to_string()) {
-                Some(remedy) => Self::Database(format!("{error}; {remedy}").into()),
+            Some(_) | None => match pactum_guards::address::explain(&error.to_string()) {
+                Some(explained) => Self::Database(explained.into()),
                 None => Self::Database(Box::new(error)),
             },
         }
@@ -98,7 +98,7 @@ impl From<SessionError> for DecisionLogError {
 }
 
 /// Runs a statement. A WARNING, or no answer within `limit`, is an error (law 5).
-pub(super) async fn watch<T>(
+pub(crate) async fn watch<T>(
     limit: Duration,
     statement: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> Result<T, SessionError> {

@@ -36,7 +36,7 @@ const TEST_LIMIT: Duration = Duration::from_secs(1);
 
 /// A connection that had no work for this long is given up. A shorter time would make work that comes every few seconds
 /// connect each time.
-pub(super) const UNUSED_MAX: Duration = Duration::from_secs(10);
+pub(crate) const UNUSED_MAX: Duration = Duration::from_secs(10);
 
 /// How long periodic work waits for its turn. After that it uses another connection, so that one slow statement stops
 /// nothing else.
@@ -44,7 +44,7 @@ const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// A small pool of connections of one kind.
 #[derive(Debug)]
-pub(super) struct Control {
+pub(crate) struct Control {
     server: Arc<Server>,
     commits: Commits,
     /// With the time of the last use. The last one was used most recently, and is used next.
@@ -55,7 +55,7 @@ pub(super) struct Control {
 }
 
 impl Control {
-    pub(super) fn new(server: &Arc<Server>, commits: Commits) -> Arc<Self> {
+    pub(crate) fn new(server: &Arc<Server>, commits: Commits) -> Arc<Self> {
         let permits = Semaphore::new(CONNECTIONS_MAX);
         Arc::new(Self {
             server: Arc::clone(server),
@@ -68,7 +68,7 @@ impl Control {
     }
 
     /// Runs `work` on a connection to its end, even if the caller is cancelled.
-    pub(super) async fn run<T, W>(self: &Arc<Self>, work: W) -> Result<T, DecisionLogError>
+    pub(crate) async fn run<T, W>(self: &Arc<Self>, work: W) -> Result<T, DecisionLogError>
     where
         T: Send + 'static,
         W: for<'a> FnOnce(&'a mut Session) -> BoxFuture<'a, Result<T, DecisionLogError>> + Send + 'static,
@@ -95,12 +95,12 @@ impl Control {
     }
 
     /// For periodic work: waits a moment until other such work has ended. Hold the result during the work.
-    pub(super) async fn turn(&self) -> Option<MutexGuard<'_, ()>> {
+    pub(crate) async fn turn(&self) -> Option<MutexGuard<'_, ()>> {
         timeout(TURN_WAIT_MAX, self.turn.lock()).await.ok()
     }
 
     /// An idle connection, or a new one.
-    pub(super) async fn take(&self) -> Result<Session, DecisionLogError> {
+    pub(crate) async fn take(&self) -> Result<Session, DecisionLogError> {
         if let Some(session) = self.reusable().await {
             return Ok(session);
         }
@@ -110,17 +110,17 @@ impl Control {
     }
 
     /// Whether the last attempt to connect has failed.
-    pub(super) fn is_starved(&self) -> bool {
+    pub(crate) fn is_starved(&self) -> bool {
         self.is_starved.load(Ordering::Relaxed)
     }
 
     /// Keeps a connection whose last statement has succeeded, and which has no open transaction.
-    pub(super) fn keep(&self, session: Session) {
+    pub(crate) fn keep(&self, session: Session) {
         self.idle().push((session, Instant::now()));
     }
 
     /// Closes the connections that were not used for [`UNUSED_MAX`], except for the `kept` most recent ones.
-    pub(super) fn close_unused(&self, kept: usize) {
+    pub(crate) fn close_unused(&self, kept: usize) {
         let mut idle = self.idle();
         let unused = idle.partition_point(|(_, used_at)| used_at.elapsed() >= UNUSED_MAX);
         let count = unused.min(idle.len().saturating_sub(kept));
@@ -144,7 +144,7 @@ impl Control {
         Some(session)
     }
 
-    fn is_current(&self, session: &Session) -> bool {
+    pub(crate) fn is_current(&self, session: &Session) -> bool {
         session.era.is_some_and(|era| self.server.ledger.is_current(era))
     }
 

@@ -65,7 +65,7 @@ impl Credentials {
         })
     }
 
-    pub(super) async fn current(
+    pub(crate) async fn current(
         &self,
         options: PgConnectOptions,
     ) -> Result<PgConnectOptions, DecisionLogError> {
@@ -81,8 +81,8 @@ impl Credentials {
 
 #[cfg(test)]
 mod tests {
-    use super::super::connect_options;
     use super::*;
+    use crate::postgres::connect_options;
 
     #[tokio::test]
     async fn each_server_keeps_the_last_options_of_its_own_address() {

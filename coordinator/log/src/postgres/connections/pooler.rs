@@ -9,7 +9,7 @@ use sqlx::postgres::PgConnectOptions;
 use super::answer::{POOLER, POOLER_REMEDY, SessionError};
 use crate::DecisionLogError;
 
-pub(super) fn refused() -> DecisionLogError {
+pub(crate) fn refused() -> DecisionLogError {
     DecisionLogError::Refused {
         setting: "the log's address",
         found: format!("that of {POOLER}"),
@@ -21,7 +21,7 @@ pub(super) fn refused() -> DecisionLogError {
 ///
 /// # Errors
 /// There is one; or the first connection fails.
-pub(super) async fn check(options: &PgConnectOptions) -> Result<(), DecisionLogError> {
+pub(crate) async fn check(options: &PgConnectOptions) -> Result<(), DecisionLogError> {
     let shares = shares_sessions(options, postgres_session).await.map_err(SessionError::from)?;
     if shares { Err(refused()) } else { Ok(()) }
 }

@@ -2,7 +2,7 @@
 //!
 //! A server that could lose an acknowledged commit is never used. Settings that would allow it are refused, with their
 //! name and a remedy. Settings that a role or database may preset, and that the statements rely on, are set explicitly.
-//! Every connection belongs to an era (`ledger.rs`), which is known before its first use, so that a server that was
+//! Every connection belongs to an era (`history/ledger.rs`), which is known before its first use, so that a server that was
 //! replaced by a copy is not used.
 //!
 //! A pooler may switch a connection to another server process after any transaction, with the settings of another
@@ -21,8 +21,9 @@ use sqlx::{AssertSqlSafe, ConnectOptions as _, Row as _};
 
 use super::answer::{SessionError, watch};
 use super::hosts::Hosts;
-use super::ledger::{Era, Ledger};
-use super::{pooler, sql};
+use super::pooler;
+use crate::postgres::history::ledger::{Era, Ledger};
+use crate::postgres::sql;
 use crate::{DecisionLogError, standbys_required};
 
 /// The oldest supported server. 14 is the first with `idle_session_timeout`, and was the oldest maintained version when
@@ -33,11 +34,11 @@ const VERSION_MIN: i32 = 140_000;
 const CONNECT_LIMIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(3)..=Duration::from_secs(10);
 
 /// The setting that is named when a standby is refused.
-pub(super) const STANDBY: &str = "pg_is_in_recovery";
+pub(crate) const STANDBY: &str = "pg_is_in_recovery";
 
 /// How the commits of a connection behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Commits {
+pub(crate) enum Commits {
     /// They return when they are durable, on synchronous standbys too.
     Forced,
     /// They return at once. Only for writes whose loss never affects correctness.
@@ -49,46 +50,46 @@ pub(super) enum Commits {
 /// A checked connection. Drop it after any error: the result of its last statement is unknown, and a transaction may be
 /// open.
 #[derive(Debug)]
-pub(super) struct Session {
-    pub(super) connection: PgConnection,
+pub(crate) struct Session {
+    pub(crate) connection: PgConnection,
     /// The longest wait for the answer to a statement.
-    pub(super) limit: Duration,
+    pub(crate) limit: Duration,
     /// How many standbys a commit waits for.
-    pub(super) required: u32,
+    pub(crate) required: u32,
     /// The value of `synchronous_commit` with which a commit is durable.
-    pub(super) forced: &'static str,
+    pub(crate) forced: &'static str,
     /// Whether the server's storage is declared durable.
-    pub(super) is_declared_durable: bool,
+    pub(crate) is_declared_durable: bool,
     /// A random value, set as `pactum.session` on the server process of this session.
-    pub(super) mark: String,
+    pub(crate) mark: String,
     /// The host and port, or the socket, by which it was reached.
-    pub(super) address: String,
+    pub(crate) address: String,
     /// Whether nothing may be changed, not even to record that the log went back in time.
-    pub(super) reads_only: bool,
+    pub(crate) reads_only: bool,
     /// Whether this is one of several servers of a log.
-    pub(super) is_member: bool,
+    pub(crate) is_member: bool,
     /// `None` until the log's history was checked. Until then only migrations may use the session.
-    pub(super) era: Option<Era>,
+    pub(crate) era: Option<Era>,
 }
 
 /// State shared by all connections of one log.
 #[derive(Debug)]
-pub(super) struct Server {
-    pub(super) hosts: Hosts,
+pub(crate) struct Server {
+    pub(crate) hosts: Hosts,
     /// The longest wait for the answer to a statement.
-    pub(super) limit: Duration,
-    pub(super) standbys_min: u32,
-    pub(super) is_member: bool,
-    pub(super) ledger: Ledger,
+    pub(crate) limit: Duration,
+    pub(crate) standbys_min: u32,
+    pub(crate) is_member: bool,
+    pub(crate) ledger: Ledger,
     /// Whether too few standbys are configured. Then no decision is written.
-    pub(super) is_short: AtomicBool,
+    pub(crate) is_short: AtomicBool,
     /// A session lost its server process. New ones check for a pooler until a writer was opened.
-    pub(super) is_pooled: AtomicBool,
+    pub(crate) is_pooled: AtomicBool,
 }
 
 impl Server {
     /// Connects to the primary, in the log's current era.
-    pub(super) async fn session(self: &Arc<Self>, commits: Commits) -> Result<Session, DecisionLogError> {
+    pub(crate) async fn session(self: &Arc<Self>, commits: Commits) -> Result<Session, DecisionLogError> {
         self.hosts
             .first(async |options| {
                 let connecting = async {
@@ -107,7 +108,7 @@ impl Server {
     }
 
     /// Refuses a server that waits for fewer synchronous standbys than configured in Pactum.
-    pub(super) fn check_standbys(&self, session: &Session) -> Result<(), DecisionLogError> {
+    pub(crate) fn check_standbys(&self, session: &Session) -> Result<(), DecisionLogError> {
         if session.required >= self.standbys_min {
             return Ok(());
         }
@@ -121,7 +122,7 @@ impl Server {
 
 impl Session {
     /// Connects and checks the server, but not the log's history.
-    pub(super) async fn connect(
+    pub(crate) async fn connect(
         options: &PgConnectOptions,
         commits: Commits,
         limit: Duration,
@@ -173,7 +174,7 @@ impl Session {
     }
 
     /// Runs statements that return nothing.
-    pub(super) async fn execute(&mut self, sql: &'static str) -> Result<(), SessionError> {
+    pub(crate) async fn execute(&mut self, sql: &'static str) -> Result<(), SessionError> {
         let statement = sqlx::raw_sql(sql).execute(&mut self.connection);
         watch(self.limit, statement).await.map(drop)
     }
@@ -181,7 +182,7 @@ impl Session {
     /// Makes a forced write. When it returns, everything that was visible before is as durable as this process's own
     /// commits (B6). It writes a message to the write-ahead log. Unlike an UPDATE this leaves no dead row, and
     /// concurrent barriers do not wait for each other.
-    pub(super) async fn barrier(&mut self) -> Result<(), SessionError> {
+    pub(crate) async fn barrier(&mut self) -> Result<(), SessionError> {
         let statement = sqlx::query_scalar::<_, bool>(sql::BARRIER).bind(self.forced).bind(&self.mark);
         let statement = statement.fetch_all(&mut self.connection);
         match *watch(self.limit, statement).await? {
@@ -191,7 +192,7 @@ impl Session {
     }
 
     /// Begins a transaction whose commit is durable, even on a lazy connection.
-    pub(super) async fn begin_forced(&mut self) -> Result<(), SessionError> {
+    pub(crate) async fn begin_forced(&mut self) -> Result<(), SessionError> {
         let Self { forced, mark, .. } = self;
         let sql = format!(
             "BEGIN; SET LOCAL synchronous_commit = {forced}; SET LOCAL client_min_messages = notice; \
@@ -205,7 +206,7 @@ impl Session {
 
     /// Tests whether decisions can be written: makes a forced write with the same rights, into the same table. Leaves a
     /// message in the write-ahead log and a dead row. A readable log may still be full or read-only.
-    pub(super) async fn try_write(&mut self) -> Result<(), SessionError> {
+    pub(crate) async fn try_write(&mut self) -> Result<(), SessionError> {
         self.begin_forced().await?;
         self.execute(sql::TRY_WRITE).await
     }
@@ -214,7 +215,7 @@ impl Session {
     ///
     /// A log that is full or read-only accepts no barrier. Without standbys none is needed, since a record is flushed
     /// before it becomes visible. With standbys this fails until the log accepts writes again.
-    pub(super) async fn make_known_durable(&mut self) -> Result<(), SessionError> {
+    pub(crate) async fn make_known_durable(&mut self) -> Result<(), SessionError> {
         match self.barrier().await {
             Err(error) if self.required == 0 && error.refuses_writes() => Ok(()),
             done => done,

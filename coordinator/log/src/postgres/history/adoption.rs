@@ -22,12 +22,12 @@
 
 use sqlx::Row as _;
 
-use super::answer::{SessionError, watch};
 use super::ledger::{Era, Ledger, Observation, Verdict};
 use super::moving::{self, Place};
-use super::rows::{self, get};
-use super::session::Session;
-use super::sql;
+use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::session::Session;
+use crate::postgres::rows::{self, get};
+use crate::postgres::sql;
 use crate::{DecisionLogError, LogEventKind, ServerIdentity};
 
 /// How often the identity is checked. After each check but the last the log may be adopted, by this or another process.
@@ -38,7 +38,7 @@ impl Session {
     ///
     /// # Errors
     /// The server was replaced by another one, or does not answer. The connection must not be used.
-    pub(super) async fn identify(&mut self, ledger: &Ledger) -> Result<Era, DecisionLogError> {
+    pub(crate) async fn identify(&mut self, ledger: &Ledger) -> Result<Era, DecisionLogError> {
         self.era = None;
         if let Some(seat) = &ledger.seat {
             seat.check(self).await?;
@@ -71,13 +71,13 @@ impl Session {
     }
 
     /// The server's identity. Works without the log's schema.
-    pub(super) async fn server(&mut self) -> Result<ServerIdentity, DecisionLogError> {
+    pub(crate) async fn server(&mut self) -> Result<ServerIdentity, DecisionLogError> {
         let statement = sqlx::query(sql::SERVER).fetch_one(&mut self.connection);
         let row = watch(self.limit, statement).await?;
         identity(get(&row, "system")?, get(&row, "timeline")?)
     }
 
-    pub(super) async fn observe(&mut self) -> Result<Observation, DecisionLogError> {
+    pub(crate) async fn observe(&mut self) -> Result<Observation, DecisionLogError> {
         let statement = sqlx::query(sql::OBSERVE).bind(&self.mark).fetch_optional(&mut self.connection);
         let row = watch(self.limit, statement).await?.ok_or_else(rows::no_state)?;
         if !get::<bool>(&row, "own_session")? {
@@ -127,7 +127,7 @@ impl Session {
     }
 
     /// Stores the server's identity in a log that has none. Call it inside a transaction that holds the lock.
-    pub(super) async fn introduce(&mut self, seen: &Observation) -> Result<(), DecisionLogError> {
+    pub(crate) async fn introduce(&mut self, seen: &Observation) -> Result<(), DecisionLogError> {
         let (system, timeline) = (seen.server.system.cast_signed(), i64::from(seen.server.timeline));
         let statement = sqlx::query(sql::INTRODUCE).bind(system).bind(timeline).bind(&seen.objects);
         watch(self.limit, statement.execute(&mut self.connection)).await?;
@@ -135,7 +135,7 @@ impl Session {
     }
 
     /// Ends every live incarnation and puts it in doubt; on one of several servers, those that had ended as well. Call it inside a transaction that holds the lock.
-    pub(super) async fn doubt(
+    pub(crate) async fn doubt(
         &mut self,
         seen: Option<&Observation>,
         switches_min: u64,

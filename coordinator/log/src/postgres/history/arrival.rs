@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde_json::json;
 use sqlx::postgres::PgConnectOptions;
 
-use super::answer::watch;
-use super::migration::{self, not_ready_if_denied};
-use super::options::PostgresLogOptions;
-use super::session::Session;
-use super::{rows, sql};
+use crate::postgres::connections::answer::watch;
+use crate::postgres::connections::session::Session;
+use crate::postgres::migration::{self, not_ready_if_denied};
+use crate::postgres::options::PostgresLogOptions;
+use crate::postgres::{rows, sql};
 use crate::tables::Table;
 use crate::{Access, AuditDraft, AuditKind, DecisionLogError, audit};
 

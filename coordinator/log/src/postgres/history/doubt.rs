@@ -1,17 +1,19 @@
 //! Lifting doubts: a running coordinator vouches for its own incarnation, an operator releases others. Also reads the
 //! log's status.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
+use pactum_core::proof::History;
 use uuid::Uuid;
 
-use super::answer::{SessionError, watch};
 use super::ledger::Ledger;
-use super::rows::{self, get};
-use super::session::Session;
-use super::{sql, uuids};
+use crate::history::Stored;
+use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::session::Session;
+use crate::postgres::rows::{self, get};
+use crate::postgres::{sql, uuids};
 use crate::status::EVENTS_MAX;
 use crate::{
     DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,
@@ -23,7 +25,7 @@ const NAMED_MAX: usize = 20;
 
 impl Session {
     /// Stores an event for operators. Works inside a transaction and without one.
-    pub(super) async fn note(
+    pub(crate) async fn note(
         &mut self,
         kind: LogEventKind,
         incarnation: Option<Incarnation>,
@@ -41,7 +43,7 @@ impl Session {
     /// this process. Durable on return.
     ///
     /// No older answer can arrive later: the ledger discards answers from connections of earlier eras.
-    pub(super) async fn vouch(
+    pub(crate) async fn vouch(
         &mut self,
         ledger: &Ledger,
         incarnation: Incarnation,
@@ -88,7 +90,7 @@ impl Session {
     }
 
     /// See [`DecisionLog::release`](crate::DecisionLog::release).
-    pub(super) async fn release(&mut self, which: Release, reason: &str) -> Result<u64, DecisionLogError> {
+    pub(crate) async fn release(&mut self, which: Release, reason: &str) -> Result<u64, DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_HISTORY).await?;
         let (statement, of) = match which {
@@ -108,8 +110,29 @@ impl Session {
         Ok(released)
     }
 
+    /// The events are read last, so that a release in between is not missed.
+    pub(crate) async fn histories(
+        &mut self,
+        asked: Vec<Uuid>,
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        let statement = sqlx::query_as::<_, (Uuid, bool, bool, Option<i64>)>(sql::STORED).bind(&asked);
+        let stored = watch(self.limit, statement.fetch_all(&mut self.connection)).await?;
+        let mut events = Vec::new();
+        if stored.iter().any(|(.., ended)| ended.is_some()) {
+            let statement = sqlx::query_as::<_, (String, Option<Uuid>, i64)>(sql::EVENTS_OF).bind(&asked);
+            for (kind, of, micros) in watch(self.limit, statement.fetch_all(&mut self.connection)).await? {
+                events.push((codec::read_event_kind(&kind)?, of.map(Incarnation::from_uuid), at(micros)));
+            }
+        }
+        let histories = stored.into_iter().map(|(id, has_row, is_doubted, ended)| {
+            Stored { id: Incarnation::from_uuid(id), has_row, is_doubted, ended_at: ended.map(at) }
+                .history(&events)
+        });
+        Ok(histories.collect())
+    }
+
     /// See [`DecisionLog::doubt_all`](crate::DecisionLog::doubt_all).
-    pub(super) async fn doubt_all(&mut self, ledger: &Ledger, reason: &str) -> Result<(), DecisionLogError> {
+    pub(crate) async fn doubt_all(&mut self, ledger: &Ledger, reason: &str) -> Result<(), DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_HISTORY).await?;
         let doubted = self.doubt(None, 0, reason).await?;
@@ -120,7 +143,7 @@ impl Session {
     }
 
     /// See [`DecisionLog::hear_committed`](crate::DecisionLog::hear_committed).
-    pub(super) async fn hear_committed(
+    pub(crate) async fn hear_committed(
         &mut self,
         ledger: &Ledger,
         told: &[TransactionId],
@@ -188,7 +211,7 @@ impl Session {
     }
 
     /// Measures a forced write, with the rights that a decision needs, and compares the clocks.
-    pub(super) async fn probe(&mut self) -> Result<LogProbe, DecisionLogError> {
+    pub(crate) async fn probe(&mut self) -> Result<LogProbe, DecisionLogError> {
         // A first write warms up the connection, plans and caches.
         self.try_write().await?;
         let begun = Instant::now();
@@ -204,7 +227,7 @@ impl Session {
         Ok(LogProbe { write, clock_difference_microseconds: there.saturating_sub(here) })
     }
 
-    pub(super) async fn status(&mut self, cluster: Cluster) -> Result<LogStatus, DecisionLogError> {
+    pub(crate) async fn status(&mut self, cluster: Cluster) -> Result<LogStatus, DecisionLogError> {
         let statement = sqlx::query(sql::STATUS).fetch_all(&mut self.connection);
         let found = watch(self.limit, statement).await?;
         let first = found.first().ok_or_else(rows::no_state)?;
@@ -246,7 +269,7 @@ impl Session {
 }
 
 /// Reads the columns of [`sql::replication_columns`].
-pub(super) fn replication(row: &sqlx::postgres::PgRow) -> Result<Replication, DecisionLogError> {
+pub(crate) fn replication(row: &sqlx::postgres::PgRow) -> Result<Replication, DecisionLogError> {
     let configured: String = get(row, "standby_names")?;
     Ok(Replication {
         required: standbys_required(&configured),

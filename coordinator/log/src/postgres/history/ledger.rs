@@ -23,9 +23,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{Gid, Incarnation};
+use pactum_guards::survey::Survey;
 
 use super::moving::Place;
-use super::seat::Seat;
+use crate::postgres::member::seat::Seat;
 use crate::{DecisionLogError, ServerIdentity, copy};
 
 /// How many replaced servers are remembered, to refuse them if they come back.
@@ -36,30 +37,30 @@ pub(crate) const REPLACED: &str = "one of the log's servers";
 
 /// A part of a log's history; see the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Era {
-    pub(super) server: ServerIdentity,
-    pub(super) switches: u64,
+pub(crate) struct Era {
+    pub(crate) server: ServerIdentity,
+    pub(crate) switches: u64,
 }
 
 /// The state of the log as read over a connection.
 #[derive(Clone, Debug)]
-pub(super) struct Observation {
-    pub(super) server: ServerIdentity,
+pub(crate) struct Observation {
+    pub(crate) server: ServerIdentity,
     /// The position up to which the write-ahead log is flushed.
-    pub(super) position: u64,
+    pub(crate) position: u64,
     /// The server that is stored in the log.
-    pub(super) stored: Option<ServerIdentity>,
-    pub(super) switches: u64,
+    pub(crate) stored: Option<ServerIdentity>,
+    pub(crate) switches: u64,
     /// The object ids of the log's tables.
-    pub(super) objects: String,
+    pub(crate) objects: String,
     /// The object ids that are stored in the log.
-    pub(super) stored_objects: Option<String>,
-    pub(super) place: Place,
+    pub(crate) stored_objects: Option<String>,
+    pub(crate) place: Place,
 }
 
 /// The result of comparing an observation with what is known.
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// It is the known log, or a newer state of it. The connection belongs to this era.
     Fits(Era),
     /// The log is used here for the first time.
@@ -74,30 +75,30 @@ pub(super) enum Verdict {
 /// A running write. Without a call of [`Ledger::end`] it counts as unanswered.
 #[derive(Debug)]
 #[must_use]
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     era: Era,
     id: u64,
 }
 
 /// The results of a write.
 #[derive(Debug, Default)]
-pub(super) struct Written {
+pub(crate) struct Written {
     /// One of the records that it wrote.
-    pub(super) won: Option<Gid>,
+    pub(crate) won: Option<Gid>,
     /// Records that existed already.
-    pub(super) found: Vec<Gid>,
+    pub(crate) found: Vec<Gid>,
     /// Commits with an unknown result.
-    pub(super) unknown: Vec<Gid>,
+    pub(crate) unknown: Vec<Gid>,
     /// All gids of the write, if an earlier attempt at any of them may have been unanswered.
-    pub(super) settled: Vec<Gid>,
+    pub(crate) settled: Vec<Gid>,
 }
 
 /// The memory of one process; see the module's documentation.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     state: Mutex<State>,
     /// Set if this is one of several servers.
-    pub(super) seat: Option<Arc<Seat>>,
+    pub(crate) seat: Option<Arc<Seat>>,
 }
 
 #[derive(Debug, Default)]
@@ -106,8 +107,8 @@ struct State {
     /// The highest position seen in the current era.
     position: u64,
     left: Vec<ServerIdentity>,
-    /// The latest timeline seen on any host, even one that was not used.
-    latest: Option<ServerIdentity>,
+    /// Knows the latest timeline of any host, even one that was not used.
+    survey: Option<Arc<Survey>>,
     /// Counts the starts and ends of writes.
     clock: u64,
     /// The eras that are still needed to vouch for an incarnation; the current one is last.
@@ -140,8 +141,8 @@ struct Own {
 }
 
 impl Ledger {
-    pub(super) fn new(seat: Option<Arc<Seat>>) -> Self {
-        Self { state: Mutex::default(), seat }
+    pub(crate) fn new(seat: Option<Arc<Seat>>, survey: Option<Arc<Survey>>) -> Self {
+        Self { state: Mutex::new(State { survey, ..State::default() }), seat }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -149,13 +150,13 @@ impl Ledger {
     }
 
     /// The current era and position. Call this before asking a connection for its position.
-    pub(super) fn position(&self) -> Option<(Era, u64)> {
+    pub(crate) fn position(&self) -> Option<(Era, u64)> {
         let state = self.state();
         state.current.map(|era| (era, state.position))
     }
 
     /// Compares an observation with what is known, and enters its era if it fits.
-    pub(super) fn judge(&self, seen: &Observation, before: Option<(Era, u64)>) -> Verdict {
+    pub(crate) fn judge(&self, seen: &Observation, before: Option<(Era, u64)>) -> Verdict {
         let mut state = self.state();
         if let Some(refused) = state.left_behind(seen.server) {
             return Verdict::LeftBehind(refused);
@@ -216,7 +217,7 @@ impl Ledger {
 
     /// Enters the era of a log that is opened for reading only, whatever its history is. `why` is set if the log went
     /// back in time and this is not recorded in it yet.
-    pub(super) fn read_only(&self, seen: &Observation, why: Option<String>) -> Era {
+    pub(crate) fn read_only(&self, seen: &Observation, why: Option<String>) -> Era {
         let mut state = self.state();
         let era = Era { server: seen.server, switches: seen.switches };
         state.enter(era, seen.position);
@@ -225,22 +226,13 @@ impl Ledger {
     }
 
     /// Why the log is in doubt, if this is not recorded in it.
-    pub(super) fn unrecorded(&self) -> Option<String> {
+    pub(crate) fn unrecorded(&self) -> Option<String> {
         self.state().unrecorded.clone()
-    }
-
-    /// Remembers a primary, even if it is not used. From then on older timelines of the same system are refused.
-    pub(super) fn note_server(&self, server: ServerIdentity) {
-        let mut state = self.state();
-        let latest = *state.latest.get_or_insert(server);
-        if server.system == latest.system && server.timeline > latest.timeline {
-            state.latest = Some(server);
-        }
     }
 
     /// From now on only a server with this system identifier is used, or any if it is `None`. One of several servers is
     /// bound, because another one at its address has to be admitted first.
-    pub(super) fn bind(&self, system: Option<u64>) {
+    pub(crate) fn bind(&self, system: Option<u64>) {
         self.state().bound = system;
     }
 
@@ -248,12 +240,12 @@ impl Ledger {
     ///
     /// # Errors
     /// It was replaced.
-    pub(super) fn check(&self, server: ServerIdentity) -> Result<(), DecisionLogError> {
+    pub(crate) fn check(&self, server: ServerIdentity) -> Result<(), DecisionLogError> {
         self.state().left_behind(server).map_or(Ok(()), Err)
     }
 
     /// Remembers the position that the log has reached.
-    pub(super) fn reached(&self, era: Era, position: u64) {
+    pub(crate) fn reached(&self, era: Era, position: u64) {
         let mut state = self.state();
         if state.current == Some(era) {
             state.position = state.position.max(position);
@@ -261,33 +253,33 @@ impl Ledger {
     }
 
     /// Whether this is the current era. Connections of earlier eras must not be used, nor any to a refused address.
-    pub(super) fn is_current(&self, era: Era) -> bool {
-        self.state().current == Some(era) && !self.seat.as_deref().is_some_and(Seat::is_refused)
+    pub(crate) fn is_current(&self, era: Era) -> bool {
+        self.state().is_usable(era) && !self.seat.as_deref().is_some_and(Seat::is_refused)
     }
 
     /// Remembers how many standbys a commit waits for in this era.
-    pub(super) fn saw_standbys(&self, era: Era, required: u32) {
+    pub(crate) fn saw_standbys(&self, era: Era, required: u32) {
         if let Some(chapter) = self.state().chapter(era) {
             chapter.synchronous &= required > 0;
         }
     }
 
     /// Remembers an incarnation of this process. Returns whether its row was written in the current era.
-    pub(super) fn started(&self, incarnation: Incarnation, since: Era) -> bool {
+    pub(crate) fn started(&self, incarnation: Incarnation, since: Era) -> bool {
         let mut state = self.state();
         state.own.insert(incarnation, Own { since, lost: false });
         state.current == Some(since)
     }
 
     /// The era in which an incarnation of this process started. It is live in no other.
-    pub(super) fn era_of(&self, incarnation: Incarnation) -> Option<Era> {
+    pub(crate) fn era_of(&self, incarnation: Incarnation) -> Option<Era> {
         self.state().own.get(&incarnation).map(|own| own.since)
     }
 
     /// Registers the start of a write. Returns `None` if the connection belongs to an earlier era and must not be used.
-    pub(super) fn begin(&self, era: Era, commits: Vec<Gid>) -> Option<Ticket> {
+    pub(crate) fn begin(&self, era: Era, commits: Vec<Gid>) -> Option<Ticket> {
         let mut state = self.state();
-        if state.current != Some(era) {
+        if !state.is_usable(era) {
             return None;
         }
         state.clock += 1;
@@ -299,7 +291,7 @@ impl Ledger {
     /// Registers the end of a write. If this returns `false`, a newer era has begun, and the answers count as lost.
     #[must_use]
     #[expect(clippy::needless_pass_by_value, reason = "a write ends once")]
-    pub(super) fn end(&self, ticket: Ticket, written: Written) -> bool {
+    pub(crate) fn end(&self, ticket: Ticket, written: Written) -> bool {
         let mut state = self.state();
         let is_current = state.current == Some(ticket.era);
         state.clock += 1;
@@ -332,7 +324,7 @@ impl Ledger {
     }
 
     /// Registers records that were read and will be acted on. Only those of this process's incarnations matter.
-    pub(super) fn read(&self, era: Era, found: impl IntoIterator<Item = (Incarnation, Gid)>) {
+    pub(crate) fn read(&self, era: Era, found: impl IntoIterator<Item = (Incarnation, Gid)>) {
         let mut state = self.state();
         for (owner, gid) in found {
             if state.own.contains_key(&owner) {
@@ -345,7 +337,7 @@ impl Ledger {
 
     /// The records that must exist if `incarnation` lost nothing before the era `now`. `None` if this process cannot
     /// vouch for it: another process started it, or records are known to be lost.
-    pub(super) fn witnesses(&self, incarnation: Incarnation, now: Era) -> Option<BTreeSet<Gid>> {
+    pub(crate) fn witnesses(&self, incarnation: Incarnation, now: Era) -> Option<BTreeSet<Gid>> {
         let state = self.state();
         let own = state.own.get(&incarnation).filter(|own| !own.lost)?;
         let first = state.chapters.iter().position(|chapter| chapter.era == own.since)?;
@@ -362,13 +354,13 @@ impl Ledger {
     }
 
     /// Remembers that records of this incarnation are lost. Returns whether this was unknown before.
-    pub(super) fn lost(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn lost(&self, incarnation: Incarnation) -> bool {
         let mut state = self.state();
         state.own.get_mut(&incarnation).is_some_and(|own| !std::mem::replace(&mut own.lost, true))
     }
 
     /// Forgets an incarnation that has ended and needs no vouching any more.
-    pub(super) fn done(&self, incarnation: Incarnation) {
+    pub(crate) fn done(&self, incarnation: Incarnation) {
         let mut state = self.state();
         state.own.remove(&incarnation);
         let needed = |state: &State, era: Era| {
@@ -380,6 +372,16 @@ impl Ledger {
 }
 
 impl State {
+    fn latest(&self, server: ServerIdentity) -> Option<ServerIdentity> {
+        Some(ServerIdentity { timeline: self.survey.as_ref()?.latest(server.system)?, ..server })
+    }
+
+    /// A former primary goes on answering, so its connections must be given up.
+    fn is_usable(&self, era: Era) -> bool {
+        self.current == Some(era)
+            && self.latest(era.server).is_none_or(|latest| latest.timeline <= era.server.timeline)
+    }
+
     fn chapter(&mut self, era: Era) -> Option<&mut Chapter> {
         self.chapters.iter_mut().rev().find(|chapter| chapter.era == era)
     }
@@ -401,7 +403,7 @@ impl State {
         let current = self.current.map(|era| era.server);
         let is_newer =
             |known: &ServerIdentity| server.system == known.system && server.timeline < known.timeline;
-        let newer = [current, self.latest].into_iter().flatten().find(is_newer);
+        let newer = [current, self.latest(server)].into_iter().flatten().find(is_newer);
         let replaced = current.filter(|known| server != *known && self.left.contains(&server));
         let known = newer.or(replaced)?;
         Some(DecisionLogError::Refused {

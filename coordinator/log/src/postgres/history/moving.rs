@@ -6,10 +6,10 @@
 use pactum_core::id::Cluster;
 use sqlx::PgConnection;
 
-use super::answer::{SessionError, watch};
-use super::rows::get;
-use super::session::Session;
-use super::sql;
+use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::session::Session;
+use crate::postgres::rows::get;
+use crate::postgres::sql;
 use crate::{DecisionLogError, LogEventKind, copy};
 
 const TABLE: &str = crate::schema::migration!("postgres/addresses.sql");
@@ -28,18 +28,18 @@ WHERE set_config('synchronous_commit', 'off', true) = 'off'
 ON CONFLICT (address) DO UPDATE SET server_started_at = excluded.server_started_at";
 
 /// For the transaction that puts the log in doubt.
-pub(super) const FORGET: &str = "DELETE FROM pactum.addresses";
+pub(crate) const FORGET: &str = "DELETE FROM pactum.addresses";
 
-const LEAVE_TO_THE_ORIGINAL: &str = "\
+pub(crate) const LEAVE_TO_THE_ORIGINAL: &str = "\
 UPDATE pactum.incarnations SET doubted = false, recovered_at = coalesce(recovered_at, now());
 DELETE FROM pactum.stragglers; DELETE FROM pactum.undecided";
 
 /// `$1` cluster.
-const RENAME: &str = "UPDATE pactum.log_state SET cluster = $1, absent_doubted = false";
+pub(crate) const RENAME: &str = "UPDATE pactum.log_state SET cluster = $1, absent_doubted = false";
 
 /// What the log knows of the address of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(crate) enum Place {
     /// The table is missing, or this role may not use it.
     Unchecked,
     /// It was used since the server has started.
@@ -51,7 +51,7 @@ pub(super) enum Place {
 }
 
 /// Makes the table of addresses if it is missing.
-pub(super) async fn migrate(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
+pub(crate) async fn migrate(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
     match sqlx::raw_sql(TABLE).execute(connection).await {
         Err(sqlx::Error::Database(error)) => Err(DecisionLogError::SchemaNotReady {
             problem: format!(
@@ -64,7 +64,7 @@ pub(super) async fn migrate(connection: &mut PgConnection) -> Result<(), Decisio
 }
 
 /// As [`migrate`], for a log that is opened. It works without the table.
-pub(super) async fn prepare(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
+pub(crate) async fn prepare(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
     match migrate(connection).await {
         Err(DecisionLogError::SchemaNotReady { problem }) => {
             tracing::warn!("{problem}");
@@ -76,7 +76,7 @@ pub(super) async fn prepare(connection: &mut PgConnection) -> Result<(), Decisio
 
 impl Session {
     /// Needs the table.
-    pub(super) async fn place(&mut self) -> Result<Place, DecisionLogError> {
+    pub(crate) async fn place(&mut self) -> Result<Place, DecisionLogError> {
         let statement = sqlx::query(COMPARE).bind(&self.address).fetch_one(&mut self.connection);
         let row = watch(self.limit, statement).await?;
         Ok(match get::<Option<String>>(&row, "moved_from")? {
@@ -87,7 +87,7 @@ impl Session {
     }
 
     /// Adds this connection's address. A log that takes no writes can still be read.
-    pub(super) async fn list_address(&mut self) -> Result<(), SessionError> {
+    pub(crate) async fn list_address(&mut self) -> Result<(), SessionError> {
         let statement = sqlx::query(LIST).bind(&self.address).execute(&mut self.connection);
         match watch(self.limit, statement).await {
             Err(error) if !error.refuses_writes() => Err(error),
@@ -96,7 +96,7 @@ impl Session {
     }
 
     /// See [`DecisionLog::fork`](crate::DecisionLog::fork).
-    pub(super) async fn fork(&mut self, from: &Cluster, reason: &str) -> Result<Cluster, DecisionLogError> {
+    pub(crate) async fn fork(&mut self, from: &Cluster, reason: &str) -> Result<Cluster, DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_HISTORY).await?;
         if let Err(refused) = self.status(from.clone()).await?.check_fork() {

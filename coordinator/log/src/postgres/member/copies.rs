@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::PostgresLog;
-use super::answer::watch;
+use crate::postgres::PostgresLog;
+use crate::postgres::connections::answer::watch;
 use crate::{AuditEntry, DecisionLogError, StoredHeuristic};
 
 const RELEASES: &str = "\

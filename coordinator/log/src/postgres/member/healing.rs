@@ -9,11 +9,11 @@ use pactum_core::id::{Gid, Incarnation};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::answer::{SessionError, watch};
-use super::rows::{self, get};
-use super::session::Session;
-use super::{PostgresLog, uuids};
 use crate::codec::DecisionColumns;
+use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::session::Session;
+use crate::postgres::rows::{self, get};
+use crate::postgres::{PostgresLog, uuids};
 use crate::{DecisionLogError, LogEventKind};
 
 /// Who a server is, by the row `s` of `log_state`. It is another one after it went back in time, or was replaced. A log
@@ -23,7 +23,7 @@ macro_rules! identity {
         "concat_ws('/', system_identifier, timeline, objects, switches, to_jsonb(s) ->> 'token')"
     };
 }
-pub(super) use identity;
+pub(crate) use identity;
 
 /// At least one row, with the server's identity and floor. A log that is only read may not have the column `voters` yet.
 const HISTORY: &str = concat!(

@@ -16,12 +16,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use pactum_core::id::Cluster;
 use pactum_proto::audit::CHAIN_STEP;
 
-use super::answer::watch;
-use super::options::PostgresLogOptions;
-use super::rows::{self, get};
-use super::session::Session;
-use super::{migration, sql};
 use crate::DecisionLogError;
+use crate::postgres::connections::answer::watch;
+use crate::postgres::connections::session::Session;
+use crate::postgres::options::PostgresLogOptions;
+use crate::postgres::rows::{self, get};
+use crate::postgres::{migration, sql};
 
 /// The most chains of audit entries. So their numbers stay below 2^53, and JSON can hold them.
 const CHAINS: u64 = 9000;
@@ -99,7 +99,7 @@ impl Seat {
     }
 
     /// Checks the database that a connection has reached.
-    pub(super) async fn check(&self, session: &mut Session) -> Result<(), DecisionLogError> {
+    pub(crate) async fn check(&self, session: &mut Session) -> Result<(), DecisionLogError> {
         let statement = sqlx::query(sql::OCCUPANT).fetch_optional(&mut session.connection);
         let row = watch(session.limit, statement).await?.ok_or_else(rows::no_state)?;
         let (cluster, is_taken): (String, bool) = (get(&row, "cluster")?, get(&row, "is_taken")?);
@@ -135,7 +135,7 @@ const NOT_ADMITTED: &str =
     "the database is empty, and was not admitted yet; start a coordinator with all addresses";
 
 /// The error of a command that finds no tables at an address, and may not make them.
-pub(super) fn empty() -> DecisionLogError {
+pub(crate) fn empty() -> DecisionLogError {
     DecisionLogError::SchemaNotReady { problem: EMPTY.into() }
 }
 

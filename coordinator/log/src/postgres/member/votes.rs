@@ -10,13 +10,13 @@ use pactum_core::majority::Answer;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::answer::{SessionError, watch};
 use super::healing::identity;
-use super::rows::{self, get};
-use super::session::Session;
-use super::sql;
-use super::writer::PostgresWriter;
 use crate::codec::{DecisionColumns, FORMAT};
+use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::session::Session;
+use crate::postgres::rows::{self, get};
+use crate::postgres::sql;
+use crate::postgres::writer::PostgresWriter;
 use crate::{DecisionLogError, Proposal};
 
 /// What one server says about a transaction.
@@ -190,7 +190,7 @@ pub(crate) type Asked = (Gid, Option<Incarnation>);
 
 impl Session {
     /// What this server holds. Durable on return.
-    pub(super) async fn votes(&mut self, asked: &[Asked]) -> Result<Votes, DecisionLogError> {
+    pub(crate) async fn votes(&mut self, asked: &[Asked]) -> Result<Votes, DecisionLogError> {
         let gids: Vec<Uuid> = asked.iter().map(|(gid, _)| *gid.as_uuid()).collect();
         let owners: Vec<Option<Uuid>> =
             asked.iter().map(|(_, owner)| owner.map(|owner| *owner.as_uuid())).collect();
@@ -213,7 +213,7 @@ impl Session {
     }
 
     /// Promises a ballot for each transaction. The gids are distinct.
-    pub(super) async fn promise(
+    pub(crate) async fn promise(
         &mut self,
         asked: &[(TransactionId, u64)],
     ) -> Result<Votes, DecisionLogError> {
@@ -243,7 +243,7 @@ impl Session {
     }
 
     /// Accepts a record for each transaction at its ballot. The gids are distinct.
-    pub(super) async fn accept(&mut self, records: &[Chosen]) -> Result<Votes, DecisionLogError> {
+    pub(crate) async fn accept(&mut self, records: &[Chosen]) -> Result<Votes, DecisionLogError> {
         let ids = || records.iter().map(|chosen| chosen.proposal.record.id);
         let broken = |problem: &str| DecisionLogError::Database(problem.into());
         let columns =
@@ -301,7 +301,7 @@ impl Session {
     }
 
     /// Ends an incarnation, even if its start has not reached this server.
-    pub(super) async fn end_for_ever(&mut self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
+    pub(crate) async fn end_for_ever(&mut self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
         self.begin_forced().await?;
         self.execute(sql::LOCK_INCARNATIONS).await?;
         let statement = sqlx::query(END).bind(*incarnation.as_uuid()).execute(&mut self.connection);

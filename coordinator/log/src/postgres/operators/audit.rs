@@ -13,10 +13,10 @@ use pactum_core::id::Incarnation;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::answer::watch;
-use super::rows::get;
-use super::session::Session;
 use crate::audit::{AuditColumns, UNENDED_MAX};
+use crate::postgres::connections::answer::watch;
+use crate::postgres::connections::session::Session;
+use crate::postgres::rows::get;
 use crate::{AuditDraft, AuditEntry, AuditHash, AuditPage, DecisionLogError};
 
 /// Waits for other writers. The lock's number is the table's object id, so that nothing else in this database uses it
@@ -132,7 +132,7 @@ const OF_PART: &str = select!(with_copies, "WHERE a.number >= $1 AND a.number < 
 
 impl Session {
     /// Adds an entry; see [`DecisionLog::append_audit`](crate::DecisionLog::append_audit).
-    pub(super) async fn append_audit(&mut self, draft: AuditDraft) -> Result<AuditEntry, DecisionLogError> {
+    pub(crate) async fn append_audit(&mut self, draft: AuditDraft) -> Result<AuditEntry, DecisionLogError> {
         self.begin_forced().await?;
         let entry = self.append_in_transaction(draft).await?;
         self.execute("COMMIT").await?;
@@ -140,7 +140,7 @@ impl Session {
     }
 
     /// The same as a part of the caller's transaction.
-    pub(super) async fn append_in_transaction(
+    pub(crate) async fn append_in_transaction(
         &mut self,
         draft: AuditDraft,
     ) -> Result<AuditEntry, DecisionLogError> {
@@ -152,7 +152,7 @@ impl Session {
 
     /// Stores those of these entries that one of several servers lacks. They are sorted by their numbers. Entries that it
     /// has lost from its own chain go back there, so that it does not give their numbers again.
-    pub(super) async fn keep_audit(&mut self, entries: &[AuditEntry]) -> Result<(), DecisionLogError> {
+    pub(crate) async fn keep_audit(&mut self, entries: &[AuditEntry]) -> Result<(), DecisionLogError> {
         self.begin_forced().await?;
         let (mut last, _) = self.lock_audit().await?;
         for entry in entries {
@@ -221,19 +221,19 @@ impl Session {
     }
 
     /// A digest of each part of the audit, by the part's number.
-    pub(super) async fn audit_digests(&mut self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
+    pub(crate) async fn audit_digests(&mut self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
         let statement =
             sqlx::query_as::<_, (i64, Vec<u8>)>(DIGESTS).bind(PART).fetch_all(&mut self.connection);
         Ok(watch(self.limit, statement).await?.into_iter().collect())
     }
 
-    pub(super) async fn audit_part(&mut self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
+    pub(crate) async fn audit_part(&mut self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
         let statement = sqlx::query(OF_PART).bind(part * PART).bind(PART).fetch_all(&mut self.connection);
         watch(self.limit, statement).await?.iter().map(entry).collect()
     }
 
     /// Reads a page of the audit.
-    pub(super) async fn audit(
+    pub(crate) async fn audit(
         &mut self,
         page: AuditPage,
         limit: u32,
@@ -250,7 +250,7 @@ impl Session {
     }
 
     /// Which of these beginnings have an end here.
-    pub(super) async fn ended_audits(&mut self, numbers: Vec<u64>) -> Result<Vec<u64>, DecisionLogError> {
+    pub(crate) async fn ended_audits(&mut self, numbers: Vec<u64>) -> Result<Vec<u64>, DecisionLogError> {
         let numbers: Vec<i64> = numbers.into_iter().map(u64::cast_signed).collect();
         let statement = sqlx::query_scalar::<_, i64>(ENDED).bind(numbers).fetch_all(&mut self.connection);
         let ended = watch(self.limit, statement).await?;
@@ -258,7 +258,7 @@ impl Session {
     }
 
     /// Reads acts without an end whose coordinator has ended.
-    pub(super) async fn unended_audits(&mut self) -> Result<Vec<AuditEntry>, DecisionLogError> {
+    pub(crate) async fn unended_audits(&mut self) -> Result<Vec<AuditEntry>, DecisionLogError> {
         let sql = self.over_all(UNENDED).await?;
         let statement = sqlx::query(sql).bind(i64::from(UNENDED_MAX)).fetch_all(&mut self.connection);
         let found = watch(self.limit, statement).await?;

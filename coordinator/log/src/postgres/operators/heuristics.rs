@@ -8,15 +8,15 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use uuid::Uuid;
 
-use super::answer::watch;
-use super::rows::{self, get};
-use super::session::Session;
-use super::{sql, uuids};
+use crate::postgres::connections::answer::watch;
+use crate::postgres::connections::session::Session;
+use crate::postgres::rows::{self, get};
+use crate::postgres::{sql, uuids};
 use crate::{CLEARED_MAX, DecisionLogError, HeuristicRecord, StoredHeuristic, codec, whole_gids};
 
 impl Session {
     /// Stores outcomes. Each branch may occur only once.
-    pub(super) async fn record_heuristics(
+    pub(crate) async fn record_heuristics(
         &mut self,
         records: &[HeuristicRecord],
     ) -> Result<(), DecisionLogError> {
@@ -27,7 +27,7 @@ impl Session {
     }
 
     /// Stores outcomes that other servers have, with their times, unless there is one of that branch already.
-    pub(super) async fn keep_heuristics(
+    pub(crate) async fn keep_heuristics(
         &mut self,
         stored: &[StoredHeuristic],
     ) -> Result<(), DecisionLogError> {
@@ -43,7 +43,7 @@ impl Session {
     }
 
     /// The outcomes of these transactions.
-    pub(super) async fn heuristics_of(
+    pub(crate) async fn heuristics_of(
         &mut self,
         gids: Vec<Uuid>,
     ) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
@@ -52,7 +52,7 @@ impl Session {
     }
 
     /// One page of all outcomes.
-    pub(super) async fn list_heuristics(
+    pub(crate) async fn list_heuristics(
         &mut self,
         before: Option<Gid>,
         limit: u32,
@@ -66,7 +66,7 @@ impl Session {
     }
 
     /// Deletes the outcomes of a gid. Durable on return, even if another process deleted them.
-    pub(super) async fn forget_heuristics(&mut self, gid: Gid) -> Result<u64, DecisionLogError> {
+    pub(crate) async fn forget_heuristics(&mut self, gid: Gid) -> Result<u64, DecisionLogError> {
         self.begin_forced().await?;
         let statement =
             sqlx::query(sql::FORGET_HEURISTICS).bind(*gid.as_uuid()).execute(&mut self.connection);
@@ -79,7 +79,7 @@ impl Session {
     }
 
     /// Deletes outcomes that agree with a decision.
-    pub(super) async fn clear_agreeing_heuristics(
+    pub(crate) async fn clear_agreeing_heuristics(
         &mut self,
     ) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
         self.begin_forced().await?;

@@ -10,9 +10,9 @@
 
 use sqlx::postgres::PgRow;
 
-use super::answer::watch;
-use super::session::Session;
-use super::{rows, uuids};
+use crate::postgres::connections::answer::watch;
+use crate::postgres::connections::session::Session;
+use crate::postgres::{rows, uuids};
 use crate::{DecisionLogError, ListPage, PageFilter, StoredTransaction, page_filter};
 
 /// `$1` only gids below this one, `$4` only this gid. Written as ranges, since an OR would prevent the use of the key.
@@ -59,7 +59,7 @@ LEFT JOIN pactum.progress p ON p.incarnation = d.incarnation "
     };
 }
 
-/// `$1`, `$2` and `$4` as above, `$3` limit. A promise (`votes.rs`) is no decision.
+/// `$1`, `$2` and `$4` as above, `$3` limit. A promise (`member/votes.rs`) is no decision.
 const DECIDED: &str = concat!(
     decided!(),
     "FROM pactum.decisions d",
@@ -140,7 +140,7 @@ FROM pactum.undecided u WHERE ",
 ORDER BY u.gid DESC LIMIT $3"
 );
 
-pub(super) async fn list(
+pub(crate) async fn list(
     session: &mut Session,
     page: ListPage,
 ) -> Result<Vec<StoredTransaction>, DecisionLogError> {

@@ -1,17 +1,19 @@
 //! Prepare records: transactions that are undecided for long, for operators.
+//!
+//! A record is written once, so it lacks branches that enlist later. It never affects the outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pactum_core::id::Gid;
 use uuid::Uuid;
 
-use super::answer::watch;
-use super::session::Session;
-use super::{sql, uuids};
+use crate::postgres::connections::answer::watch;
+use crate::postgres::connections::session::Session;
+use crate::postgres::{sql, uuids};
 use crate::{DecisionLogError, UNDECIDED_KEPT, UndecidedRecord, codec};
 
 /// The columns of the records that are added, and the gids of those that are removed.
-pub(super) struct Update {
+pub(crate) struct Update {
     gids: Vec<Uuid>,
     owners: Vec<Uuid>,
     branches: Vec<String>,
@@ -22,7 +24,7 @@ pub(super) struct Update {
 
 impl Update {
     /// A record that is also removed is not added.
-    pub(super) fn new(add: &[UndecidedRecord], remove: &[Gid]) -> Self {
+    pub(crate) fn new(add: &[UndecidedRecord], remove: &[Gid]) -> Self {
         let removed: BTreeSet<Gid> = remove.iter().copied().collect();
         // Keeps the last record of each gid: one statement cannot change a row twice.
         let added = add.iter().filter(|record| !removed.contains(&record.id.gid));
@@ -39,7 +41,7 @@ impl Update {
     }
 
     /// Writes them in one statement.
-    pub(super) async fn write(self, session: &mut Session) -> Result<(), DecisionLogError> {
+    pub(crate) async fn write(self, session: &mut Session) -> Result<(), DecisionLogError> {
         let statement = sqlx::query(sql::RECORD_UNDECIDED)
             .bind(self.gids)
             .bind(self.owners)
@@ -55,7 +57,7 @@ impl Update {
 }
 
 /// Deletes old prepare records of coordinators that have ended.
-pub(super) async fn delete_of_the_dead(session: &mut Session) -> Result<(), DecisionLogError> {
+pub(crate) async fn delete_of_the_dead(session: &mut Session) -> Result<(), DecisionLogError> {
     let statement = sqlx::query(sql::DELETE_UNDECIDED_OF_THE_DEAD).bind(UNDECIDED_KEPT.as_secs_f64());
     let statement = statement.execute(&mut session.connection);
     watch(session.limit, statement).await?;

@@ -5,10 +5,10 @@ use pactum_postgres_server::PostgresServer;
 use sqlx::{AssertSqlSafe, Row as _};
 use uuid::Uuid;
 
-use super::super::answer::SessionError;
-use super::super::{PostgresLog, PostgresLogOptions, sql};
 use super::*;
 use crate::DecisionLog as _;
+use crate::postgres::connections::answer::SessionError;
+use crate::postgres::{PostgresLog, PostgresLogOptions, sql};
 
 /// The finished commits are newer than all unfinished ones.
 const FINISHED: u32 = 40_000;

@@ -1,0 +1,89 @@
+//! A log that was restored from a dump, together with databases that were dumped on the same snapshot.
+//!
+//! Each commit is whole in these databases, and a dump has no prepared branches. So nothing is left to compare. The log has
+//! still gone back in time: it is put in doubt and released, so that it calls no later transaction aborted.
+
+use pactum_core::id::Cluster;
+use sqlx::postgres::PgConnectOptions;
+use uuid::Uuid;
+
+use super::moving::{FORGET, LEAVE_TO_THE_ORIGINAL, Place, RENAME};
+use crate::postgres::connections::answer::watch;
+use crate::postgres::connections::session::{Commits, Session};
+use crate::postgres::{PostgresLogOptions, sql};
+use crate::{DecisionLogError, LogEventKind, copy};
+
+/// `$1` resources. Takes their branches out of the unfinished commits that have others too, such as a payment. A restored
+/// database could not prove that its branch has committed.
+const KEEP_OTHER_BRANCHES: &str = "\
+WITH unfinished AS (
+    SELECT gid FROM pactum.stragglers
+    UNION
+    SELECT d.gid FROM pactum.incarnations i JOIN pactum.progress p ON p.incarnation = i.id
+    JOIN pactum.decisions d ON d.incarnation = i.id AND d.number > 0 AND d.number > p.finished_through
+    WHERE i.recovered_at IS NULL
+), others AS (
+    SELECT gid, json_agg(b) FILTER (WHERE b ->> 'resource' <> ALL ($1)) AS branches
+    FROM unfinished JOIN pactum.decisions d USING (gid), json_array_elements(d.branches::json) b
+    GROUP BY gid HAVING bool_or(b ->> 'resource' = ANY ($1))
+)
+UPDATE pactum.decisions d SET branches = o.branches::text FROM others o
+WHERE d.gid = o.gid AND o.branches IS NOT NULL RETURNING d.gid";
+
+/// `$1` gids.
+const LIST_AS_UNFINISHED: &str =
+    "INSERT INTO pactum.stragglers SELECT gid, incarnation FROM pactum.decisions WHERE gid = ANY ($1)";
+
+/// What a restored system is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restored {
+    /// The original is gone. It keeps the cluster name, and finishes the branches outside of the dump.
+    Replacement,
+    /// The original goes on. It gets a cluster name of its own.
+    Copy,
+}
+
+/// Makes a restored log of `cluster` ready for coordinators, and returns its cluster name. `resources` are the databases that
+/// were restored with it. Durable on return.
+///
+/// # Errors
+/// All or nothing was done. If nothing was, coordinators find the log in doubt.
+pub async fn settle_restored(
+    log: &PgConnectOptions,
+    cluster: &Cluster,
+    resources: &[String],
+    purpose: Restored,
+) -> Result<Cluster, DecisionLogError> {
+    let mut session = Session::connect(log, Commits::Forced, PostgresLogOptions::ANSWER_LIMIT).await?;
+    session.begin_forced().await?;
+    session.execute(sql::LOCK_HISTORY).await?;
+    let seen = session.observe().await?;
+    session.doubt(Some(&seen), 0, "it was restored by `pactum backup restore`").await?;
+    if seen.place != Place::Unchecked {
+        session.execute(FORGET).await?;
+    }
+    let reason = "its databases were restored to the same moment";
+    let (name, reason, unfinished) = match purpose {
+        Restored::Replacement => {
+            let statement = sqlx::query_scalar::<_, Uuid>(KEEP_OTHER_BRANCHES).bind(resources);
+            (
+                cluster.clone(),
+                reason.to_owned(),
+                watch(session.limit, statement.fetch_all(&mut session.connection)).await?,
+            )
+        }
+        Restored::Copy => {
+            let name = copy::new_cluster();
+            (name.clone(), copy::forked(cluster, &name, reason), Vec::new())
+        }
+    };
+    session.execute(LEAVE_TO_THE_ORIGINAL).await?;
+    for statement in
+        [sqlx::query(LIST_AS_UNFINISHED).bind(unfinished), sqlx::query(RENAME).bind(name.as_str())]
+    {
+        watch(session.limit, statement.execute(&mut session.connection)).await?;
+    }
+    session.note(LogEventKind::Released, None, &reason).await?;
+    session.execute("COMMIT").await?;
+    Ok(name)
+}
