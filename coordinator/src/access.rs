@@ -61,7 +61,7 @@ impl Gate {
             Some(needed) if !needed.is_met_by(identity) => return Err(denied(name, needed)),
             // The router answers requests for paths that do not exist.
             Some(_) | None => {
-                request.uri().path().ends_with("/Pipeline") || needed == Some(Needed::Participant)
+                request.uri().path().ends_with("/Pipeline") || request.uri().path().ends_with("/Attach")
             }
         };
         if let Some(peer) = peer

@@ -73,6 +73,12 @@ impl FromStr for GivenId {
         {
             return Ok(Self::Whole(TransactionId { incarnation, gid }));
         }
+        // A gateway's receipt: a context, and its branches.
+        if let Some(Ok((id, _))) =
+            text.split_once('/').map(|(context, _)| pactum_proto::headers::parse_context(context))
+        {
+            return Ok(Self::Whole(id));
+        }
         if let Some((beginning, end)) = text.split_once("..").or_else(|| text.split_once('…')) {
             return Ok(Self::Ends(digits(beginning)?, digits(end)?));
         }
@@ -121,6 +127,7 @@ mod tests {
             id.to_string(),
             format!(" {owner}-{gid}\n"),
             format!("{owner}-{gid}-30000").to_uppercase(),
+            format!("{owner}-{gid}-0/orders:1,stock:2"),
             format!("pactum:c:{owner}:{gid}:0000000000000003"),
         ] {
             assert_eq!(text.parse(), Ok(GivenId::Whole(id)), "{text}");

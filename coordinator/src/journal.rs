@@ -10,19 +10,20 @@
 //! Answers arrive in a separate, unlimited queue. Each order is answered once, and the open transactions limit the
 //! number of orders.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_core::coordinator::{Event, RequestId};
+use pactum_core::coordinator::{Coordinator, Event, RequestId};
 use pactum_core::id::{Branch, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, DecisionRecord, Details, LookUpResult, ProposalResult};
+use pactum_core::proof::Proof;
 use tokio::sync::mpsc;
 
 use crate::decision_log::causes::chain;
 use crate::decision_log::finisher::Finisher;
 use crate::decision_log::writer::{self, LogWriter};
-use crate::decision_log::{DecisionLog, HeuristicRecord, Proposal, UndecidedRecord};
+use crate::decision_log::{DecisionLog, HeuristicRecord, Proposal, UndecidedRecord, proofs_of};
 use crate::tasks::Tasks;
 
 /// The most gids in one look-up statement. More makes the statement slower for all that share it.
@@ -74,7 +75,8 @@ impl Journal {
     /// The journal of one shard; `answers` receives the events.
     pub(crate) fn of_shard(&self, answers: mpsc::UnboundedSender<Event>, tasks: &Tasks) -> ShardJournal {
         let (look_ups, waiting) = mpsc::unbounded_channel();
-        tasks.spawn(look_up(Arc::clone(&self.log), waiting, answers.clone()));
+        let (proved, proofs) = mpsc::unbounded_channel();
+        tasks.spawn(look_up(Arc::clone(&self.log), waiting, proved, answers.clone()));
         let finisher = self.finisher.clone();
         let reply: writer::Reply = Arc::new(move |written: Vec<writer::Answer>| {
             for answer in written {
@@ -93,6 +95,7 @@ impl Journal {
             journal: self.clone(),
             reply,
             look_ups,
+            proofs,
             waiting: Vec::new(),
             heuristic: HashMap::new(),
             proposals: Owed::default(),
@@ -120,7 +123,9 @@ fn settle_number(finisher: &Finisher, answer: &writer::Answer) {
 pub(crate) struct ShardJournal {
     journal: Journal,
     reply: writer::Reply,
-    look_ups: mpsc::UnboundedSender<(TransactionId, RequestId)>,
+    look_ups: mpsc::UnboundedSender<LookUp>,
+    /// Each comes before the answer to its look-up.
+    proofs: mpsc::UnboundedReceiver<(RequestId, Proof)>,
     /// Proposals that the writer has not accepted yet.
     waiting: Vec<(Incarnation, Proposal)>,
     /// Transactions with heuristic outcomes, and whether all of these were queued for storing. Entries of aborted
@@ -128,6 +133,12 @@ pub(crate) struct ShardJournal {
     heuristic: HashMap<Gid, bool>,
     proposals: Owed,
     looked_up: Owed,
+}
+
+struct LookUp {
+    id: TransactionId,
+    request: RequestId,
+    needs_proof: bool,
 }
 
 /// The numbers of orders and answers. Each order is answered once.
@@ -144,12 +155,15 @@ impl Owed {
 }
 
 impl ShardJournal {
-    /// Counts an event that is an answer of the log.
-    pub(crate) fn answered(&mut self, event: &Event) {
+    /// Counts an event that is an answer of the log, and gives the core the proof for it.
+    pub(crate) fn answered(&mut self, event: &Event, core: &mut Coordinator) {
         if let Event::ProposalAnswered { .. } = event {
             self.proposals.answered += 1;
         } else if let Event::LookedUp { .. } = event {
             self.looked_up.answered += 1;
+            while let Ok((request, proof)) = self.proofs.try_recv() {
+                core.prove(request, proof);
+            }
         }
     }
 
@@ -208,9 +222,9 @@ impl ShardJournal {
     }
 
     /// Reads the record of a transaction, in a batch with others.
-    pub(crate) fn look_up(&mut self, id: TransactionId, request: RequestId) {
+    pub(crate) fn look_up(&mut self, id: TransactionId, request: RequestId, needs_proof: bool) {
         self.looked_up.ordered += 1;
-        if self.look_ups.send((id, request)).is_err() {
+        if self.look_ups.send(LookUp { id, request, needs_proof }).is_err() {
             tracing::debug!(gid = %id.gid, "a look-up came after the end");
         }
     }
@@ -260,12 +274,13 @@ impl ShardJournal {
 /// Answers look-ups. All that wait when a statement returns form the next one.
 async fn look_up(
     log: Arc<dyn DecisionLog>,
-    mut waiting: mpsc::UnboundedReceiver<(TransactionId, RequestId)>,
+    mut waiting: mpsc::UnboundedReceiver<LookUp>,
+    proved: mpsc::UnboundedSender<(RequestId, Proof)>,
     answers: mpsc::UnboundedSender<Event>,
 ) {
     let mut batch = Vec::new();
     while waiting.recv_many(&mut batch, LOOK_UP_GIDS_MAX).await > 0 {
-        let ids: Vec<TransactionId> = batch.iter().map(|(id, _)| *id).collect();
+        let ids: Vec<TransactionId> = batch.iter().map(|asked| asked.id).collect();
         let gids: Vec<Gid> = ids.iter().map(|id| id.gid).collect();
         let mut results = match log.look_up_owned(&ids).await {
             Ok(results) => results,
@@ -274,6 +289,13 @@ async fn look_up(
                 Vec::new()
             }
         };
+        // Before the heuristic outcomes, which are stored before a commit counts as finished.
+        let asked: BTreeSet<_> =
+            batch.iter().take(results.len()).filter(|it| it.needs_proof).map(|it| it.id).collect();
+        let proofs = proofs_of(&*log, &asked).await;
+        let proofs = proofs
+            .inspect_err(|error| tracing::warn!(error = %chain(error), "the log could not be read"))
+            .unwrap_or_default();
         let kept = if results.iter().any(|result| matches!(result, LookUpResult::Stands(_))) {
             log.heuristics(&gids).await.unwrap_or_else(|error| {
                 tracing::warn!(error = %chain(&error), "heuristic outcomes could not be read");
@@ -288,7 +310,10 @@ async fn look_up(
         };
         // A missing answer means unknown, never "no record" (law 5).
         let results = results.into_iter().chain(std::iter::repeat(LookUpResult::Unknown));
-        for ((id, request), result) in batch.drain(..).zip(results) {
+        for (LookUp { id, request, needs_proof }, mut result) in batch.drain(..).zip(results) {
+            if needs_proof && proofs.get(&id).is_none_or(|proof| proved.send((request, *proof)).is_err()) {
+                result = LookUpResult::Unknown;
+            }
             let of_it = kept.iter().filter(|kept| kept.id == id);
             let heuristics = of_it.map(|kept| (kept.branch.id, kept.outcome)).collect();
             if answers.send(Event::LookedUp { id, request, result, heuristics }).is_err() {

@@ -61,7 +61,9 @@ pub use serve::bench;
 
 pub use config::Config;
 pub use connection::Listener;
-pub use open::{OpenLogError, open_log, open_log_for, open_log_with, open_log_with_credentials};
+pub use open::{
+    OpenLogError, open_log, open_log_for, open_log_with, open_log_with_credentials, read_log_with_credentials,
+};
 pub use pactum_access::{identities, operator};
 pub use pactum_log as decision_log;
 #[cfg(feature = "contract")]

@@ -54,6 +54,9 @@ struct Counted {
     append_duration: Histogram,
     append_rows: Histogram,
     appends_unknown: AtomicU64,
+    holds: Histogram,
+    /// Those that were refused, and those that were taken.
+    snapshots: [AtomicU64; 2],
     recovery_runs: [AtomicU64; 2],
     takeovers: AtomicU64,
     incarnations: AtomicU64,
@@ -77,6 +80,8 @@ impl Default for Counted {
             append_duration: Histogram::of_seconds(),
             append_rows: Histogram::of_rows(),
             appends_unknown: AtomicU64::default(),
+            holds: Histogram::of_seconds(),
+            snapshots: Default::default(),
             recovery_runs: Default::default(),
             takeovers: AtomicU64::default(),
             incarnations: AtomicU64::default(),
@@ -145,6 +150,15 @@ impl Metrics {
         let meter = Arc::new(ShardMeter::default());
         self.shards().push(Arc::clone(&meter));
         meter
+    }
+
+    /// Commits were held back for so long.
+    pub(crate) fn held(&self, length: Duration) {
+        self.0.holds.observe_time(length);
+    }
+
+    pub(crate) fn snapshot_ended(&self, is_taken: bool) {
+        add(&self.0.snapshots[usize::from(is_taken)], 1);
     }
 
     fn shards(&self) -> std::sync::MutexGuard<'_, Vec<Arc<ShardMeter>>> {

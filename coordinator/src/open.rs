@@ -71,6 +71,17 @@ pub async fn open_log_with_credentials(
     open(url, config, Access::Serve, Some(credentials)).await
 }
 
+/// As [`open_log_with_credentials`], for a program that only reads the log.
+///
+/// # Errors
+/// As [`open_log_for`].
+pub async fn read_log_with_credentials(
+    url: &str,
+    credentials: Credentials,
+) -> Result<Arc<dyn DecisionLog>, OpenLogError> {
+    open(url, &Config::default(), Access::Read, Some(credentials)).await
+}
+
 /// Not `async`, so that the future is compiled here and not in each crate that awaits it.
 fn open<'a>(
     url: &'a str,

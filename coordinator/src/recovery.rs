@@ -14,6 +14,9 @@
 //! have been ended without knowing. It then starts no new transactions, and the fence guards those already proposed. A
 //! record that cannot be read stops the recovery of its incarnation and is logged as an error; it is never skipped
 //! (B10).
+//!
+//! Participants cannot ask a coordinator without an address, such as an embedded one. So the commits of an ended incarnation are
+//! divided among those with an address. The others finish a transaction only if all of its databases are attached to them.
 
 mod audits;
 mod forgetting;

@@ -2,6 +2,7 @@
 
 mod left_prepared;
 mod lock_waits;
+mod reported;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -15,6 +16,7 @@ use crate::wire::Registration;
 use left_prepared::LeftPrepared;
 pub(crate) use lock_waits::LockWaited;
 use lock_waits::LockWaits;
+use reported::Reported;
 
 /// All attached sessions.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ pub(crate) struct Registry {
     /// It has its own lock, since it is written while the sessions are read-locked.
     pub(crate) left_prepared: LeftPrepared,
     pub(crate) lock_waits: LockWaits,
+    pub(crate) reported: Reported,
     participants_max: usize,
 }
 
@@ -278,6 +281,7 @@ impl Registry {
             sessions: RwLock::default(),
             left_prepared: LeftPrepared::default(),
             lock_waits: LockWaits::default(),
+            reported: Reported::default(),
             participants_max,
         }
     }

@@ -36,6 +36,7 @@ use crate::metrics::{History, Metrics, not_ready};
 use crate::recovery::{Keeper, Takeover, complete_for_ever, forget_for_ever};
 use crate::registry::Registry;
 use crate::service::admin::Latest;
+use crate::service::snapshots::Readers;
 use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
 use parts::{Fatal, Parts, advertised, report_health, start_shards};
@@ -137,6 +138,23 @@ struct Named {
     identities: Option<Arc<Identities>>,
 }
 
+fn check_addresses(
+    config: &Config,
+    public: Option<SocketAddr>,
+    admin: Option<SocketAddr>,
+) -> Result<(), ServeError> {
+    if let Some(address) = public {
+        config.check_address(address)?;
+        if !address.ip().is_loopback() && config.tls.is_some() && config.identities.is_none() {
+            tracing::warn!(
+                %address,
+                "everyone who can connect may begin, vote for and end transactions: set identities (docs/security.md)"
+            );
+        }
+    }
+    Ok(admin.map_or(Ok(()), |address| config.check_admin_address(address))?)
+}
+
 /// Checks every setting, and reads the files that they name. A start does this before it uses the log.
 fn usable(config: &Config) -> Result<Named, ServeError> {
     config.check()?;
@@ -222,27 +240,18 @@ impl Coordinator {
     ) -> Result<Self, ServeError> {
         let Named { tls, identities } = usable(&config)?;
         let addresses = Ports::new(public.as_ref(), admin.as_ref());
-        if public.is_some() {
-            config.check_address(addresses.public)?;
-            if !addresses.public.ip().is_loopback() && config.tls.is_some() && config.identities.is_none() {
-                tracing::warn!(
-                    address = %addresses.public,
-                    "everyone who can connect may begin, vote for and end transactions: set identities (docs/security.md)"
-                );
-            }
-        }
-        if admin.is_some() {
-            config.check_admin_address(addresses.admin)?;
-        }
+        check_addresses(
+            &config,
+            public.as_ref().map(|_| addresses.public),
+            admin.as_ref().map(|_| addresses.admin),
+        )?;
 
         let tasks = Tasks::default();
         let (failed, failures) = tokio::sync::watch::channel(None);
         let lifecycle = Arc::new(Lifecycle::new(log.cluster().clone()));
         let registry = Arc::new(Registry::new(config.participants_max));
-        let writer_config = WriterConfig {
-            undecided_always: config.prepare_record_after.is_zero(),
-            ..WriterConfig::default()
-        };
+        let undecided_always = config.prepare_record_after.is_zero();
+        let writer_config = WriterConfig { undecided_always, ..WriterConfig::default() };
         let metrics = Metrics::default();
         let tls = follow_files(&config, tls, identities.as_ref(), &metrics, &tasks);
         let writer = LogWriter::start_measured(Arc::clone(&log), writer_config, metrics.log_meter());
@@ -252,10 +261,21 @@ impl Coordinator {
         let shards =
             start_shards(&config, &journal, &registry, &lifecycle, &fatal, &metrics, log.last_branches());
         let examiner = Examiner::new(Arc::clone(&registry), config.examine_timeout);
-        let latest = Latest::default();
-        let history = History::default();
+        let (latest, history) = (Latest::default(), History::default());
         tasks.spawn(history.clone().follow(metrics.clone()));
-        let parts = Parts { journal, shards, registry, lifecycle, examiner, tasks, metrics, history, latest };
+        let readers = Readers::new(&journal.log, &lifecycle, &metrics, &tasks);
+        let parts = Parts {
+            journal,
+            shards,
+            registry,
+            lifecycle,
+            examiner,
+            tasks,
+            metrics,
+            history,
+            latest,
+            readers,
+        };
 
         let (health, health_service) = tonic_health::server::health_reporter();
         let (membership, members) = tokio::sync::watch::channel(None);
@@ -301,12 +321,8 @@ impl Coordinator {
             fatal: &fatal,
         };
         if let Some(socket) = public {
-            addresses.serve_calls(
-                &server,
-                socket,
-                parts.routes(&config),
-                parts.http(&config, tls.as_ref()),
-            )?;
+            let (routes, http) = (parts.routes(&config), parts.http(&config, tls.as_ref()));
+            addresses.serve_calls(&server, socket, routes, http)?;
         }
         if let Some(socket) = admin {
             let gate = ports::gate(&config, addresses.admin, identities.clone());
@@ -448,6 +464,8 @@ impl Coordinator {
         }
         self.parts.tasks.kill();
         self.parts.tasks.ended().await;
+        // The task of a hold keeps the log open, and the next coordinator may need its file.
+        timeout_at(hard, self.parts.readers.snapshots.rested()).await.ok();
         tracing::info!("stopped");
     }
 

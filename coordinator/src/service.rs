@@ -6,6 +6,8 @@ pub(crate) mod in_flight;
 pub(crate) mod participants;
 pub(crate) mod pipeline;
 pub(crate) mod relays;
+pub(crate) mod reports;
+pub(crate) mod snapshots;
 pub(crate) mod transactions;
 
 /// Size limit of a unary request. It is enough for all but Submit: a Commit of 64 branches has about 8 KiB.

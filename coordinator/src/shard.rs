@@ -178,7 +178,7 @@ impl Shard {
 
     /// Handles an event from the log or from recovery.
     fn answered(&mut self, event: Event, now: Timestamp) {
-        self.journal.answered(&event);
+        self.journal.answered(&event, &mut self.core);
         if let Event::IncarnationStarted { incarnation } = &event {
             self.own = Some(*incarnation);
         } else if matches!(event, Event::IncarnationEnded) {
@@ -336,7 +336,9 @@ impl Shard {
                     self.observer.report(Step::DecisionHandedOver { gid, decision });
                     self.journal.propose(record, self.own);
                 }
-                Command::LookUp { id, request } => self.journal.look_up(id, request),
+                Command::LookUp { id, request } => {
+                    self.journal.look_up(id, request, self.core.needs_proof(request));
+                }
                 Command::Reply { request, answer } => self.reply(request, answer),
                 Command::RecordUndecided { id, branches, details, age } => {
                     tracing::info!(gid = %id.gid, ?age, "still undecided");

@@ -8,6 +8,7 @@ mod fence;
 mod fixture;
 mod forgetting;
 mod pooler;
+mod restored;
 mod running;
 mod settings;
 mod unknown;
@@ -16,3 +17,4 @@ mod unwritable;
 use fixture::Fixture;
 
 pactum_coordinator::decision_log_contract!(async || Fixture::new().await);
+pactum_coordinator::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);

@@ -32,6 +32,7 @@ impl Fixture {
 }
 
 pactum_coordinator::decision_log_contract!(async || Fixture::new().await);
+pactum_coordinator::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);
 
 fn directory() -> (TempDir, PathBuf) {
     let directory = TempDir::new().unwrap();

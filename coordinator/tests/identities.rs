@@ -14,6 +14,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
 use pactum_proto::v1::relays_service_client::RelaysServiceClient;
+use pactum_proto::v1::snapshots_service_client::SnapshotsServiceClient;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tonic::{Code, Request, Status};
@@ -23,7 +24,7 @@ use uuid::Uuid;
 /// Names and rights. Each has a token.
 const WHO: [(&str, &str); 6] = [
     ("shop", "application = true"),
-    ("orders", "application = true"),
+    ("orders", "application = true\nsnapshots = true"),
     ("bank-a", "resources = [\"bank-a\"]"),
     ("bank-b", "resources = [\"bank-b\"]"),
     ("vera", "role = \"viewer\""),
@@ -111,6 +112,7 @@ async fn every_call_is_answered_as_the_table_says() {
                 let answer = soon("an answer", answer).await;
                 let identity =
                     token.and_then(|token| identities.by_token(&token)).map(|known| known.identity);
+                let identity = identity.filter(|it| method.name() != "TakeSnapshot" || it.takes_snapshots());
                 let may = identity.is_some_and(|identity| needed(&path).unwrap().is_met_by(&identity));
                 assert_eq!(!is_denied(&answer), may, "{path} by {who:?}: {:?}", answer.err());
                 *(if may { &mut allowed } else { &mut denied }) += 1;
@@ -252,6 +254,20 @@ async fn an_application_uses_only_its_own_transactions() {
     let outcome = guarded.speak_as("shop").outcome(&id, &[]).await;
     assert_eq!(outcome, v1::OutcomeState::Pending, "nothing was changed");
     shop.abort(v1::AbortRequest { id: of(), ..Default::default() }).await.unwrap();
+    guarded.node.coordinator.kill();
+}
+
+#[tokio::test]
+async fn a_snapshot_needs_a_right_of_its_own() {
+    let guarded = Guarded::start(|_| {}).await;
+    for (who, rights) in WHO {
+        let mut reader = SnapshotsServiceClient::new(guarded.speak_as(who).channel.clone());
+        let called = reader.take_snapshot(tokio_stream::empty()).await.map(drop);
+        assert!(
+            if rights.contains("snapshots") { called.is_ok() } else { is_denied(&called) },
+            "{who}: {called:?}"
+        );
+    }
     guarded.node.coordinator.kill();
 }
 

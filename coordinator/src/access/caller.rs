@@ -48,6 +48,19 @@ impl Caller {
         }
     }
 
+    /// Checks that it may hold commits back.
+    ///
+    /// # Errors
+    /// It may not.
+    pub(crate) fn takes_snapshots(&self) -> Result<(), ServiceError> {
+        if self.admitted.known().identity.takes_snapshots() {
+            return Ok(());
+        }
+        let message =
+            format!("{} may not take snapshots: set snapshots = true in the file of identities", self.name());
+        Err(ServiceError::Denied { code: ErrorCode::PermissionDenied, message })
+    }
+
     /// The mark of its transactions.
     pub(crate) fn mark(&self) -> [u8; 3] {
         self.admitted.known().identity.mark

@@ -1,5 +1,7 @@
 //! The settings as operators see them: each as text, with its origin and without secrets.
 
+use std::collections::BTreeMap;
+
 use super::Config;
 
 /// One setting.
@@ -21,17 +23,30 @@ impl Config {
     /// `default` if it has its default value, and `program` if not.
     pub fn settings(&self) -> Vec<Setting> {
         let (own, default) = (flat(self), flat(&Self::default()));
-        own.into_iter()
-            .map(|(key, value)| {
-                let unset = default.iter().any(|(other, usual)| *other == key && *usual == value);
-                let origin = match self.origins.get(&key) {
-                    Some(origin) => origin.as_str(),
-                    None if unset => DEFAULT_ORIGIN,
-                    None => "program",
-                };
-                Setting { origin: origin.to_owned(), key, value }
-            })
+        let own = own.into_iter().map(|(key, value)| {
+            let unset = default.iter().any(|(other, usual)| *other == key && *usual == value);
+            let origin = match self.origins.get(&key) {
+                Some(origin) => origin.as_str(),
+                None if unset => DEFAULT_ORIGIN,
+                None => "program",
+            };
+            Setting { origin: origin.to_owned(), key, value }
+        });
+        let of_host = self.origins.iter().filter_map(|(pair, origin)| {
+            let (key, value) = pair.split_once('=')?;
+            Some(Setting { key: key.to_owned(), value: value.to_owned(), origin: origin.clone() })
+        });
+        own.chain(of_host)
+            .map(|setting| (setting.key.clone(), setting))
+            .collect::<BTreeMap<_, _>>()
+            .into_values()
             .collect()
+    }
+
+    /// Shows operators a setting of the program in which this coordinator runs. It hides one with the same key.
+    pub fn show(&mut self, Setting { key, value, origin }: Setting) {
+        // Not in a field of its own, since programs build this struct.
+        self.origins.insert(format!("{key}={value}"), origin);
     }
 }
 

@@ -120,6 +120,7 @@ impl Collector for Monitoring {
         }
         self.resources(&mut page)?;
         self.log(&mut page)?;
+        self.snapshots(&mut page)?;
         self.recovery(&mut page)?;
         self.operators(&mut page)?;
         self.process(&mut page)
@@ -285,6 +286,23 @@ impl Monitoring {
             "pactum_forgotten_rows",
             "Rows under the floor that this coordinator deleted.",
             load(&counted.forgotten_rows),
+        )
+    }
+
+    fn snapshots(&self, page: &mut Page<'_>) -> fmt::Result {
+        let counted = &self.metrics.0;
+        if let Some(counts) = Histogram::total(std::iter::once(&counted.holds)) {
+            page.histogram(
+                "pactum_hold_duration_seconds",
+                "For how long this coordinator has held all commits back, for snapshots.",
+                &counts,
+            )?;
+        }
+        let [refused, taken] = counted.snapshots.each_ref().map(load);
+        page.counters(
+            "pactum_snapshots",
+            "Snapshots of several databases, by result.",
+            [([("result", "taken")], taken), ([("result", "refused")], refused)],
         )
     }
 

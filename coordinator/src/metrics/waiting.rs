@@ -16,7 +16,7 @@ fn seconds(length: Option<prost_types::Duration>) -> f64 {
 
 pub(super) fn write(latest: &v1::GetWaitingResponse, page: &mut Page<'_>) -> fmt::Result {
     let labelled = |total: &v1::WaitingTotal| {
-        let label = LABELS.iter().find(|(kind, _)| *kind == total.kind()).map_or("", |(_, label)| *label);
+        let label = LABELS.iter().find(|(kind, _)| *kind == total.kind).map_or("", |(_, label)| *label);
         [("kind", label)]
     };
     page.gauges(

@@ -12,6 +12,8 @@ use pactum_guards::last_branch::LastBranches;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::relays_service_server::RelaysServiceServer;
+use pactum_proto::v1::reports_service_server::ReportsServiceServer;
+use pactum_proto::v1::snapshots_service_server::SnapshotsServiceServer;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tonic::service::Routes;
@@ -32,6 +34,8 @@ use crate::service::admin::{Admin, Latest, Trail};
 use crate::service::participants::Participants;
 use crate::service::pipeline::PipelineContext;
 use crate::service::relays::Relays;
+use crate::service::reports::Reports;
+use crate::service::snapshots::Readers;
 use crate::service::transactions::Transactions;
 use crate::service::{STREAM_BYTES_MAX, http};
 use crate::shard::history::STEPS_MAX;
@@ -51,6 +55,7 @@ pub(super) struct Parts {
     pub(super) metrics: Metrics,
     pub(super) history: History,
     pub(super) latest: Latest,
+    pub(super) readers: Readers,
 }
 
 /// Starts necessary tasks: the coordinator stops if one of them ends.
@@ -214,7 +219,7 @@ impl Parts {
         )
     }
 
-    /// These services, and the one for relays.
+    /// These services, and those for relays, reports and snapshots.
     pub(super) fn routes(&self, config: &Config) -> Routes {
         let (transactions, participants) = self.calls(config);
         let relays = Relays {
@@ -223,7 +228,16 @@ impl Parts {
             log: Arc::clone(&self.journal.log),
         };
         let relays = RelaysServiceServer::new(relays).max_decoding_message_size(UNARY_BYTES_MAX);
-        Routes::new(transactions).add_service(participants).add_service(relays)
+        let reports =
+            Reports { registry: Arc::clone(&self.registry), lifecycle: Arc::clone(&self.lifecycle) };
+        let reports = ReportsServiceServer::new(reports).max_decoding_message_size(UNARY_BYTES_MAX);
+        let snapshots =
+            SnapshotsServiceServer::new(self.readers.clone()).max_decoding_message_size(STREAM_BYTES_MAX);
+        Routes::new(transactions)
+            .add_service(participants)
+            .add_service(relays)
+            .add_service(reports)
+            .add_service(snapshots)
     }
 
     /// The calls of applications without gRPC.

@@ -11,7 +11,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
 use pactum_postgres_server::{PostgresServer, Restored};
-use pactum_process::Relay;
+use pactum_process::Forwarder;
 use tokio::net::TcpStream;
 
 use crate::decision_log_majority::fixture::{holds, new_databases, open, settled, write};
@@ -29,7 +29,7 @@ struct Scene {
     servers: [PostgresServer; 3],
     urls: [String; 3],
     second: Arc<AtomicU16>,
-    _relay: Relay,
+    _relay: Forwarder,
     log: MajorityLog,
     own: Incarnation,
 }
@@ -39,7 +39,7 @@ impl Scene {
         let servers = [server(), server(), server()];
         let second = Arc::new(AtomicU16::new(servers[1].port()));
         let target = Arc::clone(&second);
-        let relay = Relay::start(move |mut client| {
+        let forwarder = Forwarder::start(move |mut client| {
             let port = target.load(Ordering::Relaxed);
             async move {
                 if let Ok(mut server) = TcpStream::connect(("127.0.0.1", port)).await {
@@ -47,12 +47,12 @@ impl Scene {
                 }
             }
         });
-        let relay = relay.await.unwrap();
-        let relayed = format!("postgres://keeper:same@{}/log", relay.address());
-        let urls = [servers[0].url("log"), relayed, servers[2].url("log")];
+        let forwarder = forwarder.await.unwrap();
+        let by_port = format!("postgres://keeper:same@{}/log", forwarder.address());
+        let urls = [servers[0].url("log"), by_port, servers[2].url("log")];
         let log = open(&urls).await.unwrap();
         let own = log.start_incarnation("here").await.unwrap();
-        let scene = Self { servers, urls, second, _relay: relay, log, own };
+        let scene = Self { servers, urls, second, _relay: forwarder, log, own };
         let knows = |server: &PostgresServer| {
             server.psql("log", "SELECT count(*) FROM pactum.incarnations").unwrap() == "1"
         };

@@ -55,6 +55,10 @@ struct Facts {
     servers: Vec<(v1::LogServer, Duration)>,
     /// Those of them that are databases of one PostgreSQL server.
     servers_together: Vec<String>,
+    /// Two hosts of the log that take writes.
+    rival_primaries: Option<String>,
+    /// The problems of databases and outboxes.
+    reported: Vec<v1::Waiting>,
     in_doubt: InDoubt,
     /// Resources without a participant that may hold branches of aborted transactions: how many, and for how long.
     left_prepared: Vec<(ResourceName, u64, Duration)>,
@@ -103,6 +107,10 @@ impl Admin {
             doubted: self.lifecycle.log_facts().doubted,
             servers: self.latest.without_votes(self.log_servers(), tokio::time::Instant::now()),
             servers_together: self.log.servers_together(),
+            rival_primaries: self.log.rival_primaries(),
+            reported: self.registry.reported.current(asked_at, |instance, resource| {
+                self.registry.sessions().of_instance(instance, resource).is_some()
+            }),
             left_prepared: self.left_prepared(&answers, asked_at),
             ..Facts::default()
         };

@@ -11,6 +11,7 @@ use pactum_core::coordinator::{BranchView, Phase, TransactionView};
 use pactum_core::deadlock::LockHolder;
 use pactum_core::id::{Gid, ResourceName};
 use pactum_core::outcome::Decision;
+use pactum_core::vote::Vote;
 use pactum_proto::v1;
 
 use super::find::Found;
@@ -61,6 +62,8 @@ pub(super) enum Waits {
 pub(super) struct Missing {
     pub(super) resource: ResourceName,
     pub(super) presence: Presence,
+    /// The server at which it has voted, if its evidence names one.
+    pub(super) server: Option<String>,
     pub(super) attempts: u32,
     pub(super) last_error: String,
     /// The resource whose branch must commit first.
@@ -155,6 +158,12 @@ impl Missing {
             after: inner.filter(|_| is_held).map(|inner| inner.branch.resource.clone()),
             resource: view.branch.resource.clone(),
             presence: around.presence(&view.branch),
+            server: match &view.vote {
+                Some(Vote::Commit(evidence)) => {
+                    evidence.anchor.split_once('/').map(|(server, _)| server.to_owned())
+                }
+                Some(Vote::ReadOnly | Vote::Abort(_)) | None => None,
+            },
             attempts: view.attempts,
             last_error: shown.last_error.clone(),
             report: shown.report.clone(),
@@ -170,11 +179,11 @@ impl Missing {
             Presence::Others if votes => {
                 remarks.push("the instance that did its work has disconnected; another one is attached".to_owned());
             }
-            Presence::Elsewhere => remarks.push(
+            Presence::Elsewhere => remarks.push(format!(
                 "attached, but with another database under the same name; if the database was replaced, the resource \
-                 must declare that"
-                    .to_owned(),
-            ),
+                 must declare that: `pactum gateway --replaces {}`, or `replaces` in an SDK",
+                self.server.as_deref().unwrap_or("SYSTEM_IDENTIFIER")
+            )),
             Presence::Itself | Presence::Others => {}
         }
         if let Some(report) = &self.report {

@@ -34,7 +34,10 @@ pub(super) fn propose(subject: &Subject) -> Proposal {
             .any(|record| record.branch.id == seen.branch.id && record.outcome == HeuristicOutcome::Hazard);
         let gone = match &seen.presence {
             Presence::Committed | Presence::Aborted => true,
-            Presence::Unknown => told,
+            // Only the record of a commit has the evidence with which a database could tell more.
+            Presence::Unknown => {
+                told || seen.is_unlisted && !matches!(subject.verdict, Verdict::Committed { .. })
+            }
             Presence::Silent(_) | Presence::Open | Presence::Prepared(_) => false,
         };
         if !gone {

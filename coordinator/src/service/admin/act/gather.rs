@@ -13,6 +13,7 @@ use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceNa
 use pactum_core::outcome::{
     BranchOutcome, Decision, DecisionRecord, Details, HeuristicOutcome, LookUpResult, combine,
 };
+use pactum_core::proof::History;
 use pactum_core::verdict::{self, Execution, Known};
 use pactum_core::vote::Evidence;
 use pactum_proto::v1;
@@ -90,6 +91,8 @@ pub(super) struct Seen {
     pub(super) presence: Presence,
     /// The full report of its database.
     pub(super) finding: Option<v1::BranchFinding>,
+    /// Its database cannot tell how it has ended, and does not list it as prepared.
+    pub(super) is_unlisted: bool,
 }
 
 /// What a database reports about a branch.
@@ -353,12 +356,30 @@ impl Admin {
                 Err(why) => silent = Some(why),
             }
         }
-        let branches = shown.branches.iter().filter_map(seen).map(|seen| (seen.branch.id, seen)).collect();
+        let mut branches: BTreeMap<_, _> =
+            shown.branches.iter().filter_map(seen).map(|seen| (seen.branch.id, seen)).collect();
+        for seen in
+            branches.values_mut().filter(|it| it.presence == Presence::Unknown && !heuristics.is_empty())
+        {
+            seen.is_unlisted =
+                self.prepared_of(&seen.branch.resource, id.gid).await.is_ok_and(|it| it.is_empty());
+        }
         let (mut record, forgotten) = self.stands(id).await?;
         if forgotten {
             record = kept_under_the_floor(&found);
         }
-        let verdict = self.verdict(&found, id, record.as_ref(), forgotten).await?;
+        let mut verdict = self.verdict(&found, id, record.as_ref(), forgotten).await?;
+        // A restored log may have the prepare record of a transaction that has committed since (B20).
+        if verdict == Verdict::Undecided
+            && heuristics.is_empty()
+            && !branches.values().any(|seen| matches!(seen.presence, Presence::Prepared(_)))
+        {
+            let histories =
+                self.log.histories(&[id.incarnation]).await.map_err(|error| log_failed(&error))?;
+            if histories.get(&id.incarnation) == Some(&History::Released) {
+                verdict = Verdict::Quarantined(FORGOTTEN);
+            }
+        }
         let owner = self.owner(id.incarnation);
         Ok(Subject { id, shown, found, record, verdict, heuristics, branches, owner, silent })
     }
@@ -460,5 +481,5 @@ fn seen(status: &v1::BranchStatus) -> Option<Seen> {
         || Presence::Silent(report.map(|report| report.problem.clone()).unwrap_or_default()),
         Presence::of,
     );
-    Some(Seen { branch, read_only: status.vote == "read-only", presence, finding })
+    Some(Seen { is_unlisted: false, branch, read_only: status.vote == "read-only", presence, finding })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use pactum_core::majority::majority;
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 use pactum_proto::v1;
-use v1::{BranchVerdict, Concern, WaitingKind};
+use v1::{BranchVerdict, Concern, ReportKind, WaitingKind};
 
 use super::{Facts, words};
 use crate::decision_log::StoredHeuristic;
@@ -29,16 +29,18 @@ const OTHER_CLUSTER_AFTER: Duration = Duration::from_mins(5);
 const LISTED_MAX: usize = 100;
 
 /// Each kind, with its label in metrics.
-pub(crate) const LABELS: [(WaitingKind, &str); 9] = [
-    (WaitingKind::NotReady, "not_ready"),
-    (WaitingKind::LogHistory, "log_history"),
-    (WaitingKind::Transaction, "transaction"),
-    (WaitingKind::Quarantined, "quarantined"),
-    (WaitingKind::Resource, "resource"),
-    (WaitingKind::Heuristic, "heuristic"),
-    (WaitingKind::OtherCluster, "other_cluster"),
-    (WaitingKind::Unanswered, "unanswered"),
-    (WaitingKind::LogServer, "log_server"),
+pub(crate) const LABELS: [(i32, &str); 11] = [
+    (WaitingKind::NotReady as i32, "not_ready"),
+    (WaitingKind::LogHistory as i32, "log_history"),
+    (WaitingKind::Transaction as i32, "transaction"),
+    (WaitingKind::Quarantined as i32, "quarantined"),
+    (WaitingKind::Resource as i32, "resource"),
+    (WaitingKind::Heuristic as i32, "heuristic"),
+    (WaitingKind::OtherCluster as i32, "other_cluster"),
+    (WaitingKind::Unanswered as i32, "unanswered"),
+    (WaitingKind::LogServer as i32, "log_server"),
+    (ReportKind::Database as i32, "database"),
+    (ReportKind::Messages as i32, "messages"),
 ];
 
 /// A prepared branch, and how long it has been prepared.
@@ -51,6 +53,7 @@ pub(super) fn judge(facts: &Facts) -> v1::GetWaitingResponse {
     all.extend(facts.heuristics.iter().map(heuristic));
     all.extend(other_clusters(facts));
     all.extend(unanswered(facts));
+    all.extend(reported(facts));
     let totals: Vec<v1::WaitingTotal> = LABELS.iter().map(|(kind, _)| total(*kind, &all)).collect();
     all.sort_by_key(|one| (harm(one), Reverse(one.concern), Reverse(length(one.age))));
     let names = names(facts);
@@ -87,6 +90,7 @@ fn harm(one: &v1::Waiting) -> u8 {
     match (one.kind(), one.concern()) {
         (NotReady | LogHistory | LogServer, Concern::Critical) => 0,
         (Quarantined | Heuristic, _) => 1,
+        _ if one.kind == ReportKind::Database as i32 => 1,
         _ => 2,
     }
 }
@@ -351,12 +355,28 @@ fn unanswered(facts: &Facts) -> Vec<v1::Waiting> {
     silent.chain(unread).collect()
 }
 
-fn total(kind: WaitingKind, all: &[v1::Waiting]) -> v1::WaitingTotal {
-    let of_kind = || all.iter().filter(|one| one.kind() == kind);
+/// Messages become urgent with their age, like transactions.
+fn reported(facts: &Facts) -> impl Iterator<Item = v1::Waiting> {
+    let of_log = facts.rival_primaries.iter().map(|rivals| v1::Waiting {
+        kind: ReportKind::Database.into(),
+        next: pactum_guards::survey::RIVALS_CURE.to_owned(),
+        ..waiting(WaitingKind::Unspecified, Concern::Critical, None, format!("the log has {rivals}"))
+    });
+    let aged = |one: &v1::Waiting| v1::Waiting {
+        concern: one.concern().max(by_age(length(one.age))).into(),
+        ..one.clone()
+    };
+    of_log.chain(facts.reported.iter().map(aged))
+}
+
+fn total(kind: i32, all: &[v1::Waiting]) -> v1::WaitingTotal {
+    let of_kind = || all.iter().filter(|one| one.kind == kind);
     // An entry of these kinds stands for several items.
-    let has_several = matches!(kind, WaitingKind::LogHistory | WaitingKind::OtherCluster);
+    let has_several =
+        [WaitingKind::LogHistory as i32, WaitingKind::OtherCluster as i32, ReportKind::Messages as i32]
+            .contains(&kind);
     v1::WaitingTotal {
-        kind: kind.into(),
+        kind,
         count: of_kind().map(|one| if has_several { one.count } else { 1 }).sum(),
         oldest: of_kind().filter_map(|one| length(one.age)).max().and_then(|age| age.try_into().ok()),
         concern: of_kind().map(|one| one.concern).max().unwrap_or(Concern::None.into()),

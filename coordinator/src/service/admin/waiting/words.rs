@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pactum_core::id::Gid;
 use pactum_proto::v1;
-use v1::{BranchVerdict, Concern, WaitingKind};
+use v1::{BranchVerdict, Concern, ReportKind, WaitingKind};
 
 use super::judge::Held;
 use crate::decision_log::{ServerState, waits_for_release};
@@ -22,7 +22,7 @@ pub(super) const LOG_SERVERS_TOGETHER_NEXT: &str =
     "replace them one by one, each by a database on a server of its own";
 pub(super) const LOG_SERVER_VOTE_NEXT: &str =
     "it gets its votes by itself; do not replace another server before that";
-pub(super) const RESOURCE_NEXT: &str = "start a process of that service; if only its database runs: `pactum branch list --database URL --log URL`";
+pub(super) const RESOURCE_NEXT: &str = "start a process of that service, or its gateway; if only its database runs: `pactum branch list --database URL --log URL`";
 pub(super) const UNANSWERED_NEXT: &str =
     "ask again; if there is still no answer, check the database itself: `pactum branch list --database URL`";
 
@@ -64,6 +64,10 @@ pub(super) fn summary<'a>(
 /// The summary's words for one kind.
 fn part(total: &v1::WaitingTotal, names: &str) -> String {
     let (one, several) = match total.kind() {
+        _ if total.kind == ReportKind::Database as i32 => {
+            ("database has a problem", "databases have a problem")
+        }
+        _ if total.kind == ReportKind::Messages as i32 => ("message waits", "messages wait"),
         WaitingKind::NotReady if total.concern() == Concern::Critical => {
             return "takes no new transactions".to_owned();
         }

@@ -106,6 +106,7 @@ fn missing(presence: Presence) -> Missing {
     Missing {
         resource: ResourceName::new("bank-b").unwrap(),
         presence,
+        server: None,
         attempts: 0,
         last_error: String::new(),
         after: None,
