@@ -31,6 +31,7 @@ pub(crate) mod mode;
 pub(crate) mod outcome;
 mod pipeline;
 mod runs;
+mod snapshot;
 mod submit;
 mod transaction;
 #[cfg(feature = "outbox")]

@@ -210,8 +210,10 @@ pub enum CommitError {
         /// The transaction.
         id: TransactionId,
     },
-    /// The transaction is so old that its record has been deleted. It may have committed or aborted.
-    #[error("transaction {id} is so old that the log may have deleted its record")]
+    /// The log cannot tell: the transaction is too old, the log was restored since, or it is another log. It may have committed or aborted.
+    #[error(
+        "transaction {id} may have committed: it is too old for the log, or the log was restored or is another one"
+    )]
     Forgotten {
         /// The transaction.
         id: TransactionId,

@@ -148,6 +148,7 @@
 //! * `outbox`: messages that are sent if the transaction commits (with the feature of that name)
 //! * [`participant`]: connect a service's resources to the coordinators
 //! * [`resource`]: PostgreSQL, MySQL and MariaDB (with the feature `mysql`), and the trait for your own resource
+//! * [`snapshot`]: read several databases at one moment
 //! * [`testing`]: a Pactum for the tests of your service, and tests for your own resource
 //! * [`observe`]: stop a participant at a chosen step in a test
 //!
@@ -155,7 +156,7 @@
 //!
 //! A committed transaction commits at every branch, even if processes crash meanwhile. An aborted one has no
 //! effect at any branch. Each database keeps its own isolation: branches commit one after the other, so a
-//! reader of two databases can briefly see the changes in only one. A [named lock](PostgresBranch::lock) prevents this.
+//! reader of two databases can briefly see the changes in only one. A [snapshot](Pactum::snapshot) prevents this.
 
 pub mod application;
 pub mod context;
@@ -168,6 +169,7 @@ pub mod observe;
 pub mod participant;
 pub mod resource;
 mod session;
+pub mod snapshot;
 pub mod testing;
 
 pub use crate::application::{Connector, Outcome, Pactum, Standing, Tls, Transaction};

@@ -1,4 +1,4 @@
-//! *Lone commits*: a program has sent `COMMIT` in a branch whose database could not refuse it (`resource/postgres/guard.rs`).
+//! *Lone commits*: a program has sent `COMMIT` in a branch whose database could not refuse it (`resource/postgres/branch/guard.rs`).
 //!
 //! That work stays although the transaction aborts. So it must not run again, and its caller must not hear that nothing has
 //! happened. The rollback of the branch finds it out. An application learns it from a [`Watch`] if the branch is in its own

@@ -104,6 +104,7 @@ impl Participant {
             owner_grace: OWNER_GRACE_DEFAULT,
             observer: Observer::default(),
             here: None,
+            down: None,
         }
     }
 
@@ -196,6 +197,13 @@ impl Participant {
         Ok(())
     }
 
+    /// Asks the attached coordinators, and returns why none of them takes transactions, as when the log is down. Empty if one
+    /// does, or if none is attached. For the readiness of a service.
+    pub fn coordinators_not_ready(&self) -> futures::future::BoxFuture<'static, Vec<String>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.connections.not_ready(shared.instance).await })
+    }
+
     /// Whether the participant takes no new branches, because of [`drain`](Self::drain) or an operator.
     pub fn is_draining(&self) -> bool {
         self.shared.is_draining()
@@ -253,6 +261,7 @@ pub struct ParticipantBuilder {
     owner_grace: Duration,
     observer: Observer,
     here: Option<Calls>,
+    down: Option<String>,
 }
 
 impl fmt::Debug for ParticipantBuilder {
@@ -333,6 +342,14 @@ impl ParticipantBuilder {
         self
     }
 
+    /// Starts without the first check if the resources are known to be down, for this reason. Each attaches once it passes. For the
+    /// gateway; no part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn down(mut self, problem: Option<String>) -> Self {
+        self.down = problem;
+        self
+    }
+
     /// Reports each step to `observer`, for tests and demonstrations.
     pub fn observer(mut self, observer: Observer) -> Self {
         self.observer = observer;
@@ -364,8 +381,9 @@ impl ParticipantBuilder {
         }
         let resources: Arc<[Arc<dyn DynResource>]> = self.resources.into();
         let for_tests = dialer.here.as_ref().is_some_and(|here| here.for_tests);
-        let registrations = first_checks(for_tests, check_each(&resources)).await?;
-        let statuses = targets.iter().map(|(address, _)| SessionStatus::new(address.clone(), false));
+        let checked = if self.down.is_some() { &[][..] } else { &resources };
+        let registrations = first_checks(for_tests, check_each(checked)).await?;
+        let statuses = targets.iter().map(|(address, _)| SessionStatus::given(address, self.down.clone()));
         let (inputs, inputs_queue) = mpsc::channel(INPUTS_QUEUE_MAX);
         let shared = Arc::new(Shared {
             instance: InstanceId::from_uuid(Uuid::new_v4()),
@@ -384,6 +402,7 @@ impl ParticipantBuilder {
             is_strict: self.is_strict,
             calls: crate::session::CallContexts::default(),
             reported: Reported::default(),
+            connections: crate::session::reports::Connections::default(),
             observer: self.observer.clone(),
             stop: CancellationToken::new(),
         });

@@ -23,6 +23,7 @@ mod operators;
 mod owners;
 mod peers;
 pub(crate) mod reported;
+pub(crate) mod reports;
 pub(crate) mod scan;
 mod stream;
 pub(crate) mod waits;
@@ -119,6 +120,7 @@ pub(crate) struct Shared {
     pub(crate) is_strict: bool,
     pub(crate) calls: CallContexts,
     pub(crate) reported: Reported,
+    pub(crate) connections: reports::Connections,
     pub(crate) observer: Observer,
     /// Cancelled when all tasks should end.
     pub(crate) stop: CancellationToken,

@@ -5,14 +5,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
-use pactum_process::Relay;
+use pactum_process::Forwarder;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::broadcast;
 
 /// Forwards connections to a server, until it is dropped.
 pub(crate) struct Proxy {
-    relay: Relay,
+    forwarder: Forwarder,
     shared: Arc<Shared>,
 }
 
@@ -58,13 +58,13 @@ impl Proxy {
             inject: broadcast::channel(1).0,
         });
         let served = Arc::clone(&shared);
-        let relay = Relay::start(move |client| serve(client, Arc::clone(&served))).await.unwrap();
-        Self { relay, shared }
+        let forwarder = Forwarder::start(move |client| serve(client, Arc::clone(&served))).await.unwrap();
+        Self { forwarder, shared }
     }
 
     /// The URL that leads through the proxy.
     pub(crate) fn url(&self, url: &str, server_port: u16) -> String {
-        url.replace(&format!(":{server_port}/"), &format!(":{}/", self.relay.address().port()))
+        url.replace(&format!(":{server_port}/"), &format!(":{}/", self.forwarder.address().port()))
     }
 
     /// Drops all data on existing connections without closing them, like a firewall that has forgotten them.

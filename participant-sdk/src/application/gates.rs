@@ -9,6 +9,8 @@
 //! * The oldest closure comes first, so a repeated run does not queue again.
 //! * A gate never blocks. Running closures may be slow, or wait for one that is still here. So the limit rises whenever none
 //!   has ended for a while.
+//!
+//! A short lock timeout would help too, but it breaks programs that rightly wait.
 
 use std::any::type_name;
 use std::collections::{BTreeMap, HashMap};

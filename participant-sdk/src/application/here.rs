@@ -1,6 +1,7 @@
 //! Calls to a coordinator that runs in this process.
 //!
-//! The messages are the same as on a network, and so is the code on both sides. Only HTTP/2 is left out.
+//! The messages are the same as on a network, and so is the code on both sides. Only HTTP/2 is left out. Encoding them
+//! costs too little to pay for a second path.
 
 use std::fmt;
 use std::future::Future;

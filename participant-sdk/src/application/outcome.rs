@@ -84,7 +84,7 @@ pub enum Standing {
     /// There is no record, which means neither committed nor aborted. Name the branches to get a definite
     /// answer.
     NoRecord,
-    /// The transaction is so old that its record has been deleted. Its outcome can no longer be found out.
+    /// The log cannot tell: the transaction is too old, the log was restored since, or it is another log.
     Forgotten,
 }
 

@@ -112,7 +112,6 @@ pub(super) struct Pipeline {
     learned: bool,
     queue: mpsc::Sender<Queued>,
     state: watch::Receiver<State>,
-    #[cfg_attr(not(feature = "outbox"), expect(dead_code, reason = "only relays make unary calls"))]
     connection: watch::Receiver<Option<Connection>>,
 }
 
@@ -179,8 +178,7 @@ impl Pipeline {
         self.state.borrow().clone()
     }
 
-    /// The connection of the stream, for unary calls.
-    #[cfg(feature = "outbox")]
+    /// The connection of the stream, for other calls.
     pub(super) fn connection(&self) -> Option<Connection> {
         self.connection.borrow().clone()
     }

@@ -22,6 +22,12 @@ impl SessionStatus {
         Self { address, learned, state }
     }
 
+    /// That of a given address at the start, when a problem may be known already.
+    pub(crate) fn given(address: &str, problem: Option<String>) -> Self {
+        let status = Self::new(address.to_owned(), false);
+        Self { state: problem.map_or(status.state, |problem| SessionState::Detached { problem }), ..status }
+    }
+
     /// The incarnation that owns the coordinator's new transactions. `None` if it is not attached.
     pub(crate) fn incarnation(&self) -> Option<Incarnation> {
         match self.state {

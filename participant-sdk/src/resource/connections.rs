@@ -12,6 +12,7 @@
 //! 4. Each connection is set up by statements, since poolers refuse startup parameters.
 //! 5. Those that a burst has left are closed soon. The one that was used last stays, so that a branch can be ended while
 //!    the server accepts no more connections.
+//! 6. Whoever waits long for a new connection takes one that another has returned meanwhile.
 
 use std::fmt;
 use std::future::Future;
@@ -20,8 +21,8 @@ use std::time::{Duration, Instant};
 
 use sqlx::pool::PoolOptions;
 use sqlx::{ConnectOptions as _, Connection as _, Database, Pool};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{timeout, timeout_at};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::ending::Failed;
 use super::errors::unsettled;
@@ -34,6 +35,12 @@ const TRUSTED_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// How long making a connection may take, with its setup.
 const ACQUIRE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A new connection that takes longer may never come: sqlx tries again and again if the server is full.
+const CONNECT_USUAL_MAX: Duration = Duration::from_millis(250);
+
+/// sqlx does not tell why these tries fail. So after this time one is made without it.
+const ASK_WHY_AFTER: Duration = Duration::from_secs(4);
 
 /// How often to look for connections that were idle for too long.
 const TIDY_PERIOD_MAX: Duration = Duration::from_secs(2);
@@ -132,6 +139,9 @@ struct Shared<P: Purpose> {
     idle_max: Duration,
     lifetime_max: Duration,
     idle: Mutex<IdleOnes<P>>,
+    returned: Notify,
+    /// The right to go on making a connection that nobody waits for any more.
+    growing: Arc<Semaphore>,
 }
 
 struct IdleOnes<P: Purpose> {
@@ -180,6 +190,8 @@ impl<P: Purpose> Connections<P> {
                 idle_max,
                 lifetime_max,
                 idle: Mutex::new(IdleOnes { all: Vec::new(), tidied: false }),
+                returned: Notify::new(),
+                growing: Arc::new(Semaphore::new(1)),
             }),
         }
     }
@@ -194,6 +206,20 @@ impl<P: Purpose> Connections<P> {
     /// No connection was available in time.
     pub(super) async fn acquire(&self) -> Result<Control<P>, HookError> {
         self.acquire_by(Instant::now() + ACQUIRE_TIME_MAX).await
+    }
+
+    /// The same for an operator, who should hear that the server is down, and not wait for its return.
+    pub(super) async fn acquire_unless_down(&self) -> Result<Control<P>, HookError> {
+        let options = self.shared.pool.connect_options();
+        let refused = async {
+            sleep(CONNECT_USUAL_MAX).await;
+            Box::pin(options.connect()).await.err().filter(|error| matches!(error, sqlx::Error::Io(_)))
+        };
+        tokio::select! {
+            biased;
+            taken = self.acquire() => taken,
+            Some(error) = refused => Err(self.shared.purpose.no_connection(&error, &options)),
+        }
     }
 
     /// The same, with another time limit for those that are in use.
@@ -226,8 +252,10 @@ impl<P: Purpose> Connections<P> {
 
     async fn session(&self) -> Result<Session<P>, HookError> {
         loop {
-            let Some(Idle { mut session, since, suspect }) = self.shared.lock().all.pop() else {
-                return self.connect().await;
+            let idle = self.shared.lock().all.pop();
+            let Idle { mut session, since, suspect } = match idle {
+                Some(idle) => idle,
+                None => Box::pin(self.new_or_returned()).await?,
             };
             // A former primary may still answer, and does not have the new branches.
             if P::has_moved(&session.options, &self.shared.pool.connect_options()) {
@@ -248,6 +276,45 @@ impl<P: Purpose> Connections<P> {
         }
     }
 
+    /// Rule 6. One attempt that was overtaken goes on, so that slow logins still add connections.
+    async fn new_or_returned(&self) -> Result<Idle<P>, HookError> {
+        let shared = &self.shared;
+        if shared.growing.available_permits() == 0
+            && let Ok(idle) = timeout(CONNECT_USUAL_MAX, self.returned()).await
+        {
+            return Ok(idle);
+        }
+        let home = self.clone();
+        let mut connecting = Box::pin(async move { home.connect().await });
+        let returned = async {
+            sleep(CONNECT_USUAL_MAX).await;
+            self.returned().await
+        };
+        let idle = tokio::select! {
+            biased;
+            made = &mut connecting => return made.map(|session| Idle { session, since: Instant::now(), suspect: false }),
+            idle = returned => idle,
+        };
+        if let [Ok(growing), Ok(room)] =
+            [&shared.growing, &shared.room].map(|it| Arc::clone(it).try_acquire_owned())
+        {
+            let home = self.clone();
+            tokio::spawn(async move {
+                drop((connecting.await.map(|session| home.control(session, Some(room))), growing));
+            });
+        }
+        Ok(idle)
+    }
+
+    async fn returned(&self) -> Idle<P> {
+        loop {
+            if let Some(idle) = self.shared.lock().all.pop() {
+                return idle;
+            }
+            self.shared.returned.notified().await;
+        }
+    }
+
     async fn connect(&self) -> Result<Session<P>, HookError> {
         // In a box, since the future is large.
         again_if_moved(&self.shared.pool, || Box::pin(self.connect_once())).await
@@ -263,11 +330,23 @@ impl<P: Purpose> Connections<P> {
             let known = purpose.set_up(&mut connection).await?;
             Ok::<_, sqlx::Error>((connection, known))
         };
-        let (connection, known) = match timeout(ACQUIRE_TIME_MAX, connecting).await {
-            Ok(Ok(made)) => made,
-            Ok(Err(error)) => return Err(purpose.no_connection(&error, &maker.connect_options())),
-            Err(_silence) => {
+        let mut why = None;
+        let asking = async {
+            sleep(ASK_WHY_AFTER).await;
+            why = options.connect().await.err();
+            std::future::pending().await
+        };
+        let made = tokio::select! {
+            made = timeout(ACQUIRE_TIME_MAX, connecting) => made,
+            never = asking => never,
+        };
+        let (connection, known) = match (made, why) {
+            (Ok(Ok(made)), _) => made,
+            (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), None) => {
                 return Err(HookError::new("no connection to the database: it did not answer in time"));
+            }
+            (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), Some(error)) | (Ok(Err(error)), _) => {
+                return Err(purpose.no_connection(&error, &options));
             }
         };
         match purpose.refuse(&known) {
@@ -291,6 +370,7 @@ impl<P: Purpose> Connections<P> {
             return;
         }
         idle.all.push(Idle { session, since: Instant::now(), suspect: false });
+        self.shared.returned.notify_one();
         if !idle.tidied {
             idle.tidied = true;
             runtime.spawn(tidy(Arc::downgrade(&self.shared), self.shared.idle_max));
@@ -321,7 +401,7 @@ async fn close<P: Purpose>(session: Session<P>) {
 /// Closes connections that were idle for too long, until none is left or the resource is gone.
 async fn tidy<P: Purpose>(shared: Weak<Shared<P>>, idle_max: Duration) {
     loop {
-        tokio::time::sleep(idle_max.min(TIDY_PERIOD_MAX)).await;
+        sleep(idle_max.min(TIDY_PERIOD_MAX)).await;
         let Some(shared) = shared.upgrade() else { return };
         let (old, done) = {
             let mut idle = shared.lock();

@@ -8,7 +8,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::hooks::HookError;
 use super::postgres::driver::SqlError;
-use super::postgres::sql as postgres;
+use super::postgres::sessions::sql as postgres;
 use crate::error::Refusal;
 use crate::participant::EnlistError;
 

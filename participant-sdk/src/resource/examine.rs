@@ -138,6 +138,8 @@ pub struct PreparedFindings {
     /// Other clusters with prepared branches in the same database, oldest first. The first
     /// [`OTHER_CLUSTERS_MAX`] are sent.
     pub others: Vec<OtherCluster>,
+    /// What else operators should know of the database.
+    pub(crate) problems: Vec<pactum_proto::v1::Waiting>,
 }
 
 /// The most other clusters in one answer.
@@ -168,6 +170,6 @@ impl PreparedFindings {
     pub fn first(limit: usize, findings: impl IntoIterator<Item = BranchFinding>) -> Self {
         let mut all = findings.into_iter();
         let findings = all.by_ref().take(limit).collect();
-        Self { findings, more: all.next().is_some(), others: Vec::new() }
+        Self { findings, more: all.next().is_some(), ..Self::default() }
     }
 }

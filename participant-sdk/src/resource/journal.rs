@@ -60,7 +60,7 @@ pub use self::calls::{Call, Confirmation, Reservation};
 use self::entries::Journal;
 use super::errors::BranchError;
 use super::hooks::{BranchContext, HookError};
-use super::postgres::journal::{INSTALL, Store};
+use super::postgres::tables::journal::{INSTALL, Store};
 use crate::context::Context;
 
 /// Creates the table of the journal in the schema `pactum_participant`, if it is missing. All journals of a database share

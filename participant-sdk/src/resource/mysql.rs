@@ -46,6 +46,7 @@ mod server;
 mod sessions;
 mod sql;
 mod state;
+mod view;
 mod waits;
 
 use std::fmt;
@@ -62,6 +63,7 @@ use self::marker::Anchor;
 use self::prepare::HeldBranches;
 pub(super) use self::sql::{abort_reason, is_conflict, message, number};
 use self::state::Inner;
+pub use self::view::MysqlView;
 use super::connections::connections_for;
 use super::erased::DynResource;
 use super::examine::BranchFinding;

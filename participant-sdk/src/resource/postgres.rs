@@ -19,8 +19,8 @@
 //!
 //! # Isolation
 //! Each branch has the isolation of its own database, chosen with [`BeginOptions`]. Branches commit one after
-//! the other, so a reader of two databases can briefly see only half of a transaction, unless readers and writers take a
-//! [named lock](PostgresBranch::lock). A prepared branch keeps its locks, and holds back vacuum, until the decision.
+//! the other, so a reader of two databases can briefly see only half of a transaction, unless it takes a
+//! [snapshot](crate::snapshot). A prepared branch keeps its locks, and holds back vacuum, until the decision.
 //!
 //! # What cannot be prepared
 //! A branch votes no if it uses temporary tables, LISTEN, NOTIFY, cursors WITH HOLD or foreign tables
@@ -39,59 +39,19 @@
 //! [`witnessed`](PostgresResource::witnessed) for each branch. Call
 //! [`forget_markers_older_than`](PostgresResource::forget_markers_older_than) regularly.
 
-mod at_commit;
-mod begin;
+// `hooks` leads to the work of each hook. The folders: the life of a `branch`, `declared` statements, `recovery` and evidence,
+// `sessions` and their checks, and the optional `tables`. All reach a service's connection through `driver`.
 mod branch;
-mod by_hand;
-mod checks;
-mod connections;
-mod control;
 mod declared;
-mod demand;
 pub mod driver;
-mod early;
-#[doc(hidden)]
-pub mod evidence;
-mod examine;
-mod execute;
-mod fate;
-mod finish;
-mod guard;
-mod hooked;
 mod hooks;
 #[cfg(feature = "outbox")]
 pub mod idempotency;
-mod inside;
-mod install;
-#[cfg(feature = "journal")]
-pub(super) mod journal;
-mod last;
-mod lease;
-mod lent;
-mod lock;
-mod lookup;
-mod lost;
-mod marker;
-mod notices;
-mod order;
-#[cfg(feature = "outbox")]
-pub mod outbox;
-mod place;
-mod plans;
-mod pooler;
-mod prepare;
-mod primary;
-mod probe;
-mod recover;
-mod settings;
-pub(super) mod sql;
+mod recovery;
+pub(crate) mod sessions;
+mod snapshot;
 mod state;
-mod statement;
-mod turns;
-mod value;
-mod waits;
-mod warnings;
-mod working;
+pub(crate) mod tables;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -104,17 +64,22 @@ use pactum_core::id::{Gid, NameError, ResourceName};
 pub use sqlx::AssertSqlSafe;
 use sqlx::PgPool;
 
-pub use self::branch::PostgresBranch;
+pub use self::branch::client_session::{JoinError, LentBranch, LentResource, Returned};
+pub use self::branch::handle::PostgresBranch;
+pub use self::declared::statement::Statement;
+pub use self::declared::value::Parameter;
 pub use self::driver::SqlError;
 use self::driver::{Driver, Pooled, ServicePool};
-pub use self::lease::{Lease, LeaseError};
-pub use self::lent::{JoinError, LentBranch, LentResource, Returned};
-pub use self::primary::follow_primary;
-use self::primary::own_pool;
-use self::sql::Identifier;
+#[doc(hidden)]
+pub use self::recovery::evidence;
+pub use self::sessions::primary::follow_primary;
+use self::sessions::primary::own_pool;
+use self::sessions::sql::Identifier;
+pub use self::snapshot::{PostgresView, list_prepared};
 use self::state::{Handler, Inner};
-pub use self::statement::Statement;
-pub use self::value::Parameter;
+pub use self::tables::lease::{Lease, LeaseError};
+#[cfg(feature = "outbox")]
+pub use self::tables::outbox;
 use super::erased::DynResource;
 // Where they were before there was another database.
 pub use super::errors::BranchError;
@@ -155,12 +120,12 @@ impl PostgresResource {
     /// The database cannot be reached, or the role may not create a schema. In that case run
     /// [`install_sql`](Self::install_sql) as the database's owner.
     pub async fn install(pool: &PgPool) -> Result<(), HookError> {
-        install::install(pool, marker::INSTALL).await
+        tables::install::install(pool, branch::marker::INSTALL).await
     }
 
     /// The SQL that [`install`](Self::install) runs.
     pub fn install_sql() -> &'static str {
-        marker::INSTALL
+        branch::marker::INSTALL
     }
 }
 
@@ -332,7 +297,7 @@ impl<D: Driver> PostgresResource<D> {
             + 'static,
     {
         let handler: operation::Handler<Box<dyn Pooled>> =
-            Arc::new(move |pooled, payload| handler(branch::connection::<D>(&mut **pooled), payload));
+            Arc::new(move |pooled, payload| handler(branch::handle::connection::<D>(&mut **pooled), payload));
         self.inner.settings().operations.insert(name.to_owned(), Handler::Work(handler));
         self
     }
@@ -366,7 +331,7 @@ impl<D: Driver> PostgresResource<D> {
     /// # Errors
     /// The database cannot be reached, or running commits blocked this for more than a second. Call it again.
     pub async fn forget_markers(&self, gid: Gid) -> Result<u64, HookError> {
-        marker::forget_up_to(&self.inner, gid).await
+        branch::marker::forget_up_to(&self.inner, gid).await
     }
 
     /// [Deletes the markers](Self::forget_markers) of all transactions that began more than `retention` ago,

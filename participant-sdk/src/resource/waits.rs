@@ -1,4 +1,10 @@
 //! What databases have in common that report lock waits between branches, and cancel them.
+//!
+//! * PostgreSQL's sessions are matched to branches by `application_name`. Asking for a process id would cost a round trip.
+//!   Statements that are sent with the vote have the name in a comment.
+//! * Embedded coordinators hear only from their own process. So a process shows its full pool to the others, in the text of a query.
+//! * A waiting statement is cancelled when its transaction aborts. The service may hold other branches of the circle, and notices
+//!   the abort only by an error.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;

@@ -24,6 +24,7 @@ use tracing::{debug, info, warn};
 
 use super::Shared;
 use super::checks::{Checked, check_all};
+use super::reports::report;
 use super::stream::{End, Stream};
 use super::wire::{self, Clock, Welcome};
 use crate::application::endpoint::Target;
@@ -201,6 +202,9 @@ impl Attachment {
     ) -> Result<(Stream, Checked), End> {
         let checked = check_all(&self.resources, just_passed).await;
         if checked.passed.is_empty() {
+            if let Ok(Ok(connection)) = timeout(self.connect_timeout, self.target.connect()).await {
+                report(connection, self.shared.instance, checked.reports).await;
+            }
             return Err(End::Broken(checked.problem));
         }
         self.shared.lock_registrations().extend(checked.passed.clone());

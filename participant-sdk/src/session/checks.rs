@@ -10,10 +10,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pactum_core::id::ResourceName;
+use pactum_proto::v1;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::hooks::caught;
+use super::reports::of_database;
 use crate::resource::DynResource;
 use crate::resource::Registration;
 
@@ -43,6 +45,13 @@ pub(super) struct Checked {
     pub(super) left_out: Vec<Arc<dyn DynResource>>,
     /// The problem of the last resource that failed.
     pub(super) problem: String,
+    /// Those of all that were left out, for operators.
+    pub(super) reports: Vec<v1::Waiting>,
+}
+
+pub(super) fn cannot_take_part(resource: &ResourceName, problem: &str) -> v1::Waiting {
+    let next = "start or repair that database: its service or gateway then goes on by itself";
+    of_database(resource, format!("{resource} cannot take part: {problem}"), next)
 }
 
 /// Checks all resources at once, except those that have just passed.
@@ -65,23 +74,29 @@ pub(super) async fn check_all(
         }
     }
     drop(checks);
-    let mut checked = Checked { passed, left_out: Vec::new(), problem: String::new() };
+    let mut checked = Checked { passed, left_out: Vec::new(), problem: String::new(), reports: Vec::new() };
     for resource in resources.iter().filter(|resource| !checked.passed.contains_key(resource.name())) {
         let problem = failed.remove(resource.name());
         let problem = problem.unwrap_or_else(|| String::from("its check has not finished yet"));
         warn!(resource = %resource.name(), problem, "the resource cannot take part now");
         checked.problem = format!("resource {}: {problem}", resource.name());
+        checked.reports.push(cannot_take_part(resource.name(), &problem));
         checked.left_out.push(Arc::clone(resource));
     }
     checked
 }
 
 /// Returns when one of them passes its check. Never returns if there are none.
-pub(super) async fn recheck(left_out: Vec<Arc<dyn DynResource>>) -> (ResourceName, Registration) {
+pub(super) async fn recheck<F: Future>(
+    left_out: Vec<Arc<dyn DynResource>>,
+    report: impl Fn(v1::Waiting) -> F,
+) -> (ResourceName, Registration) {
+    let report = &report;
     let rechecks = left_out.into_iter().map(|resource| async move {
         loop {
-            if let Ok(registration) = check(&*resource).await {
-                return (resource.name().clone(), registration);
+            match check(&*resource).await {
+                Ok(registration) => return (resource.name().clone(), registration),
+                Err(problem) => drop(report(cannot_take_part(resource.name(), &problem)).await),
             }
             sleep(RECHECK_INTERVAL).await;
         }

@@ -19,7 +19,9 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
+use super::checks::cannot_take_part;
 use super::hooks::caught;
+use super::reports::report;
 use super::wire::operators::{self as wire, About, Examine, Overrule};
 use super::{Input, Shared};
 use crate::resource::DynResource;
@@ -111,7 +113,9 @@ impl Operators {
                 }
             }
         };
-        let inputs = self.shared.inputs.clone();
+        let (inputs, instance) = (self.shared.inputs.clone(), self.shared.instance);
+        let connection =
+            self.shared.connections.lock().get(&to).filter(|_| matches!(asked, Asked::Prepared(..))).cloned();
         self.tasks.spawn(async move {
             let work = async {
                 // The semaphore is never closed.
@@ -121,11 +125,19 @@ impl Operators {
                 drop(turn);
                 found
             };
-            let found = timeout(EXAMINE_TIME_MAX, work)
-                .await
-                .unwrap_or_else(|_elapsed| Err(String::from("the resource did not answer in time")));
+            let found = timeout(EXAMINE_TIME_MAX, work).await;
+            let problems = match &found {
+                Ok(Ok(found)) => found.problems.clone(),
+                Ok(Err(problem)) => vec![cannot_take_part(turns.resource.name(), problem)],
+                Err(_elapsed) => Vec::new(),
+            };
+            let found =
+                found.unwrap_or_else(|_elapsed| Err(String::from("the resource did not answer in time")));
             if let Err(problem) = &found {
                 debug!(resource, problem, "an operator's question could not be answered");
+            }
+            if let Some(connection) = connection.filter(|_| !problems.is_empty()) {
+                report(connection, instance, problems).await;
             }
             let message = wire::examined(call_id, &resource, found);
             // The driver may have ended.

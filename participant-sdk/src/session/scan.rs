@@ -183,6 +183,7 @@ mod tests {
             is_strict: false,
             calls: crate::session::CallContexts::default(),
             reported: crate::session::reported::Reported::default(),
+            connections: crate::session::reports::Connections::default(),
             observer: Observer::default(),
             stop: CancellationToken::new(),
         })

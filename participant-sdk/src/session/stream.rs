@@ -25,8 +25,10 @@ use super::Input;
 use super::attachment::Attachment;
 use super::batch::{BATCH_MESSAGES_MAX, Outgoing, cut, frame};
 use super::checks::recheck;
+use super::reports::report;
 use super::wire::{self, Clock, Incoming, Malformed, Welcome};
 use crate::application::endpoint::{Target, chain};
+use crate::application::here::Connection;
 use crate::observe::Step;
 use crate::participant::status::SessionState;
 use crate::resource::DynResource;
@@ -46,6 +48,7 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// One open stream.
 pub(super) struct Stream {
     session: SessionId,
+    connection: Connection,
     requests: mpsc::Sender<Frame>,
     responses: Streaming<Frame>,
     /// Messages that arrived with the Welcome.
@@ -99,11 +102,12 @@ impl Stream {
         session: SessionId,
         clock: Clock,
     ) -> Result<Self, End> {
-        let channel = target.connect().await.map_err(broken)?;
+        let connection = target.connect().await.map_err(broken)?;
         let (requests, outgoing) = mpsc::channel(BATCHES_AHEAD);
         let hello = v1::AttachRequest { messages: vec![hello] }.encode_to_vec();
         requests.try_send(hello.into()).map_err(|error| broken(error.to_string()))?;
-        let response = ParticipantsServiceClient::new(channel).attach(ReceiverStream::new(outgoing)).await;
+        let response =
+            ParticipantsServiceClient::new(connection.clone()).attach(ReceiverStream::new(outgoing)).await;
         let mut responses = response?.into_inner();
         let first = responses.message().await?;
         let first = first.ok_or_else(|| broken("the coordinator ended the stream at once"))?;
@@ -116,7 +120,7 @@ impl Stream {
             Err(error) => return Err(broken(error.to_string())),
         };
         let first = first.collect();
-        Ok(Self { session, requests, responses, first, welcome })
+        Ok(Self { session, connection, requests, responses, first, welcome })
     }
 }
 
@@ -128,20 +132,22 @@ impl Attachment {
         left_out: Vec<Arc<dyn DynResource>>,
         led_to: &mut Option<Incarnation>,
     ) -> End {
-        let Stream { session, requests, mut responses, first, welcome } = stream;
+        let Stream { session, connection, requests, mut responses, first, welcome } = stream;
         info!(address = self.address, session = session.0, incarnation = ?welcome.incarnation, "attached to the coordinator");
         let (outbox, mut waiting) = mpsc::channel(OUTBOX_MAX);
         let attached = Input::Attached { session, place: self.place, welcome: welcome.clone(), outbox };
         if self.shared.inputs.send(attached).await.is_err() {
             return End::Stopped;
         }
+        self.shared.connections.lock().insert(session, connection.clone());
         *led_to = welcome.incarnation.or(*led_to);
         self.note(SessionState::Attached { incarnation: welcome.incarnation });
         self.told(&welcome);
         self.shared.attached.send_modify(|times| *times += 1);
 
         let mut end = self.take_in(session, first, led_to).await.err();
-        let recheck = recheck(left_out);
+        let recheck =
+            recheck(left_out, |problem| report(connection.clone(), self.shared.instance, vec![problem]));
         tokio::pin!(recheck);
         let mut stopped = pin!(self.stop.cancelled());
         let mut batch: Vec<Outgoing> = Vec::new();
@@ -198,6 +204,7 @@ impl Attachment {
                 (name, registration) = &mut recheck => break End::Again(name, registration),
             }
         };
+        self.shared.connections.lock().remove(&session);
         if matches!(end, End::Stopped | End::Again(..)) {
             self.close(requests, responses, waiting, batch).await;
         }

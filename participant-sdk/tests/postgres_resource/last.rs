@@ -81,7 +81,7 @@ const NOTHING: &str = "SELECT 1";
 
 /// Finds a last branch that has voted.
 const WAITING: &str = "FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' \
-    AND application_name LIKE 'pactum %' AND query ~ 'SET CONSTRAINTS|^SELECT .current_setting..synchronous_standby'";
+    AND application_name LIKE 'pactum %' AND query ~ 'SET CONSTRAINTS|^SELECT hashtext|^SELECT set_config..pactum.backend|^SELECT .current_setting..synchronous_standby'";
 
 #[tokio::test]
 async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
@@ -306,7 +306,7 @@ async fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_told_before_it
     };
     tokio::select! { () = writes => {}, () = cancel("%''first''%") => {} }
     let cancelling = async {
-        cancel("%COMMIT AND CHAIN%").await;
+        cancel("%EXECUTE pactum_decide%").await;
         eventually("the local commit", || service.banks[0].sees(1)).await;
         // The log's own write, which must reach the standby first.
         eventually("the barrier", || service.holds(waits("%pg_logical_emit_message%"))).await;
@@ -320,4 +320,40 @@ async fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_told_before_it
     }
     committing.await.unwrap();
     assert!(service.was_last(1).await);
+}
+
+/// All versions end an incarnation and raise the floor in this way.
+#[tokio::test]
+async fn a_record_waits_for_the_fence_and_the_floor_and_locks_no_row() {
+    for (table, change) in [
+        ("incarnations", "ended_at = now()"),
+        ("log_state", "floor = 'ffffffff-ffff-7fff-bfff-ffffffffffff'"),
+    ] {
+        let service = Service::start().await;
+        service.commit(1, false, NOTHING).await.unwrap();
+        assert!(service.was_last(1).await);
+        assert!(!service.holds(format!("FROM pactum.{table} t JOIN ledger l ON t.xmax = l.xmin")).await);
+        let mut other = service.banks[0].outside.begin().await.unwrap();
+        let sql = format!("LOCK pactum.{table} IN EXCLUSIVE MODE; UPDATE pactum.{table} SET {change}");
+        sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut *other).await.unwrap();
+        let work = async |tx| service.write(&tx, 2, false, NOTHING).await.map_err(TransactionError::Failed);
+        let ending = async {
+            let waits = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' AND query ~ 'pactum_decide'";
+            eventually("the record's wait", || service.holds(waits.into())).await;
+            other.commit().await.unwrap();
+        };
+        let (ended, ()) = tokio::join!(service.pactum.transaction_once(work), ending);
+        assert!(matches!(ended, Err(TransactionError::Aborted { .. })), "{table}: {ended:?}");
+        service.has_lost(2).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_deferred_constraint_is_checked_at_the_vote() {
+    let service = Service::start().await;
+    service.commit(1, false, NOTHING).await.unwrap();
+    service.banks[0].run("CREATE TABLE later (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)").await;
+    let error = service.commit(2, false, "INSERT INTO later VALUES (1), (1)").await.unwrap_err();
+    assert!(error.to_string().contains("later_id_key"), "{error}");
+    service.has_lost(2).await;
 }

@@ -16,7 +16,7 @@ use super::calls::{Call, Closure, Closures, Confirmation, Reservation, Reserve, 
 use super::entries::{Journal, Times};
 use crate::error::BoxError;
 use crate::participant::StartError;
-use crate::resource::postgres::journal::Store;
+use crate::resource::postgres::tables::journal::Store;
 
 /// Longer times count as this.
 const TIME_MAX: Duration = Duration::from_hours(100 * 365 * 24);

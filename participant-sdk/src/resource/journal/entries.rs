@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::participant::{EnlistError, Enlister};
 use crate::resource::errors::BranchError;
 use crate::resource::hooks::{BranchContext, HookError};
-use crate::resource::postgres::journal::{Change, Claim, Store, Stored};
+use crate::resource::postgres::tables::journal::{Change, Claim, Store, Stored};
 
 const ABORT: Fact = Fact::Decided { commit: false };
 

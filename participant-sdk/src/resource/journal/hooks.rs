@@ -17,7 +17,7 @@ use super::{Journaled, sweeper};
 use crate::participant::Enlister;
 use crate::resource::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
 use crate::resource::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
-use crate::resource::postgres::journal::{Change, Listed, word};
+use crate::resource::postgres::tables::journal::{Change, Listed, word};
 
 /// The name of the one-shot operation.
 const OPERATION: &str = "reserve";

@@ -131,23 +131,28 @@ pub(super) async fn anchor(session: &mut MySqlConnection, server: &Server) -> Re
     Anchor::read(rows.last().ok_or(sqlx::Error::RowNotFound)?, 0)
 }
 
+/// The names of the prepared branches of this database.
+pub(super) async fn prepared(
+    session: &mut MySqlConnection,
+    server: &Server,
+) -> Result<Vec<PreparedName>, sqlx::Error> {
+    let mut found = Vec::new();
+    for row in &send(session, Sql::default().text("XA RECOVER")).await? {
+        let joined: Vec<u8> = sqlx::Row::try_get_unchecked(row, 3)?;
+        let length = usize::try_from(count(row, 1)?).unwrap_or(usize::MAX);
+        found.extend(names::read(&joined, length, &server.tag));
+    }
+    Ok(found)
+}
+
 /// The prepared branches of this database that are `wanted`, in the order of their keys.
 pub(super) async fn list(
     session: &mut MySqlConnection,
     server: &Server,
     wanted: impl Fn(&PreparedName) -> bool,
 ) -> Result<Vec<(PreparedName, Listed)>, sqlx::Error> {
-    let rows = send(session, Sql::default().text("XA RECOVER")).await?;
-    let mut names = BTreeMap::new();
-    for row in &rows {
-        let joined: Vec<u8> = sqlx::Row::try_get_unchecked(row, 3)?;
-        let length = usize::try_from(count(row, 1)?).unwrap_or(usize::MAX);
-        if let Some(name) = names::read(&joined, length, &server.tag)
-            && wanted(&name)
-        {
-            names.insert(Key::from(&name), name);
-        }
-    }
+    let names = prepared(session, server).await?.into_iter().filter(wanted);
+    let mut names: BTreeMap<_, _> = names.map(|name| (Key::from(&name), name)).collect();
     let keys: Vec<Key> = names.keys().copied().collect();
     let mut found = Vec::with_capacity(names.len());
     for keys in keys.chunks(MARKERS_MAX) {

@@ -1,6 +1,18 @@
 //! Branches whose whole work is known as statements before the vote.
 //!
 //! They wait here until the vote, when `execute.rs` runs them.
+//!
+//! `at_commit` takes them, as a `statement` with each `value`. `plans` writes the commands, and `execute` sends them with the vote.
+
+pub(super) mod at_commit;
+pub(super) mod execute;
+pub(super) mod in_transaction;
+pub(super) mod plans;
+pub(super) mod pool_hooks;
+pub(super) mod prepared_slots;
+pub(super) mod session_state;
+pub(super) mod statement;
+pub(super) mod value;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,10 +23,10 @@ use pactum_core::id::{BranchId, PreparedName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use tokio::sync::OnceCell;
 
+use self::pool_hooks::Hooked;
+use self::prepared_slots::Turns;
+use self::statement::Statement;
 use super::driver::Pooled;
-use super::hooked::Hooked;
-use super::statement::Statement;
-use super::turns::Turns;
 use crate::context::Context;
 use crate::resource::operation::NoVote;
 
@@ -25,7 +37,7 @@ pub(super) type Translate = dyn Fn(&[u8]) -> Result<Vec<Statement>, NoVote> + Se
 #[derive(Default)]
 pub(super) struct Statements {
     pub(super) list: Vec<Statement>,
-    /// The connection on which they must run, if there is one (`hooked.rs`).
+    /// The connection on which they must run, if there is one (`pool_hooks.rs`).
     pub(super) connection: Option<Box<dyn Pooled>>,
 }
 

@@ -9,11 +9,14 @@ use pactum_core::id::{Cluster, PreparedName, ResourceName, TransactionId};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
-use super::begin::LocalTransaction;
+use super::branch::begin::LocalTransaction;
+use super::branch::probe::{self, Probe};
+use super::branch::{early_votes, last, manual_end, marker, prepare};
+use super::declared::{execute, in_transaction};
 use super::driver::Pooled;
-use super::probe::{self, Probe};
+use super::recovery::{examine, listing, lost_commits};
+use super::sessions::{checks, lock_waits};
 use super::state::{Finished, Handler, Inner};
-use super::{by_hand, checks, early, examine, execute, inside, last, lost, marker, prepare, recover, waits};
 use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
@@ -65,7 +68,7 @@ impl Database for Inner {
     async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
         if !local.declared.is_empty() {
             // In a box, since the future is large.
-            Box::pin(inside::run_declared(local)).await?;
+            Box::pin(in_transaction::run_declared(local)).await?;
         }
         probe::probe(self, local).await.inspect(|_| local.report(State::Intact))
     }
@@ -75,7 +78,7 @@ impl Database for Inner {
     }
 
     async fn stop_waiting(&self, name: &PreparedName) {
-        waits::stop_waiting(self, name).await;
+        lock_waits::stop_waiting(self, name).await;
     }
 }
 
@@ -98,7 +101,7 @@ impl Resource for Inner {
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
         if let Some(entry) = self.early.take(&branch.name) {
-            return entry.vote().await.unwrap_or_else(|| Err(early::not_committed(&self.name)));
+            return entry.vote().await.unwrap_or_else(|| Err(early_votes::not_committed(&self.name)));
         }
         // A last branch keeps its connection, which another operation of its transaction might need.
         let may_be_last = operation.is_none()
@@ -140,9 +143,13 @@ impl Resource for Inner {
         if let Some(entry) = self.early.take(&branch.name) {
             if entry.is_busy() {
                 // A deferred constraint may wait for a lock.
-                waits::stop_waiting(self, &branch.name).await;
+                lock_waits::stop_waiting(self, &branch.name).await;
             }
             return match entry.vote().await {
+                Some(Ok(Prepared::Yes(evidence))) if evidence.is_of_last_branch() => {
+                    last::withdraw(self, branch).await;
+                    Ok(BranchOutcome::Aborted)
+                }
                 Some(Ok(Prepared::Yes(evidence))) => ending::abort(self, branch, Some(&evidence)).await,
                 Some(Err(_)) => ending::abort(self, branch, None).await,
                 // The session's program rolls it back.
@@ -152,24 +159,24 @@ impl Resource for Inner {
         let watch = self.begun.watch(&branch.name);
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
-            return Ok(Box::pin(by_hand::outcome(self.looking(), &branch.name, watch)).await);
+            return Ok(Box::pin(manual_end::outcome(self.looking(), &branch.name, watch)).await);
         }
         ending::abort(self, branch, prepared).await
     }
 
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        let found = recover::recover(self, &PreparedName::prefix_of(cluster)).await?;
+        let found = listing::recover(self, &PreparedName::prefix_of(cluster)).await?;
         // In a box, since the future is large.
-        Box::pin(lost::report(self)).await;
+        Box::pin(lost_commits::report(self)).await;
         Ok(found)
     }
 
     async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
-        waits::lock_waits(self).await
+        lock_waits::lock_waits(self).await
     }
 
     async fn stop_waiting(&self, branch: &BranchContext) {
-        waits::stop_waiting(self, &branch.name).await;
+        lock_waits::stop_waiting(self, &branch.name).await;
     }
 
     async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {

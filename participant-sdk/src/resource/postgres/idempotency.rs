@@ -16,7 +16,7 @@
 //! # }
 //! ```
 //!
-//! All rules are in the SQL functions of `idempotency.sql`, which other languages call too. `docs/idempotency.md` describes them.
+//! All rules are in the SQL functions of `tables/idempotency.sql`, which other languages call too. `docs/idempotency.md` describes them.
 
 use std::fmt::{self, Display};
 use std::time::Duration;
@@ -25,10 +25,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::PgPool;
 
-use super::demand::rows;
+use super::PostgresResource;
+use super::branch::required::rows;
+use super::declared::statement::Statement;
 use super::driver::{Driver, SqlError};
-use super::statement::Statement;
-use super::{PostgresResource, install, outbox};
+use super::tables::{install, outbox};
 use crate::application::{Begin, Pactum};
 use crate::context::Context;
 use crate::error::{AsError, TransactionError};
@@ -36,7 +37,7 @@ use crate::resource::errors::BranchError;
 use crate::resource::hooks::HookError;
 use crate::resource::options::BeginOptions;
 
-const INSTALL: &str = include_str!("idempotency.sql");
+const INSTALL: &str = include_str!("tables/idempotency.sql");
 
 const CLAIM: &str = "SELECT result FROM pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval) AS result \
      WHERE result IS NOT NULL";

@@ -8,15 +8,16 @@ use pactum_guards::last_branch::LastBranches;
 use pactum_guards::primary::Follower;
 use sqlx::PgPool;
 
-use super::connections::{Connections, Control, Task};
-use super::control::Ending;
+use super::branch::early_votes::Early;
+use super::branch::end_limits::Ending;
+use super::branch::last::Room;
+use super::branch::settings;
 use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
-use super::early::Early;
-use super::last::Room;
-use super::lost::Commits;
-use super::sql::Identifier;
-use super::{lookup, settings};
+use super::recovery::lookup;
+use super::recovery::lost_commits::Commits;
+use super::sessions::connections::{Connections, Control, Task};
+use super::sessions::sql::Identifier;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
@@ -161,7 +162,7 @@ impl Inner {
         })
     }
 
-    /// Where its branches can wait to commit with their decision (`last.rs`), if the log is in this database. A witness row
+    /// Where its branches can wait to commit with their decision (`branch/last.rs`), if the log is in this database. A witness row
     /// needs another role than the record, so those branches are prepared.
     pub(super) fn last_branches(&self) -> Option<LastBranches> {
         let branches = {

@@ -10,15 +10,9 @@ use std::time::{Duration, Instant};
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 
-use super::by_hand::is_busy_outside;
-use super::connections::Connections;
-use super::driver::{Pooled, ServicePool, Session};
 use super::guard::{AFTER_ROLLBACK, Guard};
+use super::manual_end::is_busy_outside;
 use super::settings::{self, Before, Limits, Usual, milliseconds, shorter};
-use super::sql::{Sql, abort_reason, one_row, run};
-use super::state::Inner;
-use super::statement::Statement;
-use super::waits::cancel_abandoned;
 use crate::context::Context;
 use crate::lone_commit::{Reporter, State};
 use crate::resource::ages::Age;
@@ -27,11 +21,17 @@ use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
 use crate::resource::options::BeginOptions;
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack};
+use crate::resource::postgres::declared::statement::Statement;
+use crate::resource::postgres::driver::{Pooled, ServicePool, Session};
+use crate::resource::postgres::sessions::connections::Connections;
+use crate::resource::postgres::sessions::lock_waits::cancel_abandoned;
+use crate::resource::postgres::sessions::sql::{Sql, abort_reason, one_row, run};
+use crate::resource::postgres::state::Inner;
 use crate::resource::waits::{Cancelling, SessionName};
 
 /// How long after the deadline the database ends an abandoned session. This leaves time for an Abort that is
 /// on its way.
-pub(super) const GRACE: Duration = Duration::from_secs(5);
+pub(crate) const GRACE: Duration = Duration::from_secs(5);
 
 /// If a rollback takes longer, it probably waits behind a statement whose future the service has dropped.
 const ROLLBACK_PATIENCE: Duration = Duration::from_millis(250);
@@ -58,7 +58,7 @@ fn statement(options: BeginOptions, guard: Guard, name: &PreparedName, left: Dur
 ///
 /// `pg_stat_statements` before PostgreSQL 18 keeps an entry for each value of a `SET`, but only one for a query. A query
 /// takes the transaction's snapshot, so it is used only if the transaction `has_snapshot` anyway (`guard.rs`).
-pub(super) fn name_and_limit(
+fn name_and_limit(
     sql: Sql,
     has_snapshot: bool,
     options: BeginOptions,
@@ -94,24 +94,24 @@ fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -
 
 /// An open local transaction. It is rolled back when dropped.
 #[derive(Debug)]
-pub(super) struct LocalTransaction {
+pub(crate) struct LocalTransaction {
     session: InTransaction<PlainRollback>,
     /// The name of its branch.
-    pub(super) name: PreparedName,
+    pub(crate) name: PreparedName,
     /// The options that it began with.
-    pub(super) options: BeginOptions,
+    pub(crate) options: BeginOptions,
     /// When the server ends it at the latest.
-    pub(super) deadline: Instant,
+    pub(crate) deadline: Instant,
     /// The session's settings before the transaction. See [`settings`].
-    pub(super) settings: i64,
-    /// Why the branch must vote no, although the database may not know of it. See `demand.rs`.
-    pub(super) unmet: Option<AbortReason>,
+    pub(crate) settings: i64,
+    /// Why the branch must vote no, although the database may not know of it. See `required.rs`.
+    pub(crate) unmet: Option<AbortReason>,
     /// The session's time limits before the transaction.
     limits: Limits,
     /// Statements of `at_commit` that run in it at its vote.
-    pub(super) declared: Vec<Statement>,
+    pub(crate) declared: Vec<Statement>,
     /// See [`Local::is_placeholder`].
-    pub(super) is_placeholder: bool,
+    pub(crate) is_placeholder: bool,
     /// Whether the savepoint of a part is set.
     in_part: bool,
     user: Option<Context>,
@@ -121,7 +121,7 @@ pub(super) struct LocalTransaction {
 impl LocalTransaction {
     /// Begins a transaction on a connection of the pool, for work that ends at `deadline`. Dropping the
     /// future at any await does not harm the pool.
-    pub(super) async fn begin(
+    pub(in crate::resource::postgres) async fn begin(
         inner: &Inner,
         name: &PreparedName,
         deadline: Instant,
@@ -135,7 +135,7 @@ impl LocalTransaction {
     ///
     /// # Errors
     /// The branch must vote no.
-    pub(super) async fn end_part(&mut self) -> Result<(), AbortReason> {
+    pub(crate) async fn end_part(&mut self) -> Result<(), AbortReason> {
         if let Some(reason) = &self.unmet {
             return Err(reason.clone());
         }
@@ -146,17 +146,17 @@ impl LocalTransaction {
     }
 
     /// The connection, for the rules.
-    pub(super) fn session(&mut self) -> &mut dyn Session {
+    pub(crate) fn session(&mut self) -> &mut dyn Session {
         &mut **self.session.connection()
     }
 
     /// The start of the message that prepares or commits it.
-    pub(super) fn unguarded(&self) -> Sql {
+    pub(in crate::resource) fn unguarded(&self) -> Sql {
         self.session.how.guard.lift()
     }
 
     /// The session is not used again after the transaction.
-    pub(super) fn spoil_session(&mut self) {
+    pub(crate) fn spoil_session(&mut self) {
         self.session.how.is_spoiled = true;
     }
 
@@ -167,7 +167,7 @@ impl LocalTransaction {
 
     /// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead
     /// connection.
-    pub(super) fn statement_time_max(&self) -> Duration {
+    pub(crate) fn statement_time_max(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).saturating_add(GRACE)
     }
 
@@ -176,7 +176,7 @@ impl LocalTransaction {
     ///
     /// `settings`: the session's settings after the branch ended, if they may have changed. The session is
     /// closed if they have.
-    pub(super) fn let_go(self, usual: &Usual, settings: Option<i64>) {
+    pub(crate) fn let_go(self, usual: &Usual, settings: Option<i64>) {
         if settings.is_some_and(|settings| settings != self.settings) {
             usual.doubt();
             return self.session.close();
@@ -268,7 +268,7 @@ impl Local for LocalTransaction {
 }
 
 /// Begins a transaction on this connection.
-pub(super) async fn begin_on(
+pub(crate) async fn begin_on(
     inner: &Inner,
     connection: Box<dyn Pooled>,
     name: PreparedName,

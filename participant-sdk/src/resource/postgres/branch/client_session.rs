@@ -1,7 +1,7 @@
 //! Branches on sessions that belong to another program, such as the client of a gateway.
 //!
 //! Such a session goes on after its COMMIT, so its branch cannot wait for Prepare. It is prepared at that COMMIT, and is
-//! *open, yet prepared* (`docs/failures.md`, C12). That is no vote: `early.rs` keeps the result until a hook takes it.
+//! *open, yet prepared* (`docs/failures.md`, C12). That is no vote: `early_votes.rs` keeps the result until a hook takes it.
 //!
 //! ```text
 //!  join ─▶ open ── prepare ─▶ prepared ── the prepare hook ─▶ yes
@@ -9,10 +9,13 @@
 //!           └─ any hook ─▶ `aborted` returns: the lender rolls back
 //! ```
 
+mod admission;
+mod voting;
+
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_core::commit_order::CommitOrder;
@@ -21,49 +24,32 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use sqlx::PgPool;
 use tokio::time::timeout;
 
-use super::begin::{self, GRACE};
-use super::driver::{ServicePool, Session};
-use super::early::Slot;
-use super::guard::forbid_commit;
-use super::place;
-use super::prepare::{self, Then};
-use super::primary::own_pool;
-use super::probe::{self, Work};
-use super::settings::{Limits, session_limits, session_settings};
-use super::sql::{Identifier, Sql, one_row, run};
-use super::state::Inner;
+pub use self::admission::JoinError;
+use self::admission::{Admitted, admit, in_time, mark};
+use self::voting::Left;
+use super::early_votes::Slot;
+use super::last;
 use crate::context::Context;
 use crate::participant::{EnlistError, StartError};
 use crate::resource::ages::Age;
 use crate::resource::database::Database as _;
 use crate::resource::erased::DynResource;
-use crate::resource::errors::{BranchError, describe};
-use crate::resource::hooks::{BranchContext, HookError, Prepared};
-use crate::resource::limits::limited;
-use crate::resource::options::{BeginOptions, Isolation};
-
-/// Where the session leads, its login, whether that may act as the role `$1`, and its settings.
-const ASK: &str = concat!(
-    "SELECT ",
-    pactum_guards::place!(),
-    ", quote_ident(session_user), pg_has_role(session_user, $1::name, 'MEMBER')::text, ",
-    session_settings!(),
-    ", ",
-    session_limits!(),
-    ", nullif(current_setting('pactum.commit_order', true), ''), upper(current_setting('transaction_isolation'))"
-);
+use crate::resource::errors::BranchError;
+use crate::resource::hooks::BranchContext;
+use crate::resource::options::Isolation;
+use crate::resource::postgres::driver::{ServicePool, Session};
+use crate::resource::postgres::sessions::primary::own_pool;
+use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
+use crate::resource::postgres::state::Inner;
 
 const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
 
 /// How long a join waits for the transaction's coordinator. The session's program cannot cancel this wait.
 const COORDINATOR_WITHIN: Duration = Duration::from_secs(5);
 
-/// Not `CLOSE ALL`: the session may have cursors of earlier transactions. If its program has closed the guard, this fails.
-const LIFT_GUARD: &str = "CLOSE pactum_guard; ";
-
 /// A PostgreSQL database whose branches run on sessions that other programs lend. `pactum gateway` uses it. Cheap to clone.
 ///
-/// It ends and recovers branches like a [`PostgresResource`](super::PostgresResource), and may share its name with one. Its
+/// It ends and recovers branches like a [`PostgresResource`](crate::resource::postgres::PostgresResource), and may share its name with one. Its
 /// transactions never commit in one phase.
 #[derive(Clone)]
 pub struct LentResource {
@@ -72,7 +58,7 @@ pub struct LentResource {
 
 impl LentResource {
     /// Makes a resource whose own connections are opened with `url`, which may list
-    /// [several hosts](super::follow_primary). This does not wait for a connection.
+    /// [several hosts](crate::resource::postgres::follow_primary). This does not wait for a connection.
     ///
     /// # Errors
     /// The name or the URL is invalid.
@@ -88,7 +74,7 @@ impl LentResource {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// As [`PostgresResource::branch_owner`](super::PostgresResource::branch_owner). The login of each session must be a
+    /// As [`PostgresResource::branch_owner`](crate::resource::postgres::PostgresResource::branch_owner). The login of each session must be a
     /// member of the owner, unless that is a superuser.
     #[must_use]
     pub fn branch_owner(self, role: &str) -> Self {
@@ -96,7 +82,20 @@ impl LentResource {
         self
     }
 
-    /// As [`PostgresResource::own_pool`](super::PostgresResource::own_pool).
+    /// As [`PostgresResource::replaces`](crate::resource::postgres::PostgresResource::replaces).
+    #[must_use]
+    pub fn replaces(self, system_identifier: u64) -> Self {
+        self.inner.settings().replaced.insert(system_identifier);
+        self
+    }
+
+    /// What keeps it on the primary. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn follower(&self) -> &pactum_guards::primary::Follower {
+        &self.inner.follower
+    }
+
+    /// As [`PostgresResource::own_pool`](crate::resource::postgres::PostgresResource::own_pool).
     pub fn own_pool(&self) -> &PgPool {
         &self.inner.own
     }
@@ -136,30 +135,12 @@ impl fmt::Debug for LentResource {
     }
 }
 
-/// A session could not join a transaction.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum JoinError {
-    /// The session leads to another server than the resource's own connections. Close it.
-    #[error("{0}")]
-    Elsewhere(String),
-    /// The resource could not end a branch of this login. The text names the cure.
-    #[error("{0}")]
-    OtherLogin(String),
-    /// The database or the coordinator has refused, or did not answer.
-    #[error(transparent)]
-    Branch(#[from] BranchError),
-}
-
 async fn join(
     inner: &Arc<Inner>,
     context: &Context,
     session: &mut dyn Session,
 ) -> Result<LentBranch, JoinError> {
     let enlister = inner.enlister().ok_or(BranchError::NotStarted)?;
-    let (deadline, not_begun) =
-        (context.deadline(), |error| BranchError::NotBegun { message: describe(&error).into() });
-    let admitted = admit(inner, session, time_max(deadline)).await?;
     let Ok(cluster) = timeout(COORDINATOR_WITHIN, enlister.wait_for_cluster()).await else {
         return Err(BranchError::NotEnlisted(EnlistError::NotAttached).into());
     };
@@ -167,78 +148,14 @@ async fn join(
         return Err(BranchError::DeadlinePassed.into());
     }
     let name = PreparedName { cluster, id: context.id(), branch: BranchId::withdrawable(rand::random()) };
+    let branch = BranchContext { name, deadline: context.deadline() };
+    let admitted = admit(inner, session, &branch).await?;
     // Before the coordinator knows the branch, since a hook may come at once.
-    let (mut slot, age) = (inner.early.open(name.clone()), inner.ages.begin(&name));
-    let branch = BranchContext { name, deadline };
-    let marking = mark(session, "", &branch, admitted.limits);
-    let adding = timeout(COORDINATOR_WITHIN, enlister.add(context, &inner.name, branch.name.branch));
-    let (added, marked) = tokio::join!(adding, marking);
+    let (mut slot, age) = (inner.early.open(branch.name.clone()), inner.ages.begin(&branch.name));
+    let added = timeout(COORDINATOR_WITHIN, enlister.add(context, &inner.name, branch.name.branch)).await;
     let added = added.unwrap_or(Err(EnlistError::Unanswered)).map_err(BranchError::NotEnlisted)?;
     slot.keep();
-    marked.map_err(not_begun)?;
     Ok(LentBranch { inner: Arc::clone(inner), branch, enlisted: added, slot, admitted, _age: age })
-}
-
-/// Gives the transaction its guard, name and time limits, after the commands in `start`.
-async fn mark(
-    session: &mut dyn Session,
-    start: &'static str,
-    branch: &BranchContext,
-    limits: Limits,
-) -> Result<(), sqlx::Error> {
-    let left = branch.deadline.saturating_duration_since(Instant::now());
-    let sql = Sql::default().text(start).text(forbid_commit!("send COMMIT as a statement of its own"));
-    let sql = begin::name_and_limit(sql, true, BeginOptions::new(), &branch.name, left, limits);
-    limited(time_max(branch.deadline), run(session, sql)).await.map(drop)
-}
-
-/// A session, as it was when it joined.
-struct Admitted {
-    /// The hash of its settings.
-    settings: i64,
-    limits: Limits,
-    commit_order: Option<CommitOrder>,
-    isolation: Isolation,
-}
-
-/// Checks that a branch of this session could be ended.
-async fn admit(inner: &Inner, session: &mut dyn Session, time_max: Duration) -> Result<Admitted, JoinError> {
-    let ending = &inner.ending().connections;
-    let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
-    let owner = ending.role().await.map_err(no_connection)?;
-    let asked = async {
-        let row = one_row(session, ASK, &[Some(owner.name())]).await?;
-        Ok((
-            row.get::<String>(0)?,
-            row.get::<String>(1)?,
-            row.get::<bool>(2)?,
-            row.get(3)?,
-            Limits::read(&row, 4)?,
-            row.optional::<String>(7)?,
-            row.get::<String>(8)?,
-        ))
-    };
-    let asked = limited(time_max, asked).await;
-    let (found, login, is_member, settings, limits, order, level) =
-        asked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })?;
-    place::check(inner.ending(), &found).await.map_err(|error| JoinError::Elsewhere(error.to_string()))?;
-    if !is_member && !ending.purpose().is_superuser() {
-        return Err(JoinError::OtherLogin(format!(
-            "branches of {} are ended as role {owner}, but login {login} may not prepare them as that role",
-            inner.name
-        )));
-    }
-    let order = order.map(|order| order.parse()).transpose();
-    let commit_order = order
-        .map_err(|error| BranchError::NotBegun { message: format!("pactum.commit_order: {error}").into() })?;
-    let isolation =
-        [Isolation::RepeatableRead, Isolation::Serializable].into_iter().find(|it| it.sql() == level);
-    Ok(Admitted { settings, limits, commit_order, isolation: isolation.unwrap_or(Isolation::ReadCommitted) })
-}
-
-/// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead connection.
-fn time_max(deadline: Instant) -> Duration {
-    deadline.saturating_duration_since(Instant::now()).saturating_add(GRACE)
 }
 
 /// The open transaction of a lent session, as a branch. If it is dropped, the branch votes no.
@@ -286,10 +203,10 @@ impl LentBranch {
     /// # Errors
     /// The session must be closed.
     pub fn restart<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
-        Box::pin(async move {
-            let marked = mark(session, "ROLLBACK AND CHAIN; ", &self.branch, self.admitted.limits).await;
-            marked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })
-        })
+        Box::pin(in_time(&self.branch, async move {
+            run(session, Sql::default().text("ROLLBACK AND CHAIN")).await?;
+            mark(session, &self.branch, None).await.map(drop)
+        }))
     }
 
     /// Restores its guard, name and time limits, if a rollback to a savepoint from before the join has undone them.
@@ -297,17 +214,12 @@ impl LentBranch {
     /// # Errors
     /// The session must be closed.
     pub fn mark_again<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
-        Box::pin(async move {
-            let marking = async {
-                let name = self.branch.name.to_string();
-                if one_row(session, IS_MARKED, &[Some(&name)]).await?.get(0)? {
-                    return Ok(());
-                }
-                mark(session, "", &self.branch, self.admitted.limits).await
-            };
-            let marked = limited(time_max(self.branch.deadline), marking).await;
-            marked.map_err(|error| BranchError::NotBegun { message: describe(&error).into() })
-        })
+        Box::pin(in_time(&self.branch, async move {
+            if one_row(session, IS_MARKED, &[Some(&self.branch.name.to_string())]).await?.get(0)? {
+                return Ok(());
+            }
+            mark(session, &self.branch, None).await.map(drop)
+        }))
     }
 
     /// Its program has rolled it back. The transaction can still commit, unless it names this branch.
@@ -334,6 +246,43 @@ impl LentBranch {
     /// # Errors
     /// The branch votes no. Roll back what is still open, or close the session if it has not answered.
     pub fn prepare(self, session: &mut dyn Session) -> BoxFuture<'_, Result<Returned, AbortReason>> {
+        Box::pin(async move { Ok(self.returned(&self.vote(session, false).await?)) })
+    }
+
+    /// The same for a session that waits until its transaction is decided. If the branch can commit, `deciding` is awaited, and
+    /// must commit the transaction.
+    ///
+    /// `commits_first`: no other branch comes before this one in the commit order. In the database of an embedded coordinator's
+    /// log, it then commits together with the decision, and is not prepared.
+    ///
+    /// # Errors
+    /// As [`prepare`](Self::prepare).
+    pub async fn commit<T>(
+        self,
+        session: &mut dyn Session,
+        commits_first: bool,
+        deciding: impl Future<Output = T>,
+    ) -> Result<(Returned, T), AbortReason> {
+        let left = self.vote(session, commits_first).await?;
+        let returned = self.returned(&left);
+        let Left::Last(waiting) = left else {
+            drop(self);
+            return Ok((returned, deciding.await));
+        };
+        let deciding = async {
+            let decided = deciding.await;
+            // It is still offered if the coordinator has refused the call.
+            last::withdraw(&self.inner, &self.branch).await;
+            decided
+        };
+        Ok((returned, tokio::join!(deciding, waiting.end(session)).0))
+    }
+
+    fn vote<'a>(
+        &'a self,
+        session: &'a mut dyn Session,
+        commits_first: bool,
+    ) -> BoxFuture<'a, Result<Left, AbortReason>> {
         Box::pin(async move {
             if let Some(enlister) = self.inner.enlister() {
                 enlister.work_done(&self.branch.name);
@@ -341,39 +290,15 @@ impl LentBranch {
             let Some(mut vote) = self.slot.lock().await else {
                 return Err(AbortReason::new(AbortKind::Requested, "the transaction has aborted"));
             };
-            let (result, settings) = match self.send(session).await {
-                Ok((prepared, settings)) => (Ok(prepared), settings),
-                Err(reason) => (Err(reason), None),
-            };
-            *vote = Some(result.clone());
-            result.map(|_| Returned {
-                has_other_settings: settings.is_some_and(|now| now != self.admitted.settings),
-            })
+            let voted = voting::vote(&self.inner, session, &self.branch, &self.admitted, commits_first).await;
+            *vote = Some(voted.as_ref().map(|(prepared, _)| prepared.clone()).map_err(Clone::clone));
+            voted.map(|(_, left)| left)
         })
     }
 
-    async fn send(&self, session: &mut dyn Session) -> Result<(Prepared, Option<i64>), AbortReason> {
-        let (inner, branch) = (&*self.inner, &self.branch);
-        let work = Work {
-            name: &branch.name,
-            is_read_only: false,
-            settings: self.admitted.settings,
-            time_max: time_max(branch.deadline),
-            may_be_last: false,
-            may_stay_open: false,
-            was_begun_early: false,
-        };
-        let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
-        probe.other_role &= !inner.ending().connections.purpose().is_superuser();
-        let start = Sql::default().text(LIFT_GUARD);
-        let Some(xid) = probe.xid else {
-            let ended =
-                prepare::commit_read_only(inner, session, &branch.name, (start, Then::Idle), &probe).await;
-            return ended.map(|settings| (Prepared::ReadOnly, settings));
-        };
-        match prepare::send(inner, session, branch, (start, Then::Idle), xid, &probe).await {
-            Ok((evidence, settings)) => Ok((Prepared::Yes(evidence), settings)),
-            Err(error) => Err(prepare::undo(inner, branch, xid, &probe, &error).await),
+    fn returned(&self, left: &Left) -> Returned {
+        Returned {
+            has_other_settings: matches!(left, Left::Idle(Some(now)) if *now != self.admitted.settings),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The votes of branches that are prepared before a coordinator asks for it (`lent.rs`).
+//! The votes of branches that are prepared before a coordinator asks for it (`client_session.rs`).
 //!
 //! One lock for each branch orders its PREPARE and its hooks. A hook waits for a PREPARE that is under way, and no PREPARE
 //! begins after a hook. The first hook removes the branch.
@@ -14,44 +14,44 @@ use tokio_util::sync::CancellationToken;
 use crate::resource::hooks::Prepared;
 
 /// `None` until the branch's COMMIT.
-pub(super) type Vote = Option<Result<Prepared, AbortReason>>;
+pub(crate) type Vote = Option<Result<Prepared, AbortReason>>;
 
 /// The branches of one resource that no hook has taken.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Early(Arc<Mutex<BTreeMap<PreparedName, Arc<Entry>>>>);
+pub(crate) struct Early(Arc<Mutex<BTreeMap<PreparedName, Arc<Entry>>>>);
 
 #[derive(Debug, Default)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     vote: tokio::sync::Mutex<Vote>,
     taken: CancellationToken,
 }
 
 /// One branch, for its session. Unless it is [kept](Self::keep), dropping this removes the branch.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(crate) struct Slot {
     entry: Arc<Entry>,
     unknown: Option<(Early, PreparedName)>,
 }
 
 impl Early {
     /// Adds an open branch.
-    pub(super) fn open(&self, name: PreparedName) -> Slot {
+    pub(crate) fn open(&self, name: PreparedName) -> Slot {
         let entry = Arc::<Entry>::default();
         self.lock().insert(name.clone(), Arc::clone(&entry));
         Slot { entry, unknown: Some((self.clone(), name)) }
     }
 
     /// Whether no hook has taken the branch.
-    pub(super) fn contains(&self, name: &PreparedName) -> bool {
+    pub(crate) fn contains(&self, name: &PreparedName) -> bool {
         self.lock().contains_key(name)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 
     /// Takes a branch for a hook. If it is still open, it can only abort.
-    pub(super) fn take(&self, name: &PreparedName) -> Option<Arc<Entry>> {
+    pub(crate) fn take(&self, name: &PreparedName) -> Option<Arc<Entry>> {
         self.lock().remove(name).inspect(|entry| entry.taken.cancel())
     }
 
@@ -63,29 +63,29 @@ impl Early {
 
 impl Entry {
     /// Whether its PREPARE is under way.
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.vote.try_lock().is_err()
     }
 
     /// Waits for a PREPARE that is under way, and returns its result.
-    pub(super) async fn vote(&self) -> Vote {
+    pub(crate) async fn vote(&self) -> Vote {
         self.vote.lock().await.take()
     }
 }
 
 impl Slot {
     /// The coordinator knows the branch, so a hook will remove it.
-    pub(super) fn keep(&mut self) {
+    pub(crate) fn keep(&mut self) {
         self.unknown = None;
     }
 
     /// Returns when a hook has taken the branch.
-    pub(super) fn taken(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn taken(&self) -> impl Future<Output = ()> + Send + use<> {
         self.entry.taken.clone().cancelled_owned()
     }
 
     /// The right to prepare the branch. `None` if a hook has taken it.
-    pub(super) async fn lock(&self) -> Option<tokio::sync::MutexGuard<'_, Vote>> {
+    pub(crate) async fn lock(&self) -> Option<tokio::sync::MutexGuard<'_, Vote>> {
         Some(self.entry.vote.lock().await).filter(|_| !self.entry.taken.is_cancelled())
     }
 }
@@ -99,7 +99,7 @@ impl Drop for Slot {
 }
 
 /// The vote of a branch without a COMMIT.
-pub(super) fn not_committed(resource: &ResourceName) -> AbortReason {
+pub(crate) fn not_committed(resource: &ResourceName) -> AbortReason {
     let message = format!(
         "the local transaction in {resource} had not committed: it was still open, or its connection was lost"
     );

@@ -20,15 +20,17 @@ use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::timeout;
 
-use super::connections::Control;
-use super::control::{LOOK_AGAIN, SILENCE_MAX, UNREACHABLE_MAX};
-use super::sql::{Identifier, Refused, Sql, code, column, is_lost, refusal, simple};
-use super::state::Inner;
-use super::warnings::unwarned;
+use super::end_limits::{LOOK_AGAIN, SILENCE_MAX, UNREACHABLE_MAX};
 use crate::resource::ending::{Ended, Failed, Verb};
 use crate::resource::errors::unsettled;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::sessions::connections::Control;
+use crate::resource::postgres::sessions::sql::{
+    Identifier, Refused, Sql, code, column, is_lost, refusal, simple,
+};
+use crate::resource::postgres::sessions::warnings::unwarned;
+use crate::resource::postgres::state::Inner;
 
 /// Pause between further attempts to reach the database.
 const REACH_AGAIN: Duration = Duration::from_secs(1);
@@ -48,7 +50,7 @@ fn order(verb: Verb, name: &PreparedName) -> Sql {
 type Answer = (Ended, Arc<str>);
 
 /// Sends COMMIT PREPARED or ROLLBACK PREPARED.
-pub(super) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
+pub(crate) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
     // The semaphore is never closed.
     let _turn = inner.ending().turns.acquire().await;
     // In a box, made only now: after an outage thousands of orders wait for their turn, and should need

@@ -8,20 +8,20 @@ use sqlx::PgPool;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::connections::{Connections, Control, Task};
-use super::sql::Identifier;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::{limited, prompt};
+use crate::resource::postgres::sessions::connections::{Connections, Control, Task};
+use crate::resource::postgres::sessions::sql::Identifier;
 
 /// If the end of a branch is not answered for this long, another connection checks why. A forced write takes
 /// milliseconds, or a second on a busy disk.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// How often to check again. Each check needs a connection, and many branches wait if a standby is down.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(5);
+pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 /// If the database cannot be reached for this long, the end of a branch counts as unknown.
-pub(super) const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 
 /// Extra time for an answer that was on its way during the check.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(1);
@@ -39,19 +39,19 @@ const SPARE_CONNECTIONS: u32 = 2;
 
 /// The connections for ending branches, and the queue for them.
 #[derive(Debug)]
-pub(super) struct Ending {
-    pub(super) connections: Connections,
+pub(crate) struct Ending {
+    pub(in crate::resource) connections: Connections,
     /// One permit for each connection except the spare ones. Further orders wait here without a time limit, which
     /// waiting for a connection has.
-    pub(super) turns: Semaphore,
+    pub(crate) turns: Semaphore,
     /// The right to open one extra connection, to find out whether another is dead.
-    pub(super) doubting: tokio::sync::Mutex<()>,
+    pub(crate) doubting: tokio::sync::Mutex<()>,
 }
 
 impl Ending {
     /// Makes at least two connections when needed, with the options of the service's pool. `owner` is the role that
     /// prepared branches belong to, if it is not the pool's.
-    pub(super) fn like(pool: &PgPool, connections_max: u32, owner: Option<Identifier>) -> Self {
+    pub(crate) fn like(pool: &PgPool, connections_max: u32, owner: Option<Identifier>) -> Self {
         let connections_max = connections_max.max(2);
         let turns = connections_max.saturating_sub(SPARE_CONNECTIONS).max(1);
         Self {
@@ -62,7 +62,7 @@ impl Ending {
     }
 
     /// Takes a connection, preferably the one that was used last.
-    pub(super) async fn acquire(&self) -> Result<Control, HookError> {
+    pub(in crate::resource) async fn acquire(&self) -> Result<Control, HookError> {
         self.connections.acquire().await
     }
 
@@ -70,8 +70,8 @@ impl Ending {
     ///
     /// Waits as long as that process is working, for instance for a lock or a standby. Giving up would cost the
     /// server a session for each attempt. If the connection turns out to be dead, this returns an error that
-    /// [`is_lost`](super::sql::is_lost) counts as unknown.
-    pub(super) async fn hear_out<T>(
+    /// [`is_lost`](crate::resource::postgres::sessions::sql::is_lost) counts as unknown.
+    pub(crate) async fn hear_out<T>(
         &self,
         pid: i32,
         end: impl Future<Output = Result<T, sqlx::Error>>,

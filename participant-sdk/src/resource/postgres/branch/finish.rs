@@ -16,14 +16,15 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::Evidence;
 use sqlx::PgConnection;
 
-use super::evidence::{self, Anchor, XidStatus};
-use super::sql::{SYNCHRONOUS, Sql, is_lost, simple};
-use super::state::Inner;
-use super::warnings::unwarned;
-use super::{lookup, marker, order};
+use super::{end_command, marker};
 use crate::resource::ending::{Ended, Failed, Fate, Phase2, Verb};
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::recovery::evidence::{self, Anchor, XidStatus};
+use crate::resource::postgres::recovery::lookup;
+use crate::resource::postgres::sessions::sql::{SYNCHRONOUS, Sql, is_lost, simple};
+use crate::resource::postgres::sessions::warnings::unwarned;
+use crate::resource::postgres::state::Inner;
 
 impl Phase2 for Inner {
     type Anchor = Anchor;
@@ -35,11 +36,11 @@ impl Phase2 for Inner {
     }
 
     async fn attempt(&self, name: &PreparedName, verb: Verb) -> Result<Ended, Failed> {
-        Ok(order::attempt(self, name, verb).await?.0)
+        Ok(end_command::attempt(self, name, verb).await?.0)
     }
 
     async fn attempt_commit(&self, name: &PreparedName, decided: &Evidence) -> Result<Ended, Failed> {
-        let (ended, place) = order::attempt(self, name, Verb::Commit).await?;
+        let (ended, place) = end_command::attempt(self, name, Verb::Commit).await?;
         if ended == Ended::Done {
             self.commits.remember(place, name, decided);
         }
@@ -77,12 +78,17 @@ impl Phase2 for Inner {
 
     fn elsewhere(&self, name: &PreparedName, anchor: &Anchor) -> HookError {
         let (resource, system) = (&self.name, &anchor.system);
+        let cure = if self.settings().is_lent {
+            format!("restart the gateways with --replaces {system}")
+        } else {
+            format!("call PostgresResource::replaces({system})")
+        };
+        // Operators see the first 512 bytes.
         HookError::new(format!(
-            "{name} is not prepared here. It was prepared on another server (system identifier {system}, timeline {}) \
-             than the one that resource {resource} leads to. If two databases share the name {resource}, give each its \
-             own. If a failover is under way, the address still leads to the old primary. If this database has \
-             replaced the other for good, call PostgresResource::replaces({system})",
-            anchor.timeline
+            "branch {} is not prepared here. It was prepared on another server (system identifier {system}, timeline {}). If \
+             this database has replaced the other for good, {cure}. If two databases share the name {resource}, give each its \
+             own. If a failover is under way, the address still leads to the old primary",
+            name.branch, anchor.timeline
         ))
     }
 
@@ -96,14 +102,14 @@ impl Phase2 for Inner {
 
 /// What a session sees of an execution that is no longer prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
-    pub(super) fate: Fate,
+pub(crate) struct Seen {
+    pub(crate) fate: Fate,
     /// Whether the xid is still valid.
-    pub(super) holds: bool,
+    pub(crate) holds: bool,
 }
 
 /// Finds out how an execution ended. A commit that is visible may not be durable yet.
-pub(super) async fn see_fate(
+pub(crate) async fn see_fate(
     inner: &Inner,
     session: &mut PgConnection,
     name: &PreparedName,
@@ -111,7 +117,10 @@ pub(super) async fn see_fate(
     anchor: &Anchor,
 ) -> Result<Seen, sqlx::Error> {
     let (status, now) = evidence::look_up(&mut *session, xid).await?;
-    let holds = now.as_ref().is_some_and(|now| anchor.still_holds(now));
+    let holds = match &now {
+        Some(now) => anchor.still_holds(now) || anchor.was_streamed(now, session).await?,
+        None => false,
+    };
     let elsewhere = now.is_some_and(|now| anchor.is_elsewhere(&now)) && !inner.replaces(&anchor.system);
     let fate = match status {
         XidStatus::Committed if holds => Fate::Committed,
@@ -136,7 +145,7 @@ pub(super) async fn see_fate(
 ///
 /// If its wait for the standby was cancelled, it is visible but not replicated. Once a later write of our own
 /// is replicated, everything before it is, too. A WAL message is such a write and needs no table.
-pub(super) async fn make_durable(session: &mut PgConnection) -> Result<(), sqlx::Error> {
+pub(crate) async fn make_durable(session: &mut PgConnection) -> Result<(), sqlx::Error> {
     let sql = Sql::default()
         .text("BEGIN; SELECT ")
         .text(SYNCHRONOUS)

@@ -11,9 +11,9 @@
 //! * **A COMMIT that could not be refused** shows in the same setting, which is then off after the rollback. A session that
 //!   cannot be made read-only in this way gets a setting that serves only for this.
 
-use super::sql::Sql;
 use crate::resource::options::BeginOptions;
 use crate::resource::options::Isolation;
+use crate::resource::postgres::sessions::sql::Sql;
 
 /// A column: whether the session takes writes, and still does after a `RESET`. It must come last, because it changes the
 /// setting until the end of its statement.
@@ -23,7 +23,7 @@ macro_rules! writes_by_default {
          OR set_config('default_transaction_read_only', NULL, true)::bool))::text"
     };
 }
-pub(super) use writes_by_default;
+pub(crate) use writes_by_default;
 
 /// The statement after which a COMMIT fails, with this advice in its message.
 macro_rules! forbid_commit {
@@ -35,30 +35,30 @@ macro_rules! forbid_commit {
         )
     };
 }
-pub(super) use forbid_commit;
+pub(crate) use forbid_commit;
 
 /// Asks after a rollback whether the transaction had committed before, by the [`Guard::mark`] in `$2`. Then asks whether the
 /// server takes writes: it may be a standby after a failover, or read-only. Makes the session as it was if `$1`, which is
 /// [`Guard::after_rollback`].
-pub(super) const AFTER_ROLLBACK: &str = "SELECT (current_setting($2::text, true) <> 'on')::text, \
+pub(crate) const AFTER_ROLLBACK: &str = "SELECT (current_setting($2::text, true) <> 'on')::text, \
      (NOT (CASE WHEN $1::text::bool \
      THEN set_config('default_transaction_read_only', NULL, false) \
      ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery()))::text";
 
 /// What the server refuses in one branch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Guard {
+pub(crate) struct Guard {
     /// A COMMIT. Such a branch takes its snapshot when it begins.
-    pub(super) commit: bool,
+    pub(crate) commit: bool,
     /// Writes after a rollback.
-    pub(super) after_rollback: bool,
+    pub(crate) after_rollback: bool,
     /// Whether it writes, and a COMMIT is not refused.
-    pub(super) may_commit_alone: bool,
+    pub(crate) may_commit_alone: bool,
 }
 
 impl Guard {
-    /// `asked`: the resource is [guarded](super::PostgresResource::guarded). `writes_by_default`: the column of that name.
-    pub(super) fn new(options: BeginOptions, asked: bool, writes_by_default: bool) -> Self {
+    /// `asked`: the resource is [guarded](crate::resource::postgres::PostgresResource::guarded). `writes_by_default`: the column of that name.
+    pub(crate) fn new(options: BeginOptions, asked: bool, writes_by_default: bool) -> Self {
         // The service has chosen its level, and at this one each statement has a new snapshot.
         let is_harmless = options.isolation == Some(Isolation::ReadCommitted);
         let writes = !options.read_only;
@@ -67,7 +67,7 @@ impl Guard {
     }
 
     /// The setting that is on after a rollback, and not after a commit.
-    pub(super) fn mark(self) -> Option<&'static str> {
+    pub(crate) fn mark(self) -> Option<&'static str> {
         if self.after_rollback {
             Some("default_transaction_read_only")
         } else {
@@ -76,7 +76,7 @@ impl Guard {
     }
 
     /// The statements that follow BEGIN.
-    pub(super) fn set(self, mut sql: Sql) -> Sql {
+    pub(crate) fn set(self, mut sql: Sql) -> Sql {
         if let Some(mark) = self.mark() {
             // The chained transaction has the options of the BEGIN.
             sql = sql.text("; SET ").text(mark).text(" = on; COMMIT AND CHAIN; RESET ").text(mark);
@@ -88,7 +88,7 @@ impl Guard {
     }
 
     /// The start of the message that prepares or commits the branch.
-    pub(super) fn lift(self) -> Sql {
+    pub(crate) fn lift(self) -> Sql {
         // Not by name, since the service may have closed all cursors.
         Sql::default().text(if self.commit { "CLOSE ALL; " } else { "" })
     }

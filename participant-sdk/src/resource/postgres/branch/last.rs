@@ -1,10 +1,15 @@
 //! The *last branch*: one in the log's database that is not prepared, and commits together with the decision.
 //!
 //! ```text
-//! vote:      SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; …       -- all that can refuse the work, or wait for its locks
-//! decision:  EXECUTE <insert the record>; COMMIT AND CHAIN     -- fails outside of a transaction, and so undoes the insert
+//! vote:      SET CONSTRAINTS ALL IMMEDIATE                  -- all that can refuse the work, or wait for its locks
+//! decision:  LOCK …; EXECUTE <insert>; COMMIT AND CHAIN     -- fails outside of a transaction
 //! ```
-//! The log makes the insert, and judges the result. A branch that does not fit is prepared.
+//! The log makes the insert, and judges the result. A branch that does not fit is prepared. In a database without
+//! deferrable constraints, the vote needs no message.
+//!
+//! * The insert and the COMMIT are one message, so a process that stands still holds no lock of the log.
+//! * After the proposal the branch waits for no lock of a service, and so is in no deadlock.
+//! * The database is known by its name and the start time of its server, as read in the branch's own session.
 
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
@@ -15,16 +20,16 @@ use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::begin::{GRACE, LocalTransaction};
-use super::driver::SqlError;
-use super::evidence;
 use super::probe::{Probe, ask_settings_left, read_settings};
 use super::settings::{Usual, milliseconds};
-use super::sql::{Sql, abort_reason, is_lost, run};
-use super::state::{Inner, Open};
-use super::warnings::unwarned;
 use crate::resource::database::Local as _;
 use crate::resource::hooks::{BranchContext, Prepared};
 use crate::resource::limits::bounded;
+use crate::resource::postgres::driver::{Session, SqlError};
+use crate::resource::postgres::recovery::evidence;
+use crate::resource::postgres::sessions::sql::{Sql, abort_reason, is_lost, run};
+use crate::resource::postgres::sessions::warnings::unwarned;
+use crate::resource::postgres::state::{Inner, Open};
 
 /// How long finished work waits for room, before it is prepared instead.
 const ROOM_WITHIN: Duration = Duration::from_millis(250);
@@ -35,25 +40,25 @@ const ROOM_WITHIN: Duration = Duration::from_millis(250);
 /// A last branch accepts work that cannot be prepared, such as a NOTIFY. Load must not make such work fail. So the limit
 /// goes away when it has done that once.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(crate) struct Room {
     permits: Arc<Semaphore>,
     size: usize,
     lifted: Once,
 }
 
 impl Room {
-    pub(super) fn new(connections_max: u32) -> Self {
+    pub(crate) fn new(connections_max: u32) -> Self {
         let size = connections_max as usize * 3 / 4;
         Self { permits: Arc::new(Semaphore::new(size)), size, lifted: Once::new() }
     }
 
     /// Allows one more connection to wait.
-    pub(super) fn take(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn take(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.permits).try_acquire_owned().ok()
     }
 
     /// The same for work that cannot be run again.
-    pub(super) async fn wait(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn wait(&self) -> Option<OwnedSemaphorePermit> {
         if self.size == 0 {
             return None;
         }
@@ -62,7 +67,7 @@ impl Room {
 
     /// A branch has found no room, and then voted no. Returns whether it would have been accepted with room, which there is
     /// from now on.
-    pub(super) fn lift_for(&self, reason: &AbortReason) -> bool {
+    pub(crate) fn lift_for(&self, reason: &AbortReason) -> bool {
         let is_cause =
             self.size > 0 && SqlError::of(reason).is_some_and(|error| error.sqlstate() == Some("0A000"));
         if is_cause {
@@ -72,25 +77,39 @@ impl Room {
     }
 
     /// The same, with a reason for which a closure runs again.
-    pub(super) fn excuse(&self, reason: AbortReason) -> AbortReason {
+    pub(crate) fn excuse(&self, reason: AbortReason) -> AbortReason {
         if self.lift_for(&reason) { AbortReason { kind: AbortKind::LockTimeout, ..reason } } else { reason }
     }
 }
 
 /// What follows the work in the message of the vote. From here on the service's time limits do not apply, as to a prepared
-/// branch. The record waits only for the log's own short locks. A cursor WITH HOLD would run its query in the commit.
-pub(super) fn hold(sql: Sql, branch: &BranchContext) -> Sql {
+/// branch.
+pub(crate) fn hold(sql: Sql, branch: &BranchContext) -> Sql {
     let idle = milliseconds(until(branch).saturating_duration_since(Instant::now()));
-    sql.text("SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; SET LOCAL lock_timeout = 5000; ")
-        .text("SET LOCAL idle_in_transaction_session_timeout = ")
-        .splice(&idle)
+    sql.text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL idle_in_transaction_session_timeout = ").splice(&idle)
 }
 
 /// The beginning of the message that commits. It leaves an empty transaction open. `is_known`: the session
 /// [knows](pactum_guards::knows_insert) the statement.
-pub(super) fn commit(insert: &Insert, is_known: bool) -> Sql {
-    let sql = if is_known { Sql::default() } else { Sql::default().text(insert.prepare).text("; ") };
+///
+/// The record waits only for the log's own short locks. A cursor WITH HOLD would run its query in the commit.
+pub(crate) fn commit(insert: &Insert, is_known: bool) -> Sql {
+    let sql = Sql::default().text("CLOSE ALL; SET LOCAL lock_timeout = 5000; ").text(Insert::LOCK).text("; ");
+    let sql = if is_known { sql } else { sql.text(insert.prepare).text("; ") };
     sql.text("EXECUTE pactum_decide").splice(&insert.arguments).text("; COMMIT AND CHAIN")
+}
+
+/// Runs the deferred constraints of checked work, if it may have any.
+pub(crate) async fn run_deferred(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    probe: &Probe,
+) -> Result<(), sqlx::Error> {
+    if probe.may_have_deferred {
+        inner.ending().hear_out(probe.pid, run(session, hold(Sql::default(), branch))).await?;
+    }
+    Ok(())
 }
 
 /// No commit is proposed after the deadline.
@@ -99,7 +118,7 @@ fn until(branch: &BranchContext) -> Instant {
 }
 
 /// Lets the work wait for its record, and returns its vote.
-pub(super) fn offer(
+pub(crate) fn offer(
     reservation: Reservation,
     branch: &BranchContext,
     evidence: Evidence,
@@ -111,7 +130,7 @@ pub(super) fn offer(
 
 /// Rolls the branch back if it still waits. If it has got its record, that cannot be inserted any more, since the decision
 /// is abort.
-pub(super) async fn withdraw(inner: &Inner, branch: &BranchContext) {
+pub(crate) async fn withdraw(inner: &Inner, branch: &BranchContext) {
     inner.ages.abort(&branch.name);
     let branches = inner.settings().enlister.as_ref().and_then(crate::participant::Enlister::last_branches);
     if let Some(work) = branches.and_then(|branches| branches.take(branch.name.id, branch.name.branch)) {
@@ -120,7 +139,7 @@ pub(super) async fn withdraw(inner: &Inner, branch: &BranchContext) {
 }
 
 /// Makes finished work on a connection of the pool the last branch, if it fits. Returns its evidence then.
-pub(super) fn reserve(
+pub(crate) fn reserve(
     inner: &Inner,
     branch: &BranchContext,
     probe: &Probe,
@@ -131,7 +150,7 @@ pub(super) fn reserve(
 }
 
 /// The vote of such work.
-pub(super) async fn vote(
+pub(crate) async fn vote(
     inner: &Inner,
     branch: &BranchContext,
     open: Open,
@@ -139,8 +158,7 @@ pub(super) async fn vote(
     permit: OwnedSemaphorePermit,
 ) -> Result<Prepared, AbortReason> {
     let Open { mut local, checked: probe } = open;
-    let sql = hold(Sql::default(), branch);
-    if let Err(error) = inner.ending().hear_out(probe.pid, run(local.session(), sql)).await {
+    if let Err(error) = run_deferred(inner, local.session(), branch, &probe).await {
         give_up(local, &error).await;
         return Err(abort_reason("the branch cannot be prepared", &error));
     }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::BranchOutcome;
 
-use super::connections::Connections;
 use crate::lone_commit::{self, FINDING_TIME_MAX, Watch};
 use crate::resource::limits::prompt;
+use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::waits::SessionName;
 
 /// A service usually notices an abort within this time, and no query is needed.
@@ -24,7 +24,7 @@ const HAS_LEFT: &str = "SELECT NOT bool_or(application_name = $1) AND (NOT $2 OR
        FROM pg_catalog.pg_stat_activity WHERE datname = current_database()";
 
 /// Whether no session has the branch's name, and one may be busy in its place. False if the server does not tell.
-pub(super) async fn is_busy_outside(looking: &Connections, name: &PreparedName) -> bool {
+pub(crate) async fn is_busy_outside(looking: &Connections, name: &PreparedName) -> bool {
     has_left(looking, name, true).await
 }
 
@@ -37,7 +37,7 @@ async fn has_left(looking: &Connections, name: &PreparedName, must_be_busy: bool
 
 /// How a branch has ended that was given up before its vote. If the service has left the local transaction and keeps the
 /// connection, this waits for it, so that the application's answer waits too.
-pub(super) async fn outcome(
+pub(crate) async fn outcome(
     looking: &Connections,
     name: &PreparedName,
     mut watch: Option<Watch>,

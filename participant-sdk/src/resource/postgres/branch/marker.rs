@@ -5,7 +5,7 @@
 //! assigns an xid. So the COMMIT of a transaction that only read a marker still waits for the standby, and
 //! the marker is replicated.
 //!
-//! With [`PostgresResource::witnessed`](super::PostgresResource::witnessed) every prepared branch contains
+//! With [`PostgresResource::witnessed`](crate::resource::postgres::PostgresResource::witnessed) every prepared branch contains
 //! its marker. It proves the commit even after a failover or restore, when an xid does not (H6).
 
 use std::time::Duration;
@@ -15,20 +15,22 @@ use pactum_core::id::{Gid, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use sqlx::{PgConnection, Row as _};
 
-use super::driver::Answer;
 use super::probe;
 use super::settings::milliseconds;
-use super::sql::{Refused, SYNCHRONOUS, Sql, guard, guarded_reason, is_lost, refusal};
-use super::state::{Inner, Open};
-use super::warnings::{listen, unwarned};
 use crate::resource::database::Local as _;
 use crate::resource::errors::unsettled;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::driver::Answer;
+use crate::resource::postgres::sessions::sql::{
+    Refused, SYNCHRONOUS, Sql, guard, guarded_reason, is_lost, refusal,
+};
+use crate::resource::postgres::sessions::warnings::{listen, unwarned};
+use crate::resource::postgres::state::{Inner, Open};
 use crate::resource::register::{self, Register};
 
 /// Creates the tables. Can be repeated. Needs the right to create a schema once.
-pub(super) const INSTALL: &str = "\
+pub(crate) const INSTALL: &str = "\
 CREATE SCHEMA IF NOT EXISTS pactum_participant;
 
 CREATE TABLE IF NOT EXISTS pactum_participant.marker (
@@ -72,7 +74,7 @@ fn key(sql: Sql, name: &PreparedName) -> Sql {
 }
 
 /// Inserts the branch's marker. Fails with 23505 if there is one.
-pub(super) fn insert(sql: Sql, name: &PreparedName, committed: &'static str) -> Sql {
+pub(crate) fn insert(sql: Sql, name: &PreparedName, committed: &'static str) -> Sql {
     let sql =
         sql.text("INSERT INTO pactum_participant.marker (gid, incarnation, branch, committed) VALUES (");
     key(sql, name).text(", ").text(committed).text(")")
@@ -86,13 +88,13 @@ fn above_floor(sql: Sql, gid: Gid) -> Sql {
 }
 
 /// Inserts the marker and commits. `sql` ends inside a `SELECT`.
-pub(super) fn commit_sql(sql: Sql, name: &PreparedName) -> Sql {
+pub(crate) fn commit_sql(sql: Sql, name: &PreparedName) -> Sql {
     let sql = above_floor(sql.text(SYNCHRONOUS).text(", 1/"), name.id.gid).text("; ");
     insert(sql, name, "true").text("; COMMIT")
 }
 
 /// After a warning, only the marker shows whether a commit in one phase is durable.
-pub(super) fn replicated(commit: &Answer) -> Result<(), AbortReason> {
+pub(crate) fn replicated(commit: &Answer) -> Result<(), AbortReason> {
     let Some(warning) = &commit.warning else { return Ok(()) };
     let message = format!("the commit may not have reached the synchronous standby: {warning}");
     Err(AbortReason::new(AbortKind::LocalFailure, &message))
@@ -148,7 +150,7 @@ impl Register for Inner {
 }
 
 /// The hook `settle`.
-pub(super) async fn settle(inner: &Inner, name: &PreparedName) -> RegisterAnswer {
+pub(crate) async fn settle(inner: &Inner, name: &PreparedName) -> RegisterAnswer {
     let Ok(mut control) = inner.control().await else {
         return RegisterAnswer::Unknown;
     };
@@ -200,7 +202,7 @@ async fn ask(session: &mut PgConnection, name: &PreparedName) -> Result<Register
 
 /// Whether a branch that contained its marker committed. `None` if it had none, or if it may have been
 /// deleted. Ask only after the branch is no longer prepared.
-pub(super) async fn witness(
+pub(crate) async fn witness(
     session: &mut PgConnection,
     name: &PreparedName,
     kept: bool,
@@ -227,7 +229,7 @@ pub(super) async fn witness(
 }
 
 /// Reads the branch's marker without writing one.
-pub(super) async fn stands(
+pub(crate) async fn stands(
     session: &mut PgConnection,
     name: &PreparedName,
 ) -> Result<Option<bool>, sqlx::Error> {
@@ -240,7 +242,7 @@ pub(super) async fn stands(
 
 /// Raises the floor to `gid`, then deletes the markers below it, oldest first. Returns the number of deleted
 /// rows.
-pub(super) async fn forget_up_to(inner: &Inner, gid: Gid) -> Result<u64, HookError> {
+pub(crate) async fn forget_up_to(inner: &Inner, gid: Gid) -> Result<u64, HookError> {
     let mut control = inner.control().await?;
     let raise = Sql::default()
         .text("BEGIN; SET LOCAL lock_timeout = ")

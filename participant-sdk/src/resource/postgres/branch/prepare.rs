@@ -19,18 +19,20 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortReason, Evidence};
 
 use super::begin::LocalTransaction;
-use super::driver::{Answer, Session};
-use super::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
 use super::last::Room;
 use super::probe::{Probe, as_owner, ask_settings_left, read_settings, settings_left};
-use super::sql::{self, Refused, Sql, abort_reason, guard, guarded_reason, is_lost, run, simple};
-use super::state::{Inner, Open};
-use super::warnings::listen;
 use super::{finish, last, marker};
 use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
+use crate::resource::postgres::driver::{Answer, Session};
+use crate::resource::postgres::recovery::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
+use crate::resource::postgres::sessions::sql::{
+    self, Refused, Sql, abort_reason, guard, guarded_reason, is_lost, run, simple,
+};
+use crate::resource::postgres::sessions::warnings::listen;
+use crate::resource::postgres::state::{Inner, Open};
 use crate::resource::waits::SessionName;
 
 /// Ends a server process, if it has the name `$2` or that is NULL. The program of a lent session could have told the number
@@ -39,7 +41,7 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_sta
       WHERE pid = $1 AND ($2::text IS NULL OR application_name = $2)";
 
 /// The vote of a branch whose work is finished. With `room`, its connection may wait for the decision (`last.rs`).
-pub(super) async fn prepare(
+pub(crate) async fn prepare(
     inner: &Inner,
     branch: &BranchContext,
     open: Open,
@@ -64,7 +66,7 @@ pub(super) async fn prepare(
 
 /// The state in which the end of a branch leaves its session.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Then {
+pub(crate) enum Then {
     /// In an empty transaction, so that a driver's ordinary rollback follows.
     Open,
     Idle,
@@ -115,7 +117,7 @@ async fn end_read_only(
 
 /// Ends a branch that changed nothing. By COMMIT, so that its NOTIFYs are sent. The message begins with `start`. Returns the
 /// session's settings if they may have changed.
-pub(super) async fn commit_read_only(
+pub(crate) async fn commit_read_only(
     inner: &Inner,
     session: &mut dyn Session,
     name: &PreparedName,
@@ -148,14 +150,14 @@ async fn prepare_open(
             } else {
                 local.roll_back().await;
             }
-            Err(undo(inner, branch, xid, &probe, &error).await)
+            Err(undo(inner, branch, &probe, &error).await)
         }
     }
 }
 
 /// Sends the PREPARE, in a message that begins with `start`. Returns the evidence, and the session's settings if they may
 /// have changed. After an error, call [`undo`].
-pub(super) async fn send(
+pub(crate) async fn send(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
@@ -165,6 +167,17 @@ pub(super) async fn send(
 ) -> Result<(Evidence, Option<i64>), sqlx::Error> {
     let message = prepare_message(start, then, inner, &branch.name, probe);
     let answer = inner.ending().hear_out(probe.pid, listen(session, message)).await?;
+    judge(inner, branch, xid, probe, &answer).await
+}
+
+/// The result of [`send`], from the answer to a [`prepare_message`].
+pub(crate) async fn judge(
+    inner: &Inner,
+    branch: &BranchContext,
+    xid: u64,
+    probe: &Probe,
+    answer: &Answer,
+) -> Result<(Evidence, Option<i64>), sqlx::Error> {
     if let Some(warning) = &answer.warning
         && !Box::pin(confirmed(inner, branch, warning)).await
     {
@@ -172,20 +185,19 @@ pub(super) async fn send(
             "it may not have reached the synchronous standby: {warning}"
         )));
     }
-    read_prepared(probe, &answer).map(|(anchor, settings)| (evidence::evidence(xid, &anchor), settings))
+    read_prepared(probe, answer).map(|(anchor, settings)| (evidence::evidence(xid, &anchor), settings))
 }
 
 /// Makes sure that a failed PREPARE left nothing prepared, and returns the reason of the no vote. Even a plain refusal may
 /// come from a statement after the PREPARE.
-pub(super) async fn undo(
+pub(crate) async fn undo(
     inner: &Inner,
     branch: &BranchContext,
-    xid: u64,
     probe: &Probe,
     error: &sqlx::Error,
 ) -> AbortReason {
     let lingering = is_lost(error).then_some(probe.pid);
-    Box::pin(undo_lost_prepare(branch, || undo_once(inner, &branch.name, xid, lingering))).await;
+    Box::pin(undo_lost_prepare(branch, || undo_once(inner, &branch.name, probe.xid, lingering))).await;
     abort_reason("PREPARE TRANSACTION failed", error)
 }
 
@@ -201,7 +213,7 @@ fn read_prepared(probe: &Probe, answer: &Answer) -> Result<(Anchor, Option<i64>)
 
 /// Whether a PREPARE with a warning is durable. The warning may come from a deferred trigger, or a wait for a
 /// standby was cancelled. Once a later write of our own is replicated, the PREPARE is as well.
-pub(super) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &str) -> bool {
+pub(crate) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &str) -> bool {
     tracing::debug!(branch = %branch.name, warning, "the server answered PREPARE TRANSACTION with a warning");
     let writing = async {
         let mut control = inner.control().await?;
@@ -211,7 +223,13 @@ pub(super) async fn confirmed(inner: &Inner, branch: &BranchContext, warning: &s
     matches!(tokio::time::timeout_at(branch.deadline.into(), writing).await, Ok(Ok(())))
 }
 
-fn prepare_message(sql: Sql, then: Then, inner: &Inner, name: &PreparedName, probe: &Probe) -> Sql {
+pub(crate) fn prepare_message(
+    sql: Sql,
+    then: Then,
+    inner: &Inner,
+    name: &PreparedName,
+    probe: &Probe,
+) -> Sql {
     let sql = as_owner(sql, inner, probe.other_role);
     let sql = if inner.keeps_witness() && !probe.is_read_only {
         marker::insert(sql, name, "true").text("; ")
@@ -232,16 +250,25 @@ fn prepare_message(sql: Sql, then: Then, inner: &Inner, name: &PreparedName, pro
 /// standby may not have it yet.
 ///
 /// Returns true when nothing is prepared and nothing can be any more. `lingering` is the server
-/// process that may still be working on the PREPARE.
+/// process that may still be working on the PREPARE. If the `xid` was in the lost answer, the process is found by its name.
 async fn undo_once(
     inner: &Inner,
     name: &PreparedName,
-    xid: u64,
+    xid: Option<u64>,
     lingering: Option<i32>,
 ) -> Result<bool, HookError> {
     let mut control = inner.control().await?;
     let look = async {
-        if evidence::prepared_xid(control.session(), name).await? == Some(xid) {
+        if let (None, Some(pid)) = (xid, lingering) {
+            let terminate = sqlx::query(TERMINATE).bind(pid).bind(SessionName::new(name).to_string());
+            if terminate.execute(control.session()).await?.rows_affected() > 0 {
+                return Ok(false);
+            }
+        }
+        if evidence::prepared_xid(control.session(), name)
+            .await?
+            .is_some_and(|found| xid.is_none_or(|xid| xid == found))
+        {
             let sql = Sql::default().text("ROLLBACK PREPARED '").splice(name).text("'");
             return match simple(control.session(), sql).await {
                 Ok(_) => Ok(true),
@@ -252,8 +279,8 @@ async fn undo_once(
                 },
             };
         }
-        let Some(pid) = lingering else {
-            // The server process has answered, so it is not working on anything.
+        let Some((xid, pid)) = xid.zip(lingering) else {
+            // The server process has answered, or has left the transaction.
             return Ok(true);
         };
         let (status, _) = evidence::look_up(control.session(), xid).await?;

@@ -5,20 +5,20 @@ use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begin::LocalTransaction;
-use super::driver::Row;
-use super::sql::abort_reason;
-use super::statement::Statement;
 use crate::resource::errors::BranchError;
 use crate::resource::limits::limited;
+use crate::resource::postgres::declared::statement::Statement;
+use crate::resource::postgres::driver::Row;
+use crate::resource::postgres::sessions::sql::abort_reason;
 
 /// The reason of the no vote if the future is dropped.
 const DROPPED: &str = "the service stopped waiting for a lock";
 
 /// What has gone wrong if the statement of a lock fails.
-pub(super) const NOT_LOCKED: &str = "a lock was not taken";
+pub(crate) const NOT_LOCKED: &str = "a lock was not taken";
 
 /// Runs a statement that must return one row. `failure` begins the reason of a no vote.
-pub(super) fn demand<'a>(
+pub(crate) fn demand<'a>(
     local: &'a mut LocalTransaction,
     statement: Statement,
     failure: &'static str,
@@ -33,7 +33,7 @@ pub(super) fn demand<'a>(
 }
 
 /// Runs a statement, and tells whether it has returned a row.
-pub(super) fn ask<'a>(
+pub(crate) fn ask<'a>(
     local: &'a mut LocalTransaction,
     statement: Statement,
     failure: &'static str,
@@ -42,7 +42,7 @@ pub(super) fn ask<'a>(
 }
 
 /// Runs a statement, and returns its rows.
-pub(super) fn rows<'a>(
+pub(crate) fn rows<'a>(
     local: &'a mut LocalTransaction,
     statement: Statement,
     failure: &'static str,

@@ -3,14 +3,14 @@
 //! They may lead elsewhere than the service's pool: their URL is wrong, or the address has moved on while connections
 //! stayed with the former server.
 
-use super::control::Ending;
+use super::end_limits::Ending;
 use crate::resource::hooks::HookError;
 
 /// Compares the [`place`](pactum_guards::place) of a session with that of the newest connection that ends branches.
 ///
 /// # Errors
 /// They differ, or that could not be found out.
-pub(super) async fn check(ending: &Ending, place: &str) -> Result<(), HookError> {
+pub(crate) async fn check(ending: &Ending, place: &str) -> Result<(), HookError> {
     let purpose = ending.connections.purpose();
     if **purpose.place() == *place {
         return Ok(());

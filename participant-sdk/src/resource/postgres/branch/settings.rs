@@ -16,8 +16,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::driver::Row;
 use super::guard::writes_by_default;
+use crate::resource::postgres::driver::Row;
 
 /// The usual settings are read again after this time, since a change of the time limits does not show otherwise.
 const TRUSTED_TIME_MAX: Duration = Duration::from_secs(1);
@@ -34,10 +34,10 @@ macro_rules! session_settings {
          current_setting('synchronous_commit')), 0)::text"
     };
 }
-pub(super) use session_settings;
+pub(crate) use session_settings;
 
 /// The same as a constant.
-pub(super) const SESSION_SETTINGS: &str = session_settings!();
+pub(crate) const SESSION_SETTINGS: &str = session_settings!();
 
 /// The columns of [`Limits`].
 macro_rules! session_limits {
@@ -47,59 +47,59 @@ macro_rules! session_limits {
          (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000)::int::text"
     };
 }
-pub(super) use session_limits;
+pub(crate) use session_limits;
 
 /// A session's time limits in milliseconds. 0 is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Limits {
-    pub(super) lock: u32,
-    pub(super) statement: u32,
-    pub(super) idle: u32,
+pub(crate) struct Limits {
+    pub(crate) lock: u32,
+    pub(crate) statement: u32,
+    pub(crate) idle: u32,
 }
 
 impl Limits {
     /// Reads the columns of [`session_limits`], which begin at `first`.
-    pub(super) fn read(row: &Row, first: usize) -> Result<Self, sqlx::Error> {
+    pub(crate) fn read(row: &Row, first: usize) -> Result<Self, sqlx::Error> {
         let read = |place| row.get(first + place);
         Ok(Self { lock: read(0)?, statement: read(1)?, idle: read(2)? })
     }
 }
 
 /// The limit that holds in a branch: the session's, unless it has none or that of the branch is shorter.
-pub(super) fn shorter(of_session: u32, of_branch: u32) -> u32 {
+pub(crate) fn shorter(of_session: u32, of_branch: u32) -> u32 {
     if of_session == 0 { of_branch } else { of_session.min(of_branch) }
 }
 
 /// A time setting for PostgreSQL: never 0, which means unlimited, and at most 31 bits.
-pub(super) fn milliseconds(length: Duration) -> u32 {
+pub(crate) fn milliseconds(length: Duration) -> u32 {
     let longest = i32::MAX.unsigned_abs();
     u32::try_from(length.as_millis()).map_or(longest, |length| length.clamp(1, longest))
 }
 
 /// Reads only the columns of [`Before`].
-pub(super) const ASK: &str =
+pub(crate) const ASK: &str =
     concat!("SELECT ", session_settings!(), ", ", session_limits!(), ", ", writes_by_default!());
 
 /// A session before its branch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Before {
+pub(crate) struct Before {
     /// The hash of its settings.
-    pub(super) settings: i64,
-    pub(super) limits: Limits,
+    pub(crate) settings: i64,
+    pub(crate) limits: Limits,
     /// See `guard.rs`.
-    pub(super) writes_by_default: bool,
+    pub(crate) writes_by_default: bool,
 }
 
 impl Before {
     /// Reads the answer to [`ASK`].
-    pub(super) fn read(row: &Row) -> Result<Self, sqlx::Error> {
+    pub(crate) fn read(row: &Row) -> Result<Self, sqlx::Error> {
         Ok(Self { settings: row.get(0)?, limits: Limits::read(row, 1)?, writes_by_default: row.get(4)? })
     }
 }
 
 /// The usual settings of the pool's connections.
 #[derive(Debug, Default)]
-pub(super) struct Usual(Mutex<State>);
+pub(crate) struct Usual(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -113,14 +113,14 @@ struct State {
 
 impl Usual {
     /// How a connection is before its branch. `None` if that must be read.
-    pub(super) fn known(&self) -> Option<Before> {
+    pub(crate) fn known(&self) -> Option<Before> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (before, read) = state.last?;
         (state.settled && !state.limits_vary && read.elapsed() < TRUSTED_TIME_MAX).then_some(before)
     }
 
     /// Notes the settings of a connection before its branch.
-    pub(super) fn seen(&self, now: Before) {
+    pub(crate) fn seen(&self, now: Before) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let last = state.last.replace((now, Instant::now()));
         state.settled = last.is_some_and(|(last, _)| last.settings == now.settings);
@@ -128,7 +128,7 @@ impl Usual {
     }
 
     /// Call this if a branch ended with other settings than expected. They are then read again.
-    pub(super) fn doubt(&self) {
+    pub(crate) fn doubt(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).settled = false;
     }
 }

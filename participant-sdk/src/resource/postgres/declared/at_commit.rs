@@ -7,16 +7,16 @@ use pactum_core::coordinator::Operation;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 
-use super::PostgresResource;
-use super::declared::Statements;
-use super::driver::Driver;
-use super::state::{Handler, Inner};
+use super::Statements;
 use super::statement::Statement;
 use crate::context::Context;
 use crate::participant::EnlistError;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
+use crate::resource::postgres::PostgresResource;
+use crate::resource::postgres::driver::Driver;
+use crate::resource::postgres::state::{Handler, Inner};
 
 impl<D: Driver> PostgresResource<D> {
     /// Adds statements that run when the transaction commits, all of them in one branch. This is the fastest way to
@@ -124,7 +124,7 @@ impl Inner {
     }
 
     /// The branch's work, if it consists of statements: of this transaction, or of a one-shot operation.
-    pub(super) fn statements_of(
+    pub(crate) fn statements_of(
         &self,
         name: &PreparedName,
         operation: Option<&Operation>,

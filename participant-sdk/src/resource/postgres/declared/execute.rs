@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `EXECUTE` can run no COMMIT, and nothing else uses these sessions. So a PREPARE that is reached is that of the
-//! branch, and no guard is needed as in `prepare.rs`.
+//! branch, and no guard is needed as in `branch/prepare.rs`.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -19,23 +19,25 @@ use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::connections::Control;
-use super::declared::{Statements, check_values};
-use super::driver::Answer;
-use super::evidence::{self, Anchor};
+use super::in_transaction;
 use super::plans::{Message, Plans, may_be_outdated};
-use super::prepare::confirmed;
-use super::probe::as_owner;
-use super::sql::{Sql, abort_reason, code, is_lost, leads_astray, names, run};
-use super::state::Inner;
+use super::session_state::{OWN_STATEMENTS, RESET};
 use super::statement::Statement;
-use super::warnings::{listen, unwarned};
-use super::working::{OWN_STATEMENTS, RESET};
-use super::{inside, last, marker, waits};
+use super::{Statements, check_values};
 use crate::resource::ages::Age;
 use crate::resource::ending::{self, Phase2 as _};
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::{bounded, prompt};
+use crate::resource::postgres::branch::prepare::confirmed;
+use crate::resource::postgres::branch::probe::as_owner;
+use crate::resource::postgres::branch::{last, marker};
+use crate::resource::postgres::driver::Answer;
+use crate::resource::postgres::recovery::evidence::{self, Anchor};
+use crate::resource::postgres::sessions::connections::Control;
+use crate::resource::postgres::sessions::lock_waits;
+use crate::resource::postgres::sessions::sql::{Sql, abort_reason, code, is_lost, leads_astray, names, run};
+use crate::resource::postgres::sessions::warnings::{listen, unwarned};
+use crate::resource::postgres::state::Inner;
 use crate::resource::register::{self, Register as _};
 use crate::resource::waits::SessionName;
 
@@ -49,8 +51,8 @@ const CROWDED_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// After a branch could not be the last one, its permit to try is kept for this long. Each try costs a round trip.
 const UNFIT_PAUSE: Duration = Duration::from_secs(10);
 
-/// Runs the statements and prepares the branch. `may_be_last`: see `last.rs`.
-pub(super) async fn prepare(
+/// Runs the statements and prepares the branch. `may_be_last`: see `branch/last.rs`.
+pub(crate) async fn prepare(
     inner: &Inner,
     branch: &BranchContext,
     statements: Statements,
@@ -62,9 +64,15 @@ pub(super) async fn prepare(
         return Ok(Prepared::ReadOnly);
     }
     if connection.is_some() || !inner.own_is_like_pool {
-        let open = Box::pin(inside::work(inner, branch, connection, list)).await?;
+        let open = Box::pin(in_transaction::work(inner, branch, connection, list)).await?;
         let room = if inner.own_is_like_pool { inner.last_sessions() } else { inner.last_connections() };
-        return Box::pin(super::prepare::prepare(inner, branch, open, may_be_last.then_some(room))).await;
+        return Box::pin(crate::resource::postgres::branch::prepare::prepare(
+            inner,
+            branch,
+            open,
+            may_be_last.then_some(room),
+        ))
+        .await;
     }
     let (turn, room) = (inner.declared.turns.take(branch).await?, inner.last_sessions());
     let permit = may_be_last.then(|| room.take()).flatten();
@@ -129,7 +137,7 @@ async fn on_own_session(
 }
 
 /// Runs the statements and commits the branch in one phase.
-pub(super) async fn commit(inner: &Inner, branch: &BranchContext, statements: Statements) -> RegisterAnswer {
+pub(crate) async fn commit(inner: &Inner, branch: &BranchContext, statements: Statements) -> RegisterAnswer {
     match commit_now(inner, branch, statements).await {
         Ok(()) => RegisterAnswer::Committed,
         // An error says nothing about the outcome, so read the marker.
@@ -145,7 +153,7 @@ async fn commit_now(
     let Statements { list, connection } = statements;
     check_values(&list)?;
     if connection.is_some() || !inner.own_is_like_pool {
-        let open = Box::pin(inside::work(inner, branch, connection, list)).await?;
+        let open = Box::pin(in_transaction::work(inner, branch, connection, list)).await?;
         return Box::pin(inner.commit_open(&branch.name, open)).await;
     }
     // A warning is one of the statements', since nothing was committed yet.
@@ -404,7 +412,7 @@ impl Session {
         let pid = self.pid();
         self.recover(error).await;
         if is_lost(error) {
-            waits::terminate(inner, pid, &branch.name).await;
+            lock_waits::terminate(inner, pid, &branch.name).await;
         } else if !may_be_prepared(error) {
             return;
         }

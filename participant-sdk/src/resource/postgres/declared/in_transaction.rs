@@ -1,22 +1,22 @@
 //! Runs declared statements inside a local transaction on a connection of the service's pool: after the work of a
-//! `begin`, or because the resource's own connections are not set up like the pool's (`hooked.rs`).
+//! `begin`, or because the resource's own connections are not set up like the pool's (`pool_hooks.rs`).
 
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::begin::{LocalTransaction, begin_on};
-use super::declared::check_values;
-use super::driver::Pooled;
+use super::check_values;
 use super::plans::{Message, Plans};
-use super::sql::{abort_reason, run};
-use super::state::{Inner, Open};
 use super::statement::Statement;
 use crate::resource::database::{Local as _, checked};
 use crate::resource::hooks::BranchContext;
 use crate::resource::limits::limited;
 use crate::resource::options::BeginOptions;
+use crate::resource::postgres::branch::begin::{LocalTransaction, begin_on};
+use crate::resource::postgres::driver::Pooled;
+use crate::resource::postgres::sessions::sql::{abort_reason, run};
+use crate::resource::postgres::state::{Inner, Open};
 
 /// Runs the statements in a new local transaction that is ready for the vote: on this connection, or on any of the pool.
-pub(super) async fn work(
+pub(crate) async fn work(
     inner: &Inner,
     branch: &BranchContext,
     connection: Option<Box<dyn Pooled>>,
@@ -36,7 +36,7 @@ pub(super) async fn work(
 ///
 /// # Errors
 /// The branch must vote no.
-pub(super) async fn run_declared(local: &mut LocalTransaction) -> Result<(), AbortReason> {
+pub(crate) async fn run_declared(local: &mut LocalTransaction) -> Result<(), AbortReason> {
     let (statements, name) = (std::mem::take(&mut local.declared), local.name.clone());
     check_values(&statements)?;
     // An earlier check has lifted the time limits.

@@ -10,10 +10,10 @@ use std::collections::{HashMap, HashSet};
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::driver::{Answer, Session};
-use super::sql::{Literal, Sql, code, run};
 use super::statement::{Name, Statement};
 use super::value::{Kind, Value};
+use crate::resource::postgres::driver::{Answer, Session};
+use crate::resource::postgres::sessions::sql::{Literal, Sql, code, run};
 use crate::resource::waits::SessionName;
 
 /// The most statements that a session knows. It is closed when it has more.
@@ -29,7 +29,7 @@ const RULES: [fn(Kind) -> bool; 4] =
 
 /// What a session knows of statements.
 #[derive(Debug, Default)]
-pub(super) struct Plans {
+pub(crate) struct Plans {
     types: HashMap<Name, Types>,
     /// Those that stay prepared, once they were sent.
     prepared: HashSet<Name>,
@@ -46,26 +46,26 @@ struct Types {
 
 impl Plans {
     /// For a session that is in the transaction of one branch, and then goes back to its pool.
-    pub(super) fn for_one_branch() -> Self {
+    pub(crate) fn for_one_branch() -> Self {
         Self { leaves_nothing: true, ..Self::default() }
     }
 
-    pub(super) fn knows(&self, statement: &Statement) -> bool {
+    pub(crate) fn knows(&self, statement: &Statement) -> bool {
         self.types.contains_key(&statement.name())
     }
 
     /// Whether the session should not be used again.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.types.len() > KNOWN_MAX
     }
 
     /// Call this after `DEALLOCATE ALL`.
-    pub(super) fn deallocated(&mut self) {
+    pub(crate) fn deallocated(&mut self) {
         self.prepared.clear();
     }
 
     /// Chooses the types of a statement. This waits for the locks of its tables.
-    pub(super) async fn learn(
+    pub(crate) async fn learn(
         &mut self,
         session: &mut dyn Session,
         branch: &PreparedName,
@@ -90,7 +90,7 @@ impl Plans {
     }
 
     /// Adds the commands that run these statements, all of which it [knows](Self::knows).
-    pub(super) fn execute(&mut self, mut message: Message, statements: &[Statement]) -> Message {
+    pub(crate) fn execute(&mut self, mut message: Message, statements: &[Statement]) -> Message {
         for statement in statements {
             let name = statement.name();
             let types = &self.types[&name];
@@ -208,17 +208,17 @@ fn is_about_types(error: &sqlx::Error) -> bool {
 }
 
 /// Whether the error may come from what a session knew before a table changed, or from a statement that is gone.
-pub(super) fn may_be_outdated(error: &sqlx::Error) -> bool {
+pub(crate) fn may_be_outdated(error: &sqlx::Error) -> bool {
     is_about_types(error) || matches!(code(error).as_deref(), Some("0A000" | "22P02" | "26000"))
 }
 
-/// Begins a text with the branch's name, by which its session is found (`waits.rs`).
+/// Begins a text with the branch's name, by which its session is found (`sessions/lock_waits.rs`).
 fn named(branch: &PreparedName) -> Sql {
     Sql::default().text("/*").splice(&SessionName::new(branch)).text("*/")
 }
 
 /// Commands that are sent together.
-pub(super) struct Message {
+pub(crate) struct Message {
     sql: Sql,
     commands: usize,
     /// Which of them run the statements.
@@ -226,27 +226,27 @@ pub(super) struct Message {
 }
 
 impl Message {
-    pub(super) fn new(branch: &PreparedName) -> Self {
+    pub(crate) fn new(branch: &PreparedName) -> Self {
         Self { sql: named(branch), commands: 0, places: Vec::new() }
     }
 
     /// Adds exactly one command.
-    pub(super) fn command(self, write: impl FnOnce(Sql) -> Sql) -> Self {
+    pub(crate) fn command(self, write: impl FnOnce(Sql) -> Sql) -> Self {
         Self { sql: write(self.sql).text("; "), commands: self.commands + 1, ..self }
     }
 
     /// The text, which more commands can follow, and where the statements' answers will be.
-    pub(super) fn finish(self) -> (Sql, Places) {
+    pub(crate) fn finish(self) -> (Sql, Places) {
         (self.sql, Places(self.places))
     }
 }
 
 /// Which commands of a message run the statements.
-pub(super) struct Places(Vec<usize>);
+pub(crate) struct Places(Vec<usize>);
 
 impl Places {
     /// Why the branch votes no, if a statement has changed another number of rows than it should.
-    pub(super) fn wrong_count(&self, answers: &Answer, statements: &[Statement]) -> Option<AbortReason> {
+    pub(crate) fn wrong_count(&self, answers: &Answer, statements: &[Statement]) -> Option<AbortReason> {
         statements.iter().zip(&self.0).find_map(|(statement, place)| {
             let (expected, count) = (statement.rows?, answers.counts[*place]);
             let message = || format!("{count} rows and not {expected}: {}", statement.sql.as_str());

@@ -14,10 +14,10 @@ use sqlx::{ConnectOptions as _, PgPool, Row as _};
 use tokio::sync::OnceCell;
 use tokio::time::timeout_at;
 
-use super::driver::Pooled;
-use super::sql::{Sql, simple};
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::pool;
+use crate::resource::postgres::driver::Pooled;
+use crate::resource::postgres::sessions::sql::{Sql, simple};
 
 /// The server process, and the number of its present transaction.
 const MARK: &str = "SELECT pid, split_part(virtualtransaction, '/', 2)::int8 FROM pg_catalog.pg_locks \
@@ -32,11 +32,11 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// A pool with the service's hooks, if these send statements. Unlike the service's own, it does not log statements, which
 /// contain their values. Known after the first use.
 #[derive(Debug, Default)]
-pub(super) struct Hooked(OnceCell<Option<PgPool>>);
+pub(crate) struct Hooked(OnceCell<Option<PgPool>>);
 
 impl Hooked {
     /// A connection on which the hooks have run in this task. `None` if any session is as good.
-    pub(super) async fn connection(
+    pub(crate) async fn connection(
         &self,
         pool: &PgPool,
         connections_max: u32,

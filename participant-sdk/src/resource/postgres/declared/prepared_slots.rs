@@ -26,7 +26,7 @@ const STANDSTILL_MAX: Duration = Duration::from_millis(250);
 
 /// The turns of one resource.
 #[derive(Debug, Default)]
-pub(super) struct Turns(Mutex<State>);
+pub(crate) struct Turns(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -44,7 +44,7 @@ struct State {
 
 impl Turns {
     /// Notes the server's `max_prepared_transactions`.
-    pub(super) fn set_room(&self, room: usize) {
+    pub(crate) fn set_room(&self, room: usize) {
         let mut state = self.lock();
         if state.room.replace(room) != Some(room) {
             // Two resources on one server leave room for turns beyond the limit.
@@ -56,7 +56,7 @@ impl Turns {
     ///
     /// # Errors
     /// Its deadline has passed.
-    pub(super) async fn take(&self, branch: &BranchContext) -> Result<Turn<'_>, AbortReason> {
+    pub(crate) async fn take(&self, branch: &BranchContext) -> Result<Turn<'_>, AbortReason> {
         let key = SessionName::new(&branch.name).0;
         let turn = Turn { turns: self, key: Some(key) };
         let Some(mut called) = self.lock().ask(key, branch.deadline) else { return Ok(turn) };
@@ -72,12 +72,12 @@ impl Turns {
     }
 
     /// Call this when a branch is no longer prepared.
-    pub(super) fn ended(&self, name: &PreparedName) {
+    pub(crate) fn ended(&self, name: &PreparedName) {
         self.lock().leave(&SessionName::new(name).0);
     }
 
     /// Call this when the server had no room for a branch.
-    pub(super) fn crowded(&self) {
+    pub(crate) fn crowded(&self) {
         let mut state = self.lock();
         state.limit = state.limit.min(state.taken.len() / 2).max(1);
         state.ended = 0;
@@ -145,14 +145,14 @@ impl State {
 }
 
 /// A branch's turn, or its place in the queue. It ends when this is dropped.
-pub(super) struct Turn<'a> {
+pub(crate) struct Turn<'a> {
     turns: &'a Turns,
     key: Option<Named>,
 }
 
 impl Turn<'_> {
     /// The branch is prepared, and keeps its turn until it has [ended](Turns::ended).
-    pub(super) fn keep(mut self) {
+    pub(crate) fn keep(mut self) {
         self.key = None;
     }
 }

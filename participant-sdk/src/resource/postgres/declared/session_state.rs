@@ -2,25 +2,27 @@
 
 use std::time::{Duration, Instant};
 
-use super::driver::Answer;
 use super::plans::{Message, Plans};
-use super::settings::{Limits, milliseconds, session_limits, session_settings, shorter};
-use super::sql::synchronous;
 use crate::resource::hooks::BranchContext;
 use crate::resource::options::BeginOptions;
+use crate::resource::postgres::branch::settings::{
+    Limits, milliseconds, session_limits, session_settings, shorter,
+};
+use crate::resource::postgres::driver::Answer;
+use crate::resource::postgres::sessions::sql::synchronous;
 
 /// What a session needs to know to run statements. Set when it is connected.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(crate) struct Known {
     /// The server's system identifier and timeline, which cannot change while a session can write.
-    pub(super) server: (String, String),
-    /// The hash of its settings (`settings.rs`).
-    pub(super) settings: i64,
+    pub(crate) server: (String, String),
+    /// The hash of its settings (`branch/settings.rs`).
+    pub(crate) settings: i64,
     /// The service's time limits.
     usual: Limits,
     /// The session's `lock_timeout` and `statement_timeout`, in milliseconds.
-    pub(super) limits: Option<(u32, u32)>,
-    pub(super) plans: Plans,
+    pub(crate) limits: Option<(u32, u32)>,
+    pub(crate) plans: Plans,
 }
 
 /// Leaves only our own statements prepared.
@@ -44,11 +46,11 @@ macro_rules! own_statements {
 }
 
 /// The same as a constant.
-pub(super) const OWN_STATEMENTS: &str = own_statements!();
+pub(crate) const OWN_STATEMENTS: &str = own_statements!();
 
 /// Makes a new session ready. Its own statements may remain from another client of a pooler. In one phase a transaction
 /// takes two messages. The time limit ends it if this process is stopped between them.
-pub(super) const SET_UP: &str = concat!(
+pub(crate) const SET_UP: &str = concat!(
     own_statements!(),
     "; SELECT (pg_control_system()).system_identifier::text, substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \
               current_setting('client_encoding'), ",
@@ -59,11 +61,11 @@ pub(super) const SET_UP: &str = concat!(
 );
 
 /// Ends a failed transaction. It is not known which of its statements were prepared.
-pub(super) const RESET: &str = concat!("ROLLBACK; ", own_statements!());
+pub(crate) const RESET: &str = concat!("ROLLBACK; ", own_statements!());
 
 impl Known {
     /// Reads the answer to [`SET_UP`].
-    pub(super) fn read(answer: &Answer) -> Result<Self, sqlx::Error> {
+    pub(crate) fn read(answer: &Answer) -> Result<Self, sqlx::Error> {
         let row = answer.last_row()?;
         // In some other encodings, text could leave its quotes.
         let encoding: String = row.get(2)?;
@@ -77,12 +79,12 @@ impl Known {
     }
 
     /// Whether the session should not be used again.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.plans.is_full()
     }
 
     /// Begins a message, with the branch's time limits if the session has others.
-    pub(super) fn message(&mut self, branch: &BranchContext) -> Message {
+    pub(crate) fn message(&mut self, branch: &BranchContext) -> Message {
         let left = rounded(milliseconds(branch.deadline.saturating_duration_since(Instant::now())));
         let lock = milliseconds(BeginOptions::new().lock_time_max(Duration::from_millis(left.into())));
         let (lock, statement) = (shorter(self.usual.lock, lock), shorter(self.usual.statement, left));

@@ -8,7 +8,7 @@ use sqlx::{SqlSafeStr, SqlStr};
 use super::value::{Parameter, Value};
 
 /// An `INSERT`, `UPDATE`, `DELETE`, `MERGE` or `SELECT` with parameters, for work that is known before the transaction
-/// commits. See [`PostgresResource::at_commit`](super::PostgresResource::at_commit).
+/// commits. See [`PostgresResource::at_commit`](crate::resource::postgres::PostgresResource::at_commit).
 ///
 /// ```
 /// use pactum::resource::Statement;
@@ -21,16 +21,16 @@ use super::value::{Parameter, Value};
 #[derive(Clone)]
 #[must_use = "it runs only as part of a transaction"]
 pub struct Statement {
-    pub(super) sql: SqlStr,
-    pub(super) parameters: Vec<Value>,
+    pub(crate) sql: SqlStr,
+    pub(crate) parameters: Vec<Value>,
     /// How many rows it must change or return.
-    pub(super) rows: Option<u64>,
+    pub(crate) rows: Option<u64>,
     /// What another number of rows means. Default: a message with the numbers and the statement.
-    pub(super) unmet: Option<&'static str>,
+    pub(crate) unmet: Option<&'static str>,
 }
 
 impl Statement {
-    /// Makes a statement from a literal. For text that your program composes, use [`AssertSqlSafe`](super::AssertSqlSafe), and never put
+    /// Makes a statement from a literal. For text that your program composes, use [`AssertSqlSafe`](crate::resource::postgres::AssertSqlSafe), and never put
     /// a user's input into it: bind that as a parameter.
     pub fn new(sql: impl SqlSafeStr) -> Self {
         Self { sql: sql.into_sql_str(), parameters: Vec::new(), rows: None, unmet: None }
@@ -77,7 +77,7 @@ impl Statement {
     }
 
     /// The name under which sessions have it prepared. Equal texts with equal types of values have the same.
-    pub(super) fn name(&self) -> Name {
+    pub(crate) fn name(&self) -> Name {
         let half = |salt: u8| {
             let mut hasher = DefaultHasher::new();
             (salt, self.sql.as_str()).hash(&mut hasher);
@@ -107,7 +107,7 @@ impl fmt::Debug for Statement {
 
 /// The name of a prepared statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Name(u128);
+pub(crate) struct Name(u128);
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use uuid::Uuid;
 
-/// A value for [`Statement::bind`](super::Statement::bind), which lists the types that have this trait.
+/// A value for [`Statement::bind`](crate::resource::postgres::Statement::bind), which lists the types that have this trait.
 ///
 /// The compiler infers `How`. It only lets one method take both values that can be printed, and those that cannot.
 pub trait Parameter<How> {
@@ -21,14 +21,14 @@ pub trait Parameter<How> {
 #[expect(missing_debug_implementations, reason = "a value may be confidential")]
 pub struct Value {
     /// In PostgreSQL's notation; `None` is NULL.
-    pub(super) text: Option<String>,
-    pub(super) kind: Kind,
-    pub(super) is_array: bool,
+    pub(crate) text: Option<String>,
+    pub(crate) kind: Kind,
+    pub(crate) is_array: bool,
 }
 
 /// The type of a value, or of an array's elements. Narrow integers come before wide ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Smallint,
     Integer,
     Bigint,
@@ -66,18 +66,18 @@ impl Kind {
         }
     }
 
-    pub(super) fn is_float(self) -> bool {
+    pub(crate) fn is_float(self) -> bool {
         matches!(self, Self::Real | Self::Double)
     }
 
-    pub(super) fn is_number(self) -> bool {
+    pub(crate) fn is_number(self) -> bool {
         self <= Self::Double
     }
 }
 
 impl Value {
     /// The name of its type in SQL.
-    pub(super) fn type_name(&self) -> &'static str {
+    pub(crate) fn type_name(&self) -> &'static str {
         let names = match self.kind {
             Kind::Smallint => ["smallint", "smallint[]"],
             Kind::Integer => ["integer", "integer[]"],

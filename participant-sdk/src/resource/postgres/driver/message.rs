@@ -129,6 +129,11 @@ impl Row {
         self.optional(index)?.ok_or_else(|| self.unreadable(index))
     }
 
+    /// Whether a column has this text.
+    pub(in crate::resource::postgres) fn is(&self, index: usize, text: &str) -> bool {
+        self.0.get(index).is_some_and(|column| column.as_deref() == Some(text))
+    }
+
     fn unreadable(&self, index: usize) -> sqlx::Error {
         sqlx::Error::Decode(
             format!("column {index} of the server's answer is {:?}", self.0.get(index)).into(),

@@ -80,6 +80,22 @@ pub trait Session: Send {
     fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
         Box::pin(message.run_in_steps(self))
     }
+
+    /// Runs a [`query`](Self::query) that returns one row, and then a message. The answer begins with that row. Write this if
+    /// the library can send both at once.
+    fn query_and_run<'a>(
+        &'a mut self,
+        query: &'a str,
+        values: &'a [Option<&'a str>],
+        message: Message<'a>,
+    ) -> SqlFuture<'a, Answer> {
+        Box::pin(async move {
+            let rows = self.query(query, values).await?;
+            let mut answer = self.run(message).await?;
+            answer.rows.splice(..0, rows);
+            Ok(answer)
+        })
+    }
 }
 
 impl Closable for Box<dyn Pooled> {

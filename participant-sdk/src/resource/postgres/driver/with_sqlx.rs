@@ -12,7 +12,7 @@ use super::error::SqlError;
 use super::message::{Answer, Message, Row};
 use super::traits::{Driver, Pooled, Session, SqlFuture};
 use crate::resource::pool::{Closable, PoolStatus, Source, again_if_moved};
-use crate::resource::postgres::notices;
+use crate::resource::postgres::sessions::notices;
 
 impl Driver for PgPool {
     type Pooled = PoolConnection<Postgres>;

@@ -3,7 +3,7 @@
 //! After a restore, or a failover that lost transactions, the server uses xids again. `pg_xact_status` then
 //! reports on another transaction (`docs/failures.md`, H6, seen). So the vote also carries the server's
 //! system identifier, its timeline, and a WAL position at or after the PREPARE. If the identifier or timeline
-//! changed, or the position went back, the xid proves nothing.
+//! changed, or the position went back, the xid proves nothing. The exception is a promoted standby that had the PREPARE.
 //!
 //! The position was *flushed*, so a server's crash and restart does not set it back.
 //!
@@ -13,7 +13,7 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::Evidence;
 use sqlx::{PgConnection, Row as _};
 
-use super::sql::code;
+use crate::resource::postgres::sessions::sql::{code, is_lost};
 
 /// The flushed WAL position.
 pub const ANCHOR_POSITION: &str = "pg_catalog.pg_current_wal_flush_lsn()";
@@ -54,6 +54,33 @@ impl Anchor {
         self.system == now.system && self.timeline == now.timeline && self.position <= now.position
     }
 
+    /// Whether the session's server has replayed this position as a standby, and was then promoted to the next timeline. It
+    /// knows that until it restarts. A standby that never followed the former primary must not be promoted.
+    pub(crate) async fn was_streamed(
+        &self,
+        now: &Self,
+        session: &mut PgConnection,
+    ) -> Result<bool, sqlx::Error> {
+        if self.system != now.system
+            || self.timeline.checked_add(1) != Some(now.timeline)
+            || self.position == 0
+        {
+            return Ok(false);
+        }
+        // After a crash, the replayed position is that of the recovery, and nothing was received.
+        let fork = "SELECT pg_catalog.pg_last_wal_replay_lsn()::text WHERE pg_catalog.pg_last_wal_receive_lsn() IS NOT NULL";
+        match sqlx::query_scalar::<_, String>(fork).fetch_optional(session).await {
+            Err(error) if is_lost(&error) => Err(error),
+            // The functions may be withheld.
+            fork => Ok(fork
+                .ok()
+                .flatten()
+                .as_deref()
+                .and_then(parse_position)
+                .is_some_and(|fork| self.position <= fork)),
+        }
+    }
+
     /// Whether `self` was reported by another server than `now`: one from another `initdb`, or a later primary.
     pub fn is_elsewhere(&self, now: &Self) -> bool {
         self.system != now.system || self.timeline > now.timeline
@@ -61,7 +88,7 @@ impl Anchor {
 }
 
 /// Parses `X/X`, two hexadecimal halves.
-pub(super) fn parse_position(text: &str) -> Option<u64> {
+pub(crate) fn parse_position(text: &str) -> Option<u64> {
     let (high, low) = text.split_once('/')?;
     let (high, low) = (u32::from_str_radix(high, 16).ok()?, u32::from_str_radix(low, 16).ok()?);
     Some(u64::from(high) << 32 | u64::from(low))
@@ -73,7 +100,7 @@ pub fn evidence(xid: u64, anchor: &Anchor) -> Evidence {
 }
 
 /// The same for a branch that commits together with the decision. Its anchor reads as the position zero.
-pub(super) fn of_last_branch(xid: u64, system: &str, timeline: &str) -> Evidence {
+pub(crate) fn of_last_branch(xid: u64, system: &str, timeline: &str) -> Evidence {
     Evidence::of_last_branch(xid.to_string(), &format!("{system}/{timeline}"))
 }
 
@@ -137,7 +164,7 @@ pub async fn look_up(
 }
 
 /// The server's anchor, with the *insert* position.
-pub(super) async fn anchor_now(connection: &mut PgConnection) -> Result<Option<Anchor>, sqlx::Error> {
+pub(crate) async fn anchor_now(connection: &mut PgConnection) -> Result<Option<Anchor>, sqlx::Error> {
     let row = sqlx::query(
         "SELECT (SELECT system_identifier::text FROM pg_control_system()), \
                 substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \

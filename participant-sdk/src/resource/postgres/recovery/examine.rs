@@ -16,12 +16,8 @@ use pactum_core::vote::Evidence;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
-use super::connections::Control;
 use super::evidence::{self, Anchor};
-use super::finish::{self, Seen};
-use super::sql::{Sql, code, conflicts, is_lost};
-use super::state::Inner;
-use super::{marker, recover};
+use super::listing;
 use crate::resource::ending::Fate;
 use crate::resource::errors::describe;
 use crate::resource::examine::{
@@ -30,6 +26,11 @@ use crate::resource::examine::{
 };
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::branch::finish::{self, Seen};
+use crate::resource::postgres::branch::marker;
+use crate::resource::postgres::sessions::connections::Control;
+use crate::resource::postgres::sessions::sql::{Sql, code, conflicts, is_lost};
+use crate::resource::postgres::state::Inner;
 
 /// The most waiting sessions that one question reads, for all its branches together.
 const WAITING_MAX: i64 = 4096;
@@ -82,7 +83,7 @@ const WAITING: &str = concat!(
 );
 
 /// The hook `examine`.
-pub(super) async fn these(
+pub(crate) async fn these(
     inner: &Inner,
     questions: &[BranchQuestion],
 ) -> Result<Vec<BranchFinding>, HookError> {
@@ -107,8 +108,8 @@ pub(super) async fn these(
 }
 
 /// The hook `examine_all`: one cluster's prepared branches, and how many the other clusters have.
-pub(super) async fn all(inner: &Inner, prefix: &str, limit: usize) -> Result<PreparedFindings, HookError> {
-    let mut control = inner.looking().acquire().await?;
+pub(crate) async fn all(inner: &Inner, prefix: &str, limit: usize) -> Result<PreparedFindings, HookError> {
+    let mut control = inner.looking().acquire_unless_down().await?;
     let look = async {
         let session = control.session();
         let sql = Sql::default().text(PREPARED).text("starts_with(gid, $1) ORDER BY prepared, gid LIMIT $2");
@@ -120,6 +121,14 @@ pub(super) async fn all(inner: &Inner, prefix: &str, limit: usize) -> Result<Pre
         let mut found = PreparedFindings::first(limit, findings(session, prepared).await?);
         found.more = more;
         found.others = others(session, prefix).await?;
+        if limit > 0 {
+            found.problems = crate::resource::postgres::sessions::problems::find(
+                &inner.name,
+                &inner.own.connect_options(),
+                session,
+            )
+            .await?;
+        }
         Ok(found)
     };
     let found = bounded(look).await;
@@ -162,7 +171,7 @@ impl Held {
 
 /// Reads the prepared branches in the order of the rows. Leaves out those that have ended meanwhile.
 async fn held(session: &mut PgConnection, rows: &[PgRow]) -> Result<Vec<Held>, sqlx::Error> {
-    let still = recover::still_prepared(session, rows).await?;
+    let still = listing::still_prepared(session, rows).await?;
     let mut all = Vec::with_capacity(rows.len());
     for row in rows {
         if !still.contains(row.try_get::<&str, _>(0)?) {

@@ -8,16 +8,16 @@ use sqlx::{PgConnection, Row as _};
 use tokio::time::timeout;
 
 use super::evidence::{self, Anchor};
-use super::state::Inner;
 use crate::resource::hooks::{HookError, PreparedBranch};
 use crate::resource::limits::bounded;
+use crate::resource::postgres::state::Inner;
 
 /// How long the list waits for its turn. Well below the time limit of a scan, so that a long queue cannot
 /// prevent it.
 const TURN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The hook `recover`: lists the names of our cluster only.
-pub(super) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
+pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
     // Wait behind the branches whose decisions are known. After an outage those are the most, and they need not
     // be listed once they have ended. But limit the wait, since only this list finds the others.
     let _turn = timeout(TURN_TIME_MAX, inner.ending().turns.acquire()).await;
@@ -64,7 +64,7 @@ pub(super) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedB
 /// The server lists the prepared transactions first, and reads each xid only when it returns the row. If a
 /// transaction has ended in between, the row shows the xid of another one (`pg_prepared_xact` in
 /// `twophase.c`). If a second query still shows the name, the first row was correct.
-pub(super) async fn still_prepared(
+pub(crate) async fn still_prepared(
     session: &mut PgConnection,
     rows: &[PgRow],
 ) -> Result<BTreeSet<String>, sqlx::Error> {
@@ -83,8 +83,8 @@ pub(super) async fn still_prepared(
 mod tests {
     use sqlx::postgres::PgPoolOptions;
 
-    use super::super::PostgresResource;
     use super::*;
+    use crate::resource::postgres::PostgresResource;
 
     /// Ending branches may keep all turns busy for hours.
     #[tokio::test(start_paused = true)]

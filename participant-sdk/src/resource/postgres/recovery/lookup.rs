@@ -1,24 +1,27 @@
 //! Looks up prepared transactions by name, for many callers at once.
+//!
+//! Each query reads the whole list, which is never cached: an older one could show another execution under the same name (law 1).
+//! Looking up each xid is slower when thousands are prepared.
 
 use std::collections::BTreeMap;
 
 use pactum_core::id::PreparedName;
 use sqlx::Row as _;
 
-use super::control::Ending;
 use super::evidence::xid_of;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::lookup;
+use crate::resource::postgres::branch::end_limits::Ending;
 
 /// Pending questions for the xid of a name.
-pub(super) type LookUps = lookup::LookUps<PreparedName, Option<u64>>;
+pub(crate) type LookUps = lookup::LookUps<PreparedName, Option<u64>>;
 
 /// The xids of the transactions that are prepared under these names in this database.
 ///
 /// # Errors
 /// The database did not answer.
-pub(super) async fn prepared_xids(
+pub(crate) async fn prepared_xids(
     ending: &Ending,
     names: Vec<PreparedName>,
 ) -> Result<Vec<Option<u64>>, HookError> {

@@ -15,12 +15,12 @@ use pactum_core::vote::Evidence;
 use sqlx::PgConnection;
 
 use super::evidence::{self, Anchor};
-use super::finish::see_fate;
-use super::sql::is_lost;
-use super::state::Inner;
 use crate::resource::ending::Fate;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::branch::finish::see_fate;
+use crate::resource::postgres::sessions::sql::is_lost;
+use crate::resource::postgres::state::Inner;
 
 /// How many commits are remembered of each server. A server loses its newest ones, so one would show a loss.
 const COMMITS_MAX: usize = 1024;
@@ -35,7 +35,7 @@ type Commit = (PreparedName, Evidence);
 
 /// The last commits of a resource, and those that are known to be lost.
 #[derive(Debug, Default)]
-pub(super) struct Commits(Mutex<State>);
+pub(crate) struct Commits(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -52,7 +52,7 @@ impl Commits {
     }
 
     /// Notes that a session at `place` has committed this execution.
-    pub(super) fn remember(&self, place: Arc<str>, name: &PreparedName, evidence: &Evidence) {
+    pub(crate) fn remember(&self, place: Arc<str>, name: &PreparedName, evidence: &Evidence) {
         let commit = (name.clone(), evidence.clone());
         let servers = &mut self.lock().servers;
         if let Some((_, commits)) = servers.iter_mut().rev().find(|(known, _)| *known == place) {
@@ -105,7 +105,7 @@ fn push<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
 }
 
 /// Looks for lost commits, and reports them to a coordinator. This sends no statement while the server stays the same.
-pub(super) async fn report(inner: &Inner) {
+pub(crate) async fn report(inner: &Inner) {
     if let Err(error) = find(inner).await {
         tracing::warn!(resource = %inner.name, %error, "it is not known yet whether the database has lost commits");
     }

@@ -6,10 +6,12 @@ use pactum_core::id::PreparedName;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
 
-use super::{PostgresResource, evidence, finish};
+use super::evidence;
 use crate::resource::ending;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::PostgresResource;
+use crate::resource::postgres::branch::finish;
 
 impl PostgresResource {
     /// What became of the execution that voted with this evidence. Changes nothing. No part of the SDK's interface.

@@ -12,11 +12,11 @@ use sqlx::{PgConnection, Row as _};
 
 use super::notices::can_hear;
 use super::sql::names;
-use super::state::Inner;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::hooks::{HookError, Registration};
 use crate::resource::limits::bounded;
 use crate::resource::pooler;
+use crate::resource::postgres::state::Inner;
 
 /// The hooks need `pg_current_xact_id` and `xid8`, which came with 13. Version 13 is no longer maintained.
 const VERSION_MIN: i32 = 140_000;
@@ -62,7 +62,7 @@ const OTHERS: &str = "SELECT string_agg(DISTINCT coalesce(quote_ident(owner), 'a
        AND NOT coalesce(pg_has_role(session_user, owner, 'MEMBER'), false)";
 
 /// The hook `check`.
-pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
+pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     let found = inner.follower.found().await;
     found.map_err(|error| HookError::new(format!("resource {}: {}", inner.name, describe(&error))))?;
     // Once: it takes new connections, and this runs before each attach. `connections.rs` notices a later change.
@@ -154,11 +154,16 @@ async fn ask(
         );
         settings.insert("withheld".to_owned(), withheld.names);
     }
+    if super::problems::may_read_outbox(session).await? == Some(false) {
+        settings.insert("outbox".to_owned(), "cannot be read".to_owned());
+    }
     let is_lent = inner.settings().is_lent;
     let mut registration = Registration::new(identity(&system, &database)).with_marker(marker && !is_lent);
     registration.settings = settings;
     registration.replaces = inner.settings().replaced.iter().map(|system| identity(system, "")).collect();
-    registration.settings.insert("pool_connections".to_owned(), inner.pool.status().max.to_string());
+    if !is_lent {
+        registration.settings.insert("pool_connections".to_owned(), inner.pool.status().max.to_string());
+    }
     Ok(Ok(registration))
 }
 
@@ -174,7 +179,8 @@ async fn warn_of_others(inner: &Inner, session: &mut PgConnection) -> Result<(),
         tracing::warn!(
             resource = %inner.name, count, owners,
             "prepared branches belong to roles that this login may not act as: GRANT these to it, or end the \
-             branches as a superuser with `pactum branch finish`. PostgresResource::branch_owner prevents it"
+             branches as a superuser with `pactum branch finish`. PostgresResource::branch_owner prevents it, and so does \
+             --branch-owner at a gateway"
         );
     }
     Ok(())
@@ -279,7 +285,7 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
     inner.declared.turns.set_room(room.unsigned_abs() as usize);
     let prepared: i64 = facts.try_get("prepared")?;
     let pool = inner.pool.status().max;
-    if i64::from(room) - prepared < i64::from(pool) {
+    if i64::from(room) - prepared < i64::from(pool) && !inner.settings().is_lent {
         tracing::warn!(
             resource = %name, max_prepared_transactions = room, prepared, pool_connections = pool,
             "max_prepared_transactions leaves room for fewer branches than the pool has connections: \

@@ -10,27 +10,27 @@ use sqlx::{PgConnection, Postgres, Row as _};
 
 use super::notices;
 use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple};
-use super::working;
 use crate::resource::connections;
 use crate::resource::errors::describe;
 use crate::resource::hooks::HookError;
+use crate::resource::postgres::declared::session_state;
 
-pub(super) type Connections = connections::Connections<Purpose>;
-pub(super) type Control = connections::Control<Purpose>;
+pub(crate) type Connections = connections::Connections<Purpose>;
+pub(crate) type Control = connections::Control<Purpose>;
 
 /// What connections are for.
 #[derive(Debug)]
-pub(super) struct Purpose {
+pub(crate) struct Purpose {
     task: Task,
     /// The role of the connections, once one was made.
     role: OnceLock<Identifier>,
     is_superuser: AtomicBool,
-    /// Where the newest connection leads (`place.rs`).
+    /// Where the newest connection leads (`branch/same_database.rs`).
     place: Mutex<Arc<str>>,
 }
 
 #[derive(Debug)]
-pub(super) enum Task {
+pub(crate) enum Task {
     /// Ending branches, as the role that owns them if there is one. No time limit of the service may apply: a
     /// commit that is cancelled while it waits for a standby returns success with a warning.
     Ending { owner: Option<Identifier> },
@@ -48,27 +48,27 @@ impl From<Task> for Purpose {
 
 impl Purpose {
     /// Whether the role may end the branches of all others.
-    pub(super) fn is_superuser(&self) -> bool {
+    pub(crate) fn is_superuser(&self) -> bool {
         self.is_superuser.load(Ordering::Relaxed)
     }
 
-    pub(super) fn place(&self) -> MutexGuard<'_, Arc<str>> {
+    pub(crate) fn place(&self) -> MutexGuard<'_, Arc<str>> {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The server process behind a session, and the statements that it knows.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(crate) struct Known {
     pid: String,
     standby: bool,
-    pub(super) place: Arc<str>,
-    pub(super) statements: working::Known,
+    pub(crate) place: Arc<str>,
+    pub(crate) statements: session_state::Known,
 }
 
 impl Known {
     /// The server process behind the session.
-    pub(super) fn pid(&self) -> Option<i32> {
+    pub(crate) fn pid(&self) -> Option<i32> {
         self.pid.parse().ok()
     }
 }
@@ -103,7 +103,7 @@ impl connections::Purpose for Purpose {
     type Known = Known;
 
     async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
-        let mut statements = working::Known::default();
+        let mut statements = session_state::Known::default();
         let sql = match &self.task {
             Task::Ending { owner: None } => Some(Sql::default().text(SET_UP_ENDING)),
             Task::Ending { owner: Some(owner) } => {
@@ -111,8 +111,8 @@ impl connections::Purpose for Purpose {
             }
             Task::Looking => Some(Sql::default().text(SET_UP_LOOKING)),
             Task::Working => {
-                let answers = run(connection, Sql::default().text(working::SET_UP)).await?;
-                statements = working::Known::read(&answers)?;
+                let answers = run(connection, Sql::default().text(session_state::SET_UP)).await?;
+                statements = session_state::Known::read(&answers)?;
                 None
             }
         };
@@ -146,8 +146,8 @@ impl connections::Purpose for Purpose {
     }
 
     fn no_connection(&self, error: &sqlx::Error, options: &PgConnectOptions) -> HookError {
-        if let Some(remedy) = pactum_guards::tls::remedy(&error.to_string()) {
-            return HookError::new(format!("no connection to the database: {error}; {remedy}"));
+        if let Some(explained) = pactum_guards::address::explain(&error.to_string()) {
+            return HookError::new(format!("no connection to the database: {explained}"));
         }
         let refused = matches!(code(error).as_deref(), Some("42501" | "22023"));
         let Task::Ending { owner: Some(owner) } = &self.task else {
@@ -191,7 +191,7 @@ impl Connections {
     ///
     /// # Errors
     /// No connection could be made.
-    pub(super) async fn role(&self) -> Result<&Identifier, HookError> {
+    pub(crate) async fn role(&self) -> Result<&Identifier, HookError> {
         if self.known_role().is_none() {
             self.acquire().await?.answered();
         }
@@ -199,7 +199,7 @@ impl Connections {
     }
 
     /// The role, if it is known.
-    pub(super) fn known_role(&self) -> Option<&Identifier> {
+    pub(crate) fn known_role(&self) -> Option<&Identifier> {
         self.purpose().role.get()
     }
 }

@@ -19,11 +19,11 @@ use sqlx::{PgConnection, Row as _};
 
 use super::connections::Connections;
 use super::sql::{Sql, conflicts, simple};
-use super::state::Inner;
 use crate::resource::ages::Look;
 use crate::resource::full_pool::{FullPool, report};
 use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
+use crate::resource::postgres::state::Inner;
 use crate::resource::waits::{Edge, SessionName, by_branch};
 
 /// Reads the branch of a session from `application_name` and `query`. A regular expression would take most of the query's
@@ -95,7 +95,7 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.
       WHERE pid = $1 AND starts_with(query, '/*' || $2 || '*/')";
 
 /// The hook `lock_waits`.
-pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
+pub(crate) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
     let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
     let mut control = inner.looking().acquire().await?;
     let asked = prompt(ask(control.session(), &look)).await;
@@ -133,7 +133,7 @@ async fn ask(
 }
 
 /// The hook `stop_waiting`.
-pub(super) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
+pub(crate) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
     inner.ages.abort(name);
     cancel(inner, SessionName::new(name)).await;
 }
@@ -151,7 +151,7 @@ async fn cancel(inner: &Inner, name: SessionName) {
 
 /// Cancels a statement that the service has stopped waiting for. It would keep the branch's locks until its time limit.
 /// Returns false only if no signal was sent. A signal may arrive late, and hit a later statement of the session.
-pub(super) async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
+pub(crate) async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
     let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX).await else { return false };
     let cancel = sqlx::query(CANCEL_ABANDONED).bind(SessionName::new(name).to_string());
     let cancelled = prompt(cancel.execute(control.session())).await;
@@ -159,7 +159,7 @@ pub(super) async fn cancel_abandoned(looking: &Connections, name: &PreparedName)
 }
 
 /// Ends the server process that was sent the branch's statements on a connection that is lost, and waits for its end.
-pub(super) async fn terminate(inner: &Inner, pid: i32, name: &PreparedName) {
+pub(crate) async fn terminate(inner: &Inner, pid: i32, name: &PreparedName) {
     let ending = async {
         let mut control = inner.looking().acquire().await?;
         let end = sqlx::query(TERMINATE).bind(pid).bind(SessionName::new(name).to_string());
@@ -193,9 +193,9 @@ mod tests {
     use pactum_core::id::Cluster;
     use sqlx::{Connection as _, PgPool};
 
-    use super::super::PostgresResource;
-    use super::super::plans::Message;
     use super::*;
+    use crate::resource::postgres::PostgresResource;
+    use crate::resource::postgres::declared::plans::Message;
     use crate::testing::branch_context;
 
     #[tokio::test]

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub(super) use pactum_guards::notices::{can_hear, with_warning};
+pub(crate) use pactum_guards::notices::{can_hear, with_warning};
 use tracing::dispatcher;
 use tracing::subscriber::NoSubscriber;
 
@@ -19,13 +19,13 @@ macro_rules! waits_for_standby {
         "(current_setting('synchronous_standby_names') <> '')::text"
     };
 }
-pub(super) use waits_for_standby;
+pub(crate) use waits_for_standby;
 
 /// The same as a constant.
-pub(super) const WAITS_FOR_STANDBY: &str = waits_for_standby!();
+pub(crate) const WAITS_FOR_STANDBY: &str = waits_for_standby!();
 
 /// Stores the answer to [`WAITS_FOR_STANDBY`].
-pub(super) fn saw(waits_for_standby: &str) -> bool {
+pub(crate) fn saw(waits_for_standby: &str) -> bool {
     let waits = waits_for_standby == "true";
     if waits {
         HAS_STANDBY.store(true, Ordering::Relaxed);
@@ -34,7 +34,7 @@ pub(super) fn saw(waits_for_standby: &str) -> bool {
 }
 
 /// Whether a connection of sqlx may listen for warnings.
-pub(super) fn may_listen() -> bool {
+pub(crate) fn may_listen() -> bool {
     HAS_STANDBY.load(Ordering::Relaxed)
         || log::max_level() == log::LevelFilter::Off
         || dispatcher::get_default(|current| !current.is::<NoSubscriber>())

@@ -5,15 +5,15 @@ use futures::future::BoxFuture;
 use pactum_guards::pooler::{postgres_session, shares_sessions_of};
 use sqlx::PgConnection;
 
-use super::driver::Pooled;
-use super::place;
 use super::sql::{Sql, one_row, run};
-use super::state::Inner;
 use crate::resource::errors::unsettled;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::pool::Doubtful;
 use crate::resource::pooler::Served;
+use crate::resource::postgres::branch::same_database;
+use crate::resource::postgres::driver::Pooled;
+use crate::resource::postgres::state::Inner;
 
 impl Served for PgConnection {
     const CURE: &'static str = "a pooler between here and the database runs in transaction mode, but session mode is \
@@ -34,7 +34,7 @@ const WHO: &str = concat!(
 
 /// Checks a pool that does not have the options of the resource's own connections: it may lead through a pooler although
 /// these do not, to another database, or have another login. The connections that this takes are closed.
-pub(super) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
+pub(crate) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
     let take = || inner.pool.acquire().map_ok(Doubtful::new);
     let owner = inner.ending().connections.role().await?;
     let asked = bounded(async {
@@ -43,7 +43,7 @@ pub(super) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
     });
     let (found, login, is_member) =
         asked.await.map_err(|error| unsettled("taking a connection of the pool", &error))?;
-    place::check(inner.ending(), &found).await?;
+    same_database::check(inner.ending(), &found).await?;
     if !is_member {
         return Err(HookError::new(format!(
             "branches are ended as role {owner}, but the pool's login {login} may not prepare them as that role: use the \

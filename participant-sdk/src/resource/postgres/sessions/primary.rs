@@ -15,7 +15,8 @@ use sqlx::postgres::PgPoolOptions;
 /// # }
 /// ```
 ///
-/// This returns when the primary is found. A task then asks it twice a second, on one more connection, until the pool is
+/// This returns when the primary is found. It is the one on the latest timeline. A task asks each host twice a second, on one
+/// more connection, until the pool is
 /// [closed](sqlx::Pool::close). After a failover it leads the pool to the new primary, and closes the connections to the
 /// former one. For that it replaces the pool's hook `after_release`. A resource's own connections follow the pool.
 ///
@@ -33,7 +34,7 @@ pub async fn follow_primary(options: PgPoolOptions, url: &str) -> Result<PgPool,
 }
 
 /// A pool for a resource's own connections. The error does not quote the URL, which may contain a password.
-pub(super) fn own_pool(url: &str) -> Result<(PgPool, Follower), String> {
+pub(crate) fn own_pool(url: &str) -> Result<(PgPool, Follower), String> {
     let url = url.trim();
     if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
         return Err(String::from("its address must be a URL such as postgres://user:password@host/database"));

@@ -8,26 +8,26 @@ use pactum_guards::rights::WAL_LEVEL_CURE;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
-use super::driver::error::{SqlError, hint, is_fatal};
-use super::driver::{Answer, Message, Row, Session};
-use super::statement::Name;
 use crate::resource::errors::describe;
-pub(super) use crate::resource::sql::{Splice, Sql};
+use crate::resource::postgres::declared::statement::Name;
+use crate::resource::postgres::driver::error::{SqlError, hint, is_fatal};
+use crate::resource::postgres::driver::{Answer, Message, Row, Session};
+pub(in crate::resource) use crate::resource::sql::{Splice, Sql};
 
 impl Splice for Name {}
 impl Splice for pactum_guards::last_branch::Arguments {}
 
 /// A role's name. It is quoted when written into SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Identifier(String);
+pub(crate) struct Identifier(String);
 
 impl Identifier {
-    pub(super) fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         Self(name.to_owned())
     }
 
     /// The name as in the server's catalogue, for comparison.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.0
     }
 }
@@ -42,7 +42,7 @@ impl fmt::Display for Identifier {
 impl Splice for Identifier {}
 
 /// A parameter's value. It is quoted when written into SQL, in the notation that has the same meaning with all settings.
-pub(super) struct Literal<'a>(pub(super) &'a str);
+pub(crate) struct Literal<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Literal<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -61,7 +61,7 @@ impl Splice for Literal<'_> {}
 
 /// True only inside the branch's own transaction, since `SET LOCAL` ends with it. A missing setting is NULL,
 /// for which `=` would not fail.
-pub(super) fn guard(sql: Sql, name: &PreparedName) -> Sql {
+pub(in crate::resource) fn guard(sql: Sql, name: &PreparedName) -> Sql {
     sql.text("(current_setting('pactum.branch', true) IS NOT DISTINCT FROM '").splice(name).text("')")
 }
 
@@ -74,10 +74,10 @@ macro_rules! synchronous {
      true)"
     };
 }
-pub(super) use synchronous;
+pub(crate) use synchronous;
 
 /// The same as a constant.
-pub(super) const SYNCHRONOUS: &str = synchronous!();
+pub(crate) const SYNCHRONOUS: &str = synchronous!();
 
 /// Whether the lock `held` keeps `waits` waiting, if both are for the same object (PostgreSQL manual, section *Explicit
 /// Locking*, table *Conflicting Lock Modes*). An `SIReadLock` blocks nothing.
@@ -94,20 +94,23 @@ macro_rules! conflicts {
         ELSE held.mode = 'AccessExclusiveLock' END "
     };
 }
-pub(super) use conflicts;
+pub(crate) use conflicts;
 
 /// Sends one simple-protocol message and returns the rows of all its statements, as text.
-pub(super) async fn simple(connection: &mut PgConnection, sql: Sql) -> Result<Vec<PgRow>, sqlx::Error> {
+pub(in crate::resource) async fn simple(
+    connection: &mut PgConnection,
+    sql: Sql,
+) -> Result<Vec<PgRow>, sqlx::Error> {
     sqlx::raw_sql(sql.trusted()).fetch_all(connection).await
 }
 
 /// Sends one message on any session.
-pub(super) async fn run(session: &mut dyn Session, sql: Sql) -> Result<Answer, sqlx::Error> {
+pub(in crate::resource) async fn run(session: &mut dyn Session, sql: Sql) -> Result<Answer, sqlx::Error> {
     Ok(session.run(Message::new(&sql, false)).await?)
 }
 
 /// The first row of a query whose parameters and columns are text.
-pub(super) async fn one_row(
+pub(crate) async fn one_row(
     session: &mut dyn Session,
     query: &str,
     values: &[Option<&str>],
@@ -116,13 +119,13 @@ pub(super) async fn one_row(
 }
 
 /// A column of text.
-pub(super) fn column(row: &PgRow, index: usize) -> Result<String, sqlx::Error> {
+pub(crate) fn column(row: &PgRow, index: usize) -> Result<String, sqlx::Error> {
     row.try_get::<String, _>(index)
 }
 
 /// The database errors that the protocol distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(crate) enum Refused {
     /// 42704: no branch of that name is prepared.
     Missing,
     /// 55000 at the end of a prepared branch: another session is ending it.
@@ -134,7 +137,7 @@ pub(super) enum Refused {
 }
 
 /// Returns the kind of a database error, if the protocol distinguishes it.
-pub(super) fn refusal(error: &sqlx::Error) -> Option<Refused> {
+pub(crate) fn refusal(error: &sqlx::Error) -> Option<Refused> {
     match code(error)?.as_str() {
         "42704" => Some(Refused::Missing),
         "55000" => Some(Refused::Busy),
@@ -146,19 +149,19 @@ pub(super) fn refusal(error: &sqlx::Error) -> Option<Refused> {
 
 /// Whether the error means that this server takes no writes, so that another one should be asked. Check for
 /// [`Busy`](Refused::Busy) first.
-pub(super) fn leads_astray(error: &sqlx::Error) -> bool {
+pub(crate) fn leads_astray(error: &sqlx::Error) -> bool {
     // During recovery, an order fails with 25006, and a query for the end of the WAL with 55000.
     matches!(code(error).as_deref(), Some("25006" | "55000"))
 }
 
 /// The SQLSTATE, if the database answered with one.
-pub(super) fn code(error: &sqlx::Error) -> Option<String> {
+pub(crate) fn code(error: &sqlx::Error) -> Option<String> {
     Some(error.as_database_error()?.code()?.into_owned())
 }
 
 /// Whether the session may be lost, so that the result of its work is unknown (law 5). False only if the
 /// server refused a statement and the session goes on.
-pub(super) fn is_lost(error: &sqlx::Error) -> bool {
+pub(crate) fn is_lost(error: &sqlx::Error) -> bool {
     match error.as_database_error() {
         Some(error) => is_fatal(error),
         None => !matches!(
@@ -169,7 +172,7 @@ pub(super) fn is_lost(error: &sqlx::Error) -> bool {
 }
 
 /// Whether an error names a setting. This works in every language of the server.
-pub(super) fn names(error: &sqlx::Error, setting: &str) -> bool {
+pub(crate) fn names(error: &sqlx::Error, setting: &str) -> bool {
     let names = |text: &str| text.contains(setting);
     error.as_database_error().is_some_and(|error| names(error.message()) || hint(error).is_some_and(names))
 }
@@ -219,11 +222,11 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
 }
 
 /// The same for a statement of our own that has a [`guard`], which divides by zero.
-pub(super) fn guarded_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
+pub(crate) fn guarded_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
     if code(error).as_deref() == Some("22012") { ended_by_hand(doing) } else { abort_reason(doing, error) }
 }
 
-fn ended_by_hand(doing: &str) -> AbortReason {
+pub(crate) fn ended_by_hand(doing: &str) -> AbortReason {
     let why =
         "the branch's transaction was ended by its user, with COMMIT or ROLLBACK, or its settings were reset";
     AbortReason::new(AbortKind::LocalFailure, &format!("{doing}: {why}"))

@@ -2,13 +2,18 @@
 //!
 //! If a session cannot see warnings, and its server waits for standbys, every answer counts as one with a warning.
 
-use super::driver::{Answer, Message, Session};
 use super::notices::{WAITS_FOR_STANDBY, saw};
 use super::sql::{Sql, run};
+use crate::resource::postgres::driver::{Answer, Message, Session};
 
 /// Sends a message. The answer has the first warning that came with it, or may have come.
-pub(super) async fn listen(session: &mut dyn Session, sql: Sql) -> Result<Answer, sqlx::Error> {
-    let mut answer = session.run(Message::new(&sql, true)).await?;
+pub(crate) async fn listen(session: &mut dyn Session, sql: Sql) -> Result<Answer, sqlx::Error> {
+    let answer = session.run(Message::new(&sql, true)).await?;
+    heard(session, answer).await
+}
+
+/// The same for the answer to a message that was sent otherwise.
+pub(crate) async fn heard(session: &mut dyn Session, mut answer: Answer) -> Result<Answer, sqlx::Error> {
     if !answer.has_listened {
         // Ask afterwards, since the standby may have been configured meanwhile.
         let asked = run(session, Sql::default().ask("SELECT ").text(WAITS_FOR_STANDBY)).await?;
@@ -21,7 +26,7 @@ pub(super) async fn listen(session: &mut dyn Session, sql: Sql) -> Result<Answer
 
 /// Sends a message to which only the server itself can add a warning. A warning becomes an error that
 /// [`is_lost`](super::sql::is_lost) counts as unknown.
-pub(super) async fn unwarned(session: &mut dyn Session, sql: Sql) -> Result<Answer, sqlx::Error> {
+pub(crate) async fn unwarned(session: &mut dyn Session, sql: Sql) -> Result<Answer, sqlx::Error> {
     let answer = listen(session, sql).await?;
     match &answer.warning {
         None => Ok(answer),

@@ -2,10 +2,10 @@
 
 use sqlx::{Connection as _, Executor as _, PgPool, Row as _};
 
-use super::sql::{Sql, simple};
 use crate::resource::errors::unsettled;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::sessions::sql::{Sql, simple};
 
 /// Only one installation runs at a time: concurrent CREATE … IF NOT EXISTS may fail on a catalogue key.
 const INSTALL_LOCK: i64 = 0x7061_6374_756d_0001;
@@ -14,7 +14,7 @@ const INSTALL_LOCK: i64 = 0x7061_6374_756d_0001;
 const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS pactum_participant;";
 
 /// Runs statements that create what is missing. Can be repeated.
-pub(super) async fn install(pool: &PgPool, statements: &'static str) -> Result<(), HookError> {
+pub(crate) async fn install(pool: &PgPool, statements: &'static str) -> Result<(), HookError> {
     // Not on a pool connection, since a failure leaves the session inside the transaction.
     let installed = bounded(async {
         let mut session = pool.acquire().await?.detach();

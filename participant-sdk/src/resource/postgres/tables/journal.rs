@@ -11,15 +11,16 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
 
-use super::driver::{Row, ServicePool};
-use super::sql::{Literal, SYNCHRONOUS, Sql};
-use super::state::Inner;
-use super::warnings::unwarned;
-use super::{checks, install};
+use super::install;
 use crate::resource::ending::Failed;
 use crate::resource::hooks::{HookError, Registration};
 use crate::resource::journal::rules::{self, Entry, Fact, State};
 use crate::resource::limits::{bounded, prompt};
+use crate::resource::postgres::driver::{Row, ServicePool};
+use crate::resource::postgres::sessions::checks;
+use crate::resource::postgres::sessions::sql::{Literal, SYNCHRONOUS, Sql};
+use crate::resource::postgres::sessions::warnings::unwarned;
+use crate::resource::postgres::state::Inner;
 
 pub(in crate::resource) const INSTALL: &str = "\
 CREATE SCHEMA IF NOT EXISTS pactum_participant;

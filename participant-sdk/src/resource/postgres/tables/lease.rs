@@ -19,19 +19,19 @@ use sqlx::PgPool;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::branch::PostgresBranch;
-use super::demand::{NOT_LOCKED, demand};
-use super::driver::Driver;
 use super::install;
 use super::lock::NAME_BYTES_MAX;
-use super::sql::{Literal, SYNCHRONOUS, Sql, code};
-use super::statement::Statement;
-use super::warnings::unwarned;
 use crate::error::InvalidInput;
 use crate::resource::errors::BranchError;
 use crate::resource::errors::unsettled;
 use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::branch::handle::PostgresBranch;
+use crate::resource::postgres::branch::required::{NOT_LOCKED, demand};
+use crate::resource::postgres::declared::statement::Statement;
+use crate::resource::postgres::driver::Driver;
+use crate::resource::postgres::sessions::sql::{Literal, SYNCHRONOUS, Sql, code};
+use crate::resource::postgres::sessions::warnings::unwarned;
 
 /// Creates the table. Can be repeated. Needs the right to create a schema once.
 const INSTALL: &str = "\

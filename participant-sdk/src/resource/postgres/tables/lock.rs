@@ -3,14 +3,14 @@
 //! They are PostgreSQL's advisory locks on a hash of the name. Like all locks of a branch, they are kept by PREPARE
 //! TRANSACTION and survive this process and the server.
 
-use super::branch::PostgresBranch;
-use super::demand::{NOT_LOCKED, demand};
-use super::driver::Driver;
-use super::statement::Statement;
 use crate::resource::errors::BranchError;
+use crate::resource::postgres::branch::handle::PostgresBranch;
+use crate::resource::postgres::branch::required::{NOT_LOCKED, demand};
+use crate::resource::postgres::declared::statement::Statement;
+use crate::resource::postgres::driver::Driver;
 
 /// The longest name, in bytes.
-pub(super) const NAME_BYTES_MAX: usize = 200;
+pub(crate) const NAME_BYTES_MAX: usize = 200;
 
 /// `docs/locks.md` tells programs in other languages to use this key, so it must not change.
 macro_rules! key {
@@ -73,7 +73,7 @@ impl<D: Driver> PostgresBranch<D> {
     /// # }
     /// ```
     ///
-    /// The wait ends with the branch's [lock timeout](super::BeginOptions::lock_timeout). If the lock is not taken, or
+    /// The wait ends with the branch's [lock timeout](crate::resource::postgres::BeginOptions::lock_timeout). If the lock is not taken, or
     /// if you drop the future, the branch votes no. A name has 1 to 200 bytes. Other names may have the same hash, which
     /// can only cause a longer wait.
     ///
@@ -88,7 +88,7 @@ impl<D: Driver> PostgresBranch<D> {
 
     /// Takes a named lock like [`lock`](Self::lock), but together with others that take it shared.
     ///
-    /// The branch may be [read-only](super::BeginOptions::read_only). It then keeps the lock until it votes, which is
+    /// The branch may be [read-only](crate::resource::postgres::BeginOptions::read_only). It then keeps the lock until it votes, which is
     /// after the transaction has read all that it reads. That is enough if the transaction changes nothing.
     ///
     /// # Errors

@@ -27,13 +27,13 @@ use std::fmt::{self, Display};
 
 use sqlx::PgPool;
 
-use super::branch::PostgresBranch;
-use super::demand::{ask, demand};
-use super::driver::Driver;
-use super::statement::Statement;
 use super::{install, lease};
 use crate::resource::errors::BranchError;
 use crate::resource::hooks::HookError;
+use crate::resource::postgres::branch::handle::PostgresBranch;
+use crate::resource::postgres::branch::required::{ask, demand};
+use crate::resource::postgres::declared::statement::Statement;
+use crate::resource::postgres::driver::Driver;
 
 const INSTALL: &str = include_str!("outbox.sql");
 

@@ -1,0 +1,148 @@
+//! Makes the open transaction of a lent session a branch, and checks that the resource could end it. That takes one round trip.
+
+use std::time::{Duration, Instant};
+
+use pactum_core::commit_order::CommitOrder;
+
+use crate::resource::errors::{BranchError, describe};
+use crate::resource::hooks::{BranchContext, HookError};
+use crate::resource::limits::limited;
+use crate::resource::options::{BeginOptions, Isolation};
+use crate::resource::postgres::branch::begin::GRACE;
+use crate::resource::postgres::branch::guard::forbid_commit;
+use crate::resource::postgres::branch::same_database;
+use crate::resource::postgres::branch::settings::{milliseconds, session_settings};
+use crate::resource::postgres::driver::{Message, Row, Session};
+use crate::resource::postgres::sessions::backend::{Backend, kept_backend};
+use crate::resource::postgres::sessions::sql::Sql;
+use crate::resource::postgres::state::Inner;
+use crate::resource::waits::SessionName;
+
+/// Sets a time limit to a parameter, unless the session has a shorter one.
+macro_rules! limit {
+    ($setting:literal, $parameter:literal) => {
+        concat!(
+            ", set_config('",
+            $setting,
+            "', least(nullif((date_part('epoch', current_setting('",
+            $setting,
+            "')::interval) * 1000)::int, 0), ",
+            $parameter,
+            "::text::int)::text, true)"
+        )
+    };
+}
+
+/// Reads the session's login, whether that may act as the role `$1`, and its settings. Then gives the transaction its names and
+/// time limits, as `begin.rs` does.
+const MARK: &str = concat!(
+    "SELECT quote_ident(session_user), pg_has_role(session_user, $1::name, 'MEMBER')::text, ",
+    session_settings!(),
+    ", nullif(current_setting('pactum.commit_order', true), ''), current_setting('transaction_isolation'), \
+     current_setting('transaction_read_only'), ",
+    kept_backend!(),
+    ", concat(set_config('pactum.branch', $2, true), set_config('application_name', $3, true)",
+    limit!("lock_timeout", "$4"),
+    limit!("idle_in_transaction_session_timeout", "$5"),
+    limit!("statement_timeout", "$6"),
+    ")"
+);
+
+/// A session could not join a transaction.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum JoinError {
+    /// The session leads to another server than the resource's own connections. Close it.
+    #[error("{0}")]
+    Elsewhere(String),
+    /// The resource could not end a branch of this login. The text names the cure.
+    #[error("{0}")]
+    OtherLogin(String),
+    /// The database or the coordinator has refused, or did not answer.
+    #[error(transparent)]
+    Branch(#[from] BranchError),
+}
+
+/// A session, as it was when it joined.
+pub(super) struct Admitted {
+    /// The hash of its settings.
+    pub(super) settings: i64,
+    pub(super) commit_order: Option<CommitOrder>,
+    pub(super) isolation: Isolation,
+    pub(super) is_read_only: bool,
+    pub(super) backend: Backend,
+}
+
+/// Gives the transaction its name, time limits and guard.
+pub(super) async fn mark(
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    owner: Option<&str>,
+) -> Result<Row, sqlx::Error> {
+    let left = branch.deadline.saturating_duration_since(Instant::now());
+    let limits = [BeginOptions::new().lock_time_max(left), left.saturating_add(GRACE), left]
+        .map(|it| milliseconds(it).to_string());
+    let names = [branch.name.to_string(), SessionName::new(&branch.name).to_string()];
+    let values: Vec<_> =
+        [owner].into_iter().chain(names.iter().chain(&limits).map(|it| Some(it.as_str()))).collect();
+    let guard = Sql::default().text(forbid_commit!("send COMMIT as a statement of its own"));
+    session
+        .query_and_run(MARK, &values, Message::new(&guard, false))
+        .await?
+        .rows
+        .pop()
+        .ok_or(sqlx::Error::RowNotFound)
+}
+
+pub(super) async fn admit(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+) -> Result<Admitted, JoinError> {
+    let ending = &inner.ending().connections;
+    let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
+    let owner = ending.role().await.map_err(no_connection)?;
+    let asked = async {
+        let row = mark(session, branch, Some(owner.name())).await?;
+        let level: String = row.get(4)?;
+        let admitted = Admitted {
+            settings: row.get(2)?,
+            commit_order: None,
+            isolation: [Isolation::RepeatableRead, Isolation::Serializable]
+                .into_iter()
+                .find(|it| it.is(&level))
+                .unwrap_or(Isolation::ReadCommitted),
+            is_read_only: row.is(5, "on"),
+            backend: Backend::of(session, row.optional(6)?).await?,
+        };
+        Ok((admitted, row.get::<String>(0)?, row.is(1, "true"), row.optional::<String>(3)?))
+    };
+    let (admitted, login, is_member, order) = in_time(branch, asked).await?;
+    same_database::check(inner.ending(), &admitted.backend.place)
+        .await
+        .map_err(|error| JoinError::Elsewhere(error.to_string()))?;
+    if !is_member && !ending.purpose().is_superuser() {
+        return Err(JoinError::OtherLogin(format!(
+            "branches of {} are ended as role {owner}, but login {login} may not prepare them as that role",
+            inner.name
+        )));
+    }
+    let order = order.map(|order| order.parse()).transpose();
+    let commit_order = order
+        .map_err(|error| BranchError::NotBegun { message: format!("pactum.commit_order: {error}").into() })?;
+    Ok(Admitted { commit_order, ..admitted })
+}
+
+pub(super) async fn in_time<T>(
+    branch: &BranchContext,
+    statements: impl Future<Output = Result<T, sqlx::Error>>,
+) -> Result<T, BranchError> {
+    limited(time_max(branch), statements)
+        .await
+        .map_err(|error| BranchError::NotBegun { message: describe(&error).into() })
+}
+
+/// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead connection.
+pub(super) fn time_max(branch: &BranchContext) -> Duration {
+    branch.deadline.saturating_duration_since(Instant::now()).saturating_add(GRACE)
+}

@@ -1,0 +1,173 @@
+//! Ends the work of a lent session: it is prepared, or waits to commit with the decision (`last.rs`).
+//!
+//! Unless it is READ ONLY, it is prepared even without changes, since it may have sent a NOTIFY. So its check and its PREPARE can
+//! be sent together.
+
+use futures::future::BoxFuture;
+use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::last_branch::{Insert, LastBranch};
+use tokio::sync::oneshot;
+
+use super::admission::{Admitted, time_max};
+use crate::resource::hooks::{BranchContext, Prepared};
+use crate::resource::limits::bounded;
+use crate::resource::options::Isolation;
+use crate::resource::postgres::branch::prepare::{self, Then};
+use crate::resource::postgres::branch::probe::{self, Probe, Work, before_the_end};
+use crate::resource::postgres::branch::settings::session_settings;
+use crate::resource::postgres::branch::{last, same_database};
+use crate::resource::postgres::driver::{Message, Session};
+use crate::resource::postgres::sessions::backend::Backend;
+use crate::resource::postgres::sessions::sql::{
+    Sql, abort_reason, ended_by_hand, is_lost, names, one_row, run,
+};
+use crate::resource::postgres::sessions::warnings::{heard, unwarned};
+use crate::resource::postgres::state::Inner;
+
+/// Not `CLOSE ALL`: the session may have cursors of earlier transactions. If its program has closed the guard, this fails.
+const LIFT_GUARD: &str = "CLOSE pactum_guard; ";
+
+/// Its guard fails with [`ENDED`]. A division by zero could also be the error of a deferred trigger.
+const PROMISE: &str = concat!(
+    before_the_end!(),
+    ", pg_current_xact_id()::text \
+     WHERE CASE current_setting('pactum.branch', true) WHEN $1 THEN true ELSE set_config('pactum: ended', '', true) = '' END"
+);
+const ENDED: &str = "pactum: ended";
+
+/// What is left on the session after a vote.
+pub(super) enum Left {
+    /// Its settings, if they may have changed.
+    Idle(Option<i64>),
+    Last(Waiting),
+}
+
+/// `commits_first`: the session can wait for the decision, and no other branch must commit before this one.
+pub(super) async fn vote(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    admitted: &Admitted,
+    commits_first: bool,
+) -> Result<(Prepared, Left), AbortReason> {
+    let may_be_last = commits_first && inner.last_branches().is_some();
+    let may_be_stale = admitted.isolation == Isolation::RepeatableRead && inner.is_strict();
+    if !(may_be_last || may_be_stale || admitted.is_read_only) {
+        return prepare_at_once(inner, session, branch, admitted).await;
+    }
+    let work = Work {
+        name: &branch.name,
+        is_read_only: false,
+        settings: admitted.settings,
+        time_max: time_max(branch),
+        may_be_last,
+        may_stay_open: false,
+        was_begun_early: false,
+    };
+    let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
+    probe.other_role &= !inner.ending().connections.purpose().is_superuser();
+    let around = (Sql::default().text(LIFT_GUARD), Then::Idle);
+    let Some(xid) = probe.xid else {
+        let settings = prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
+        return Ok((Prepared::ReadOnly, Left::Idle(settings)));
+    };
+    if let Some((reservation, evidence)) = last::reserve(inner, branch, &probe) {
+        let checked = last::run_deferred(inner, session, branch, &probe).await;
+        checked.map_err(|error| abort_reason("the branch cannot be prepared", &error))?;
+        let (offered, order) = oneshot::channel();
+        let waiting = Waiting { order, knows_insert: probe.knows_insert };
+        return Ok((last::offer(reservation, branch, evidence, Offered(offered)), Left::Last(waiting)));
+    }
+    match prepare::send(inner, session, branch, around, xid, &probe).await {
+        Ok((evidence, settings)) => Ok((Prepared::Yes(evidence), Left::Idle(settings))),
+        Err(error) => Err(prepare::undo(inner, branch, &probe, &error).await),
+    }
+}
+
+async fn prepare_at_once(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    admitted: &Admitted,
+) -> Result<(Prepared, Left), AbortReason> {
+    let Backend { pid, server, place } = admitted.backend.clone();
+    if let Err(error) = same_database::check(inner.ending(), &place).await {
+        return Err(AbortReason::new(
+            AbortKind::LocalFailure,
+            &format!("the branch cannot be prepared: {error}"),
+        ));
+    }
+    // Its present role is not known yet.
+    let probe = Probe {
+        pid,
+        server,
+        other_role: !inner.ending().connections.purpose().is_superuser(),
+        ..Probe::default()
+    };
+    let sql =
+        prepare::prepare_message(Sql::default().text(LIFT_GUARD), Then::Idle, inner, &branch.name, &probe);
+    let sending = async {
+        let answer = session
+            .query_and_run(PROMISE, &[Some(&branch.name.to_string())], Message::new(&sql, true))
+            .await?;
+        let promise = answer.rows.first().ok_or(sqlx::Error::RowNotFound)?;
+        let (xid, mut settings) = (promise.get(2)?, promise.get(0)?);
+        if settings != admitted.settings {
+            settings = one_row(session, concat!("SELECT ", session_settings!()), &[]).await?.get(0)?;
+        }
+        Ok((heard(session, answer).await?, xid, settings))
+    };
+    let prepared = async {
+        let (answer, xid, settings) = inner.ending().hear_out(pid, sending).await?;
+        let (evidence, _) = prepare::judge(inner, branch, xid, &probe, &answer).await?;
+        Ok((Prepared::Yes(evidence), Left::Idle(Some(settings))))
+    };
+    match prepared.await {
+        Ok(voted) => Ok(voted),
+        Err(error) if names(&error, ENDED) => Err(ended_by_hand("the branch cannot be prepared")),
+        Err(error) => Err(prepare::undo(inner, branch, &probe, &error).await),
+    }
+}
+
+type Order = (Insert, oneshot::Sender<Result<(), sqlx::Error>>);
+
+/// A last branch, for the log. Only its lender can use its session.
+struct Offered(oneshot::Sender<Order>);
+
+impl LastBranch for Offered {
+    fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
+        let (reply, answer) = oneshot::channel();
+        self.0.send((insert, reply)).ok();
+        Box::pin(async {
+            answer.await.unwrap_or_else(|_gone| Err(sqlx::Error::Io(std::io::ErrorKind::BrokenPipe.into())))
+        })
+    }
+
+    fn roll_back(self: Box<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+}
+
+/// The same for its lender.
+pub(super) struct Waiting {
+    order: oneshot::Receiver<Order>,
+    knows_insert: bool,
+}
+
+impl Waiting {
+    /// Commits it with the record, or rolls it back once it is no longer offered.
+    pub(super) async fn end(self, session: &mut dyn Session) {
+        if let Ok((insert, reply)) = self.order.await {
+            // The session's program could have prepared anything under that name.
+            let sql = Sql::default().text(if self.knows_insert { "DEALLOCATE pactum_decide; " } else { "" });
+            let committed =
+                bounded(unwarned(session, sql.append(&last::commit(&insert, false)).text("; COMMIT"))).await;
+            let has_ended = committed.as_ref().err().is_none_or(is_lost);
+            reply.send(committed.map(drop)).ok();
+            if has_ended {
+                return;
+            }
+        }
+        bounded(run(session, Sql::default().text("ROLLBACK"))).await.ok();
+    }
+}

@@ -1,0 +1,174 @@
+//! The branch of a PostgreSQL database that a service works on.
+
+use std::any::Any;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use sqlx::PgPool;
+
+use super::begin::LocalTransaction;
+use super::probe::Probe;
+use crate::context::Context;
+use crate::resource::branch::Branch;
+use crate::resource::errors::BranchError;
+use crate::resource::hooks::BranchContext;
+use crate::resource::options::BeginOptions;
+use crate::resource::postgres::PostgresResource;
+use crate::resource::postgres::driver::{Driver, Pooled};
+use crate::resource::postgres::state::Inner;
+
+impl<D: Driver> PostgresResource<D> {
+    /// Begins a branch of the context's global transaction, with the database's default isolation.
+    ///
+    /// # Errors
+    /// See [`BranchError`]. No branch was begun.
+    pub async fn begin(&self, context: &Context) -> Result<PostgresBranch<D>, BranchError> {
+        self.begin_with(context, BeginOptions::new()).await
+    }
+
+    /// Begins a branch of the context's global transaction. Lock waits and statements in it end before the
+    /// transaction's deadline, and soon after that the database ends an abandoned session. Dropping the future
+    /// at any await does not harm the pool.
+    ///
+    /// From here on the branch belongs to the transaction. Unless you [enlist](PostgresBranch::enlist) or
+    /// [leave](PostgresBranch::leave) it, commit aborts and names this resource.
+    ///
+    /// If the transaction has worked in this database before, in this process, the new branch continues that work and
+    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. While it is still
+    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate). A warning is
+    /// then logged. In [strict mode](crate#strict-mode) this fails instead.
+    ///
+    /// # Errors
+    /// See [`BranchError`]. No branch was begun.
+    pub async fn begin_with(
+        &self,
+        context: &Context,
+        options: BeginOptions,
+    ) -> Result<PostgresBranch<D>, BranchError> {
+        begin(&self.inner, context, options).await.map(|branch| PostgresBranch(branch, PhantomData))
+    }
+
+    /// Begins a branch that no coordinator knows.
+    pub(crate) async fn open(
+        &self,
+        branch: &BranchContext,
+        options: BeginOptions,
+    ) -> Result<PostgresBranch<D>, BranchError> {
+        Branch::open(&self.inner, branch, options).await.map(|branch| PostgresBranch(branch, PhantomData))
+    }
+}
+
+/// The open local transaction of one branch. It derefs to the connection of its [driver](crate::resource::postgres::driver), by default
+/// to [`sqlx::PgConnection`]. Do the branch's work on it, then call [`enlist`](Self::enlist).
+///
+/// If you drop a branch without `enlist`, it is rolled back and the whole transaction aborts. The reason names
+/// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
+/// [`read_only`](BeginOptions::read_only) branch can simply be dropped. Inside
+/// [`Pactum::atomic`](crate::Pactum::atomic) dropped branches are enlisted when the closure returns
+/// `Ok`, unless they were dropped in the middle of a statement. Only sqlx shows that: with another driver, return an
+/// error after a timeout.
+///
+/// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no. After a `ROLLBACK`, writes fail. A `COMMIT`
+/// fails in strict mode, or if the resource is [guarded](PostgresResource::guarded); otherwise what you committed stays, and the outcome is
+/// [heuristic](crate::TransactionError::Heuristic). For a
+/// savepoint, use a nested transaction of sqlx, SeaORM or Diesel, but not of tokio-postgres, which would commit.
+/// If the future of a nested begin is dropped half-way,
+/// sqlx 0.9 rolls back the whole local transaction. Drop the branch in that case; it votes no.
+#[must_use = "a branch that is dropped without enlist or leave aborts its transaction"]
+pub struct PostgresBranch<D = PgPool>(Branch<Inner>, PhantomData<fn() -> D>);
+
+impl<D: Driver> PostgresBranch<D> {
+    /// Adds the finished work to the global transaction, which then commits or rolls it back. Checks with the
+    /// database that the work can be prepared. Nothing is durable yet.
+    ///
+    /// If you drop the future at any await, the branch is still either enlisted or rolled back.
+    ///
+    /// # Errors
+    /// The local transaction had failed or was ended by hand, or the global transaction has ended. The work is
+    /// rolled back, and the global transaction cannot commit.
+    pub async fn enlist(self) -> Result<(), BranchError> {
+        enlist(self.0).await
+    }
+
+    /// Rolls the work back and takes it out of the global transaction, which may commit without it. Work of earlier
+    /// branches that this one has continued stays.
+    pub async fn leave(self) {
+        leave(self.0).await;
+    }
+
+    /// The open local transaction.
+    pub(crate) fn local(&mut self) -> &mut LocalTransaction {
+        self.0.local()
+    }
+
+    /// Enlists the work without checking it.
+    pub(crate) fn hold_unseen(self, xid: Option<u64>) {
+        // Any values will do: if the branch wrongly got a yes vote, the test would notice.
+        let server = Some((String::from("1"), String::from("00000001")));
+        self.0.hold_unseen(Probe {
+            xid,
+            is_read_only: false,
+            pid: 0,
+            server,
+            other_role: false,
+            settings_changed: false,
+            may_be_last_in: None,
+            knows_insert: false,
+            may_have_deferred: true,
+        });
+    }
+}
+
+// Not generic and not `async`, so that these futures are compiled once, in this crate.
+
+fn begin<'a>(
+    inner: &'a Arc<Inner>,
+    context: &'a Context,
+    options: BeginOptions,
+) -> BoxFuture<'a, Result<Branch<Inner>, BranchError>> {
+    Box::pin(Branch::begin(inner, context, options))
+}
+
+fn enlist(branch: Branch<Inner>) -> BoxFuture<'static, Result<(), BranchError>> {
+    Box::pin(branch.enlist())
+}
+
+fn leave(branch: Branch<Inner>) -> BoxFuture<'static, ()> {
+    Box::pin(branch.leave())
+}
+
+/// What a service gets of a connection of this driver.
+pub(crate) type Connection<D> = <<D as Driver>::Pooled as Deref>::Target;
+
+const OF_DRIVER: &str = "a resource takes the connections of branches from its own driver";
+
+pub(crate) fn connection<D: Driver>(pooled: &mut dyn Pooled) -> &mut Connection<D> {
+    (pooled as &mut dyn Any).downcast_mut::<D::Pooled>().expect(OF_DRIVER)
+}
+
+pub(crate) fn shared_connection<D: Driver>(pooled: &dyn Pooled) -> &Connection<D> {
+    (pooled as &dyn Any).downcast_ref::<D::Pooled>().expect(OF_DRIVER)
+}
+
+impl<D: Driver> Deref for PostgresBranch<D> {
+    type Target = <D::Pooled as Deref>::Target;
+
+    fn deref(&self) -> &Self::Target {
+        shared_connection::<D>(&**self.0)
+    }
+}
+
+impl<D: Driver> DerefMut for PostgresBranch<D> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        connection::<D>(&mut **self.0)
+    }
+}
+
+impl<D> fmt::Debug for PostgresBranch<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
