@@ -8,9 +8,12 @@ use std::time::Duration;
 use pactum::Resource as _;
 use pactum::participant::StartError;
 use pactum::resource::postgres::LentResource;
+use pactum_guards::address::Address;
+use pactum_guards::survey::is_down;
 use pactum_guards::tls::Protection;
 use socket2::{SockRef, TcpKeepalive};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use sqlx::{ConnectOptions as _, Connection as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
@@ -25,6 +28,8 @@ pub(crate) const CANCEL_REQUEST: i32 = 80_877_102;
 pub(crate) const SSL_REQUEST: i32 = 80_877_103;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+/// A database that is silent for longer at the start counts as down.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const CANCEL_WITHIN: Duration = Duration::from_secs(2);
 
 /// A client's own keepalives reach only the gateway. These keep firewalls open, and notice a dead peer within a minute.
@@ -38,7 +43,7 @@ pub(crate) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 pub struct Database {
     resource: LentResource,
     tls: Option<Tls>,
-    hostaddr: Option<IpAddr>,
+    address: Arc<Address>,
 }
 
 /// A database cannot be used. The text never has its URL, which may contain a password.
@@ -77,7 +82,7 @@ impl Database {
             .map_err(|refused| refused.to_string())
             .and_then(|protection| Tls::new(&protection))
             .map_err(|problem| DatabaseError::Tls { name: name.to_owned(), problem })?;
-        Ok(Self { resource, tls, hostaddr: hostaddr(url) })
+        Ok(Self { address: Arc::new(parse(&resource, url)?), resource, tls })
     }
 
     /// Prepares all branches as this role, which must be granted to the gateway's login and to those of its clients.
@@ -86,24 +91,50 @@ impl Database {
         Self { resource: self.resource.branch_owner(role), ..self }
     }
 
+    /// Says that the server with this system identifier is gone for good. Its unfinished branches end as *hazard*.
+    #[must_use]
+    pub fn replaces(self, system_identifier: u64) -> Self {
+        Self { resource: self.resource.replaces(system_identifier), ..self }
+    }
+
     /// Uses the login in this URL for the gateway's next connections of its own.
     ///
     /// # Errors
     /// The URL is invalid, or has another server, database or `sslmode`. Nothing has changed.
     pub fn set_login(&self, url: &str) -> Result<(), DatabaseError> {
-        let new = Self::new(self.name(), url)?;
-        let place = |database: &Self| {
-            let options = database.options();
-            let hosts = database.resource.hosts().cloned();
-            let only = (options.get_host().to_owned(), options.get_port(), options.get_socket().cloned());
-            (hosts.ok_or(only), database.name_at_server(), std::mem::discriminant(&options.get_ssl_mode()))
+        let (new, now) = (parse(&self.resource, url)?, self.options());
+        let place = |address: &Address, options: &PgConnectOptions| {
+            let mode = std::mem::discriminant(&options.get_ssl_mode());
+            (address.hosts().to_vec(), address.asks_for_read_write(), name_at_server(options), mode)
         };
-        if place(&new) != place(self) || new.hostaddr != self.hostaddr {
-            return Err(DatabaseError::Moved(self.name().to_owned()));
-        }
-        let (login, now) = (PgConnectOptions::clone(&new.options()), self.options());
-        self.resource.own_pool().set_connect_options(login.host(now.get_host()).port(now.get_port()));
+        let login = new.hosts().iter().find(|host| host.is_in(&now)).map(|host| new.options(host));
+        let login = login.filter(|login| place(&new, login) == place(&self.address, &now));
+        self.resource
+            .own_pool()
+            .set_connect_options(login.ok_or_else(|| DatabaseError::Moved(self.name().to_owned()))?);
         Ok(())
+    }
+
+    /// Why it cannot be reached, if that may pass without a change of any setting.
+    pub(crate) async fn why_down(&self) -> Option<String> {
+        let follower = self.resource.follower();
+        let connecting = async {
+            follower.found().await?;
+            self.options().connect().await?.close().await
+        };
+        let Ok(tried) = timeout(ANSWER_WITHIN, connecting).await else {
+            return Some(String::from("it does not answer"));
+        };
+        let is_refused = follower.survey().is_some_and(|survey| survey.is_refused());
+        tried.err().filter(|error| is_down(error) && !is_refused).map(|error| error.to_string())
+    }
+
+    /// Returns when another host has become the primary. The former one may go on running.
+    pub(crate) async fn left(&self, server: &Server) {
+        match self.resource.follower().survey() {
+            Some(survey) => survey.left(&server.options).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// The name that clients use.
@@ -116,17 +147,19 @@ impl Database {
     }
 
     pub(crate) fn name_at_server(&self) -> String {
-        let options = self.options();
-        options.get_database().unwrap_or(options.get_username()).to_owned()
+        name_at_server(&self.options())
     }
 
-    fn options(&self) -> Arc<PgConnectOptions> {
+    pub(crate) fn options(&self) -> Arc<PgConnectOptions> {
         self.resource.own_pool().connect_options()
     }
 
     /// The server that new sessions get.
     pub(crate) fn server(&self) -> Server {
-        Server { options: self.options(), tls: self.tls.clone(), hostaddr: self.hostaddr }
+        let options = self.options();
+        let hostaddr =
+            self.address.hosts().iter().find(|host| host.is_in(&options)).and_then(|host| host.hostaddr);
+        Server { options, tls: self.tls.clone(), hostaddr }
     }
 
     /// Whether a session may stay on a server that has reported this parameter at its login. Of several hosts, the last
@@ -136,11 +169,16 @@ impl Database {
     }
 }
 
-/// Where connections go instead of to the host, whose name is then only that of the certificate. sqlx does not show it.
-fn hostaddr(url: &str) -> Option<IpAddr> {
-    let parameters = url::form_urlencoded::parse(url.trim().split_once('?').unwrap_or_default().1.as_bytes());
-    let given = parameters.filter(|(name, _)| name == "hostaddr").last().map(|(_, value)| value.into_owned());
-    given.or_else(|| std::env::var("PGHOSTADDR").ok())?.parse().ok()
+fn parse(resource: &LentResource, url: &str) -> Result<Address, StartError> {
+    let invalid = |error| StartError::Check {
+        resource: resource.name().clone(),
+        problem: format!("its URL is invalid: {error}"),
+    };
+    Address::parse(url).inspect(Address::warn).map_err(invalid)
+}
+
+fn name_at_server(options: &PgConnectOptions) -> String {
+    options.get_database().unwrap_or(options.get_username()).to_owned()
 }
 
 /// One host of a database.
@@ -159,11 +197,9 @@ impl Server {
 
     async fn connect_now(&self) -> io::Result<Box<dyn Socket>> {
         let options = &self.options;
-        let (host, port) = (options.get_host().trim_matches(['[', ']']), options.get_port());
-        if let Some(directory) =
-            options.get_socket().cloned().or_else(|| host.starts_with('/').then(|| host.into()))
-        {
-            return Ok(Box::new(UnixStream::connect(directory.join(format!(".s.PGSQL.{port}"))).await?));
+        let (host, port) = (options.get_host(), options.get_port());
+        if host.starts_with('/') {
+            return Ok(Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{port}")).await?));
         }
         let mut socket = match self.hostaddr {
             Some(address) => TcpStream::connect((address, port)).await?,

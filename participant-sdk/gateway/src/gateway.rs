@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::database::{Database, KEEPALIVE};
+use crate::exporter::Exporters;
 use crate::link::Socket;
 use crate::login::{self, ClientTls};
 use crate::metrics::Metrics;
@@ -35,6 +36,12 @@ const MOMENT: Duration = Duration::from_millis(100);
 
 /// How long the start waits for a coordinator. Transactions wait for one later.
 const ATTACH_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long the start waits for the first look at the databases.
+const FIRST_LOOK_WITHIN: Duration = Duration::from_secs(2);
+
+/// How often the coordinators are asked whether they take transactions.
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The least time that a stop gives prepared branches to end.
 const RECOVER_WITHIN: Duration = Duration::from_secs(2);
@@ -75,16 +82,26 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Checks the databases, and makes them participants at the coordinators of `pactum`.
+    /// Checks the databases, and makes them participants at the coordinators of `pactum`. One that is down takes part
+    /// once it is back.
     ///
     /// # Errors
-    /// A database cannot be reached or cannot take part, or two have the same name. Nothing is running.
+    /// All databases are down, one refuses the login or cannot take part, or two have the same name. Nothing is running.
     pub async fn start(
         pactum: Pactum,
         databases: Vec<Database>,
         options: Options,
     ) -> Result<Self, StartError> {
-        let mut participants = Vec::new();
+        let (down, mut participants) = (join_all(databases.iter().map(Database::why_down)).await, Vec::new());
+        if let [Some(problem), ..] = &down[..]
+            && down.iter().all(Option::is_some)
+        {
+            let resource = pactum::Resource::name(databases[0].resource()).clone();
+            return Err(StartError::Check {
+                resource,
+                problem: format!("no connection to the database: {problem}"),
+            });
+        }
         for (place, database) in databases.iter().enumerate() {
             let resource = database.resource().clone();
             if databases[..place].iter().any(|earlier| earlier.name() == database.name()) {
@@ -92,14 +109,19 @@ impl Gateway {
                     resource: pactum::Resource::name(&resource).clone(),
                 });
             }
-            participants.push(
-                pactum.participant().observer(options.observer.clone()).resource(resource).start().await?,
-            );
+            let builder = pactum.participant().observer(options.observer.clone()).down(down[place].clone());
+            participants.push(builder.resource(resource).start().await?);
         }
-        timeout(ATTACH_WITHIN, join_all(participants.iter().map(Participant::attached))).await.ok();
+        let up = participants.iter().zip(&down).filter(|(_, down)| down.is_none());
+        timeout(ATTACH_WITHIN, join_all(up.map(|(it, _)| it.attached()).collect::<Vec<_>>())).await.ok();
         let metrics = Metrics::new();
         let served = |database: Database| {
-            Arc::new(Served { metrics: metrics.of(database.name()), database, watch: Watch::default() })
+            Arc::new(Served {
+                metrics: metrics.of(database.name()),
+                database,
+                watch: Watch::default(),
+                exporters: Exporters::default(),
+            })
         };
         let shared = Arc::new(Shared {
             pactum,
@@ -109,14 +131,18 @@ impl Gateway {
             options,
             branches: TaskTracker::new(),
             participants: Mutex::new(participants),
+            coordinators_not_ready: tokio::sync::watch::Sender::default(),
             neighbours: Neighbours::default(),
             foreign_cancels: Semaphore::new(FOREIGN_CANCELS_MAX),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
             keys: Mutex::default(),
         });
+        // This opens a connection before clients can take all that the server has.
+        timeout(FIRST_LOOK_WITHIN, shared.look()).await.ok();
         let ended = CancellationToken::new();
         tokio::spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
+        tokio::spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch_coordinators()));
         Ok(Self {
             shared,
             is_watched: Arc::default(),
@@ -247,8 +273,27 @@ impl Shared {
     async fn watch(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY).await;
-            let Some(cluster) = self.participants().iter().find_map(Participant::cluster) else { continue };
+            self.look().await;
+        }
+    }
+
+    async fn look(&self) {
+        if let Some(cluster) = self.cluster() {
             join_all(self.databases.iter().map(|it| it.watch.look(&it.database, &cluster))).await;
+        }
+    }
+
+    /// The name of the log, once a coordinator has said it.
+    pub(crate) fn cluster(&self) -> Option<pactum::Cluster> {
+        self.participants().iter().find_map(Participant::cluster)
+    }
+
+    async fn watch_coordinators(self: Arc<Self>) {
+        loop {
+            let asked: Vec<_> = self.participants().iter().map(Participant::coordinators_not_ready).collect();
+            let reasons = join_all(asked).await.into_iter().max_by_key(Vec::len);
+            self.coordinators_not_ready.send_replace(reasons.unwrap_or_default());
+            sleep(ASK_EVERY).await;
         }
     }
 }
@@ -267,10 +312,16 @@ impl Monitored for Shared {
             } else if sessions.iter().any(|session| takes_new(&session.state)) {
                 served.watch.problem()
             } else {
-                Some(format!("no coordinator takes transactions of {}", served.name()))
+                let why = match sessions.first().map(|session| &session.state) {
+                    Some(SessionState::Detached { problem }) => format!("{problem}; "),
+                    Some(_) | None => String::new(),
+                };
+                Some(format!("{why}no coordinator takes transactions of {}", served.name()))
             }
         };
-        self.databases.iter().zip(&*self.participants()).filter_map(problem).collect()
+        let reasons = self.coordinators_not_ready.borrow().clone();
+        let reasons = reasons.into_iter().map(|why| format!("its coordinator is not ready: {why}"));
+        reasons.chain(self.databases.iter().zip(&*self.participants()).filter_map(problem)).collect()
     }
 
     fn metrics(&self) -> String {

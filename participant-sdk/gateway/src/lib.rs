@@ -7,7 +7,7 @@
 //!                                  ▼
 //!                             coordinator
 //! ```
-//! All messages pass unchanged, except for four calls such as `SELECT pactum.begin()`, and the COMMIT of a transaction
+//! All messages pass unchanged, except for a few calls such as `SELECT pactum.begin()`, and the COMMIT of a transaction
 //! that has made one. What is sent to prepare a branch, and how it ends, is up to the SDK
 //! ([`LentResource`](pactum::resource::postgres::LentResource)).
 //!
@@ -15,11 +15,13 @@
 //! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.
 //! * `login`: the start of a connection. `database` and `tls`: connections to a server.
 //! * `outcome`: questions about a transaction. `neighbours`: the coordinators of other gateways on this machine.
+//! * `snapshot`: one view of several databases. `exporter`: the sessions that keep it for the clients.
 //! * `gateway`: listening and draining. `metrics`, `monitor` and `watch`: what operators see.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "most types of messages are only passed on")]
 
 mod database;
+mod exporter;
 mod gateway;
 mod link;
 mod login;
@@ -32,6 +34,7 @@ pub mod protocol;
 mod refusals;
 mod session;
 mod shared;
+mod snapshot;
 mod tls;
 mod watch;
 

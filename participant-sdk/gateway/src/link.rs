@@ -1,4 +1,4 @@
-//! Moves bytes between the two sockets of a session and its [`Relay`], and lends the session to the SDK.
+//! Moves bytes between the two sockets of a session and its [`Proxy`], and lends the session to the SDK.
 //!
 //! Both directions flow at once, and each stops reading when its buffer is full. So a slow reader slows its own server
 //! process down, and costs no memory.
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::poll_read_buf;
 
 use crate::protocol::message::Field;
-use crate::protocol::{BUFFER_MAX, Event, Fault, Relay, Reply, Report};
+use crate::protocol::{BUFFER_MAX, Event, Fault, Proxy, Reply, Report};
 
 /// A connection by TCP, TLS or a Unix socket.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -78,7 +78,7 @@ impl Side {
 
 /// A session after its login.
 pub(crate) struct Link {
-    pub(crate) relay: Relay,
+    pub(crate) proxy: Proxy,
     client: Side,
     server: Side,
     /// Whether a statement of the gateway was not answered. The session cannot go on then.
@@ -91,7 +91,7 @@ impl Link {
     pub(crate) fn new(client: Box<dyn Socket>, server: Box<dyn Socket>) -> Self {
         let side = |socket| Side { socket, has_ended: false, needs_flush: false };
         Self {
-            relay: Relay::default(),
+            proxy: Proxy::default(),
             client: side(client),
             server: side(server),
             is_lost: false,
@@ -99,11 +99,11 @@ impl Link {
         }
     }
 
-    /// Relays up to the next event. With `until_idle` it returns `None` once the session is idle. The future may be dropped.
+    /// Forwards up to the next event. With `until_idle` it returns `None` once the session is idle. The future may be dropped.
     pub(crate) async fn next(&mut self, until_idle: bool) -> Result<Option<Event>, Closed> {
         poll_fn(|context| {
             loop {
-                if let Some(event) = self.relay.advance()? {
+                if let Some(event) = self.proxy.advance()? {
                     return Poll::Ready(Ok(Some(event)));
                 }
                 if self.write(context) || self.read(context) {
@@ -111,7 +111,7 @@ impl Link {
                 }
                 return Poll::Ready(match self.closed() {
                     Some(closed) => Err(closed),
-                    None if until_idle && self.relay.is_idle() => Ok(None),
+                    None if until_idle && self.proxy.is_idle() => Ok(None),
                     None => return Poll::Pending,
                 });
             }
@@ -121,20 +121,20 @@ impl Link {
 
     /// What has arrived before the end is still passed on, and a statement of the gateway needs no client.
     fn closed(&self) -> Option<Closed> {
-        if self.server.has_ended && self.relay.to_client.len() < BUFFER_MAX {
+        if self.server.has_ended && self.proxy.to_client.len() < BUFFER_MAX {
             return Some(Closed::Server);
         }
-        (self.client.has_ended && !self.is_lost && !self.relay.has_waiting_input()).then_some(Closed::Client)
+        (self.client.has_ended && !self.is_lost && !self.proxy.has_waiting_input()).then_some(Closed::Client)
     }
 
     fn write(&mut self, context: &mut Context<'_>) -> bool {
-        self.server.write(context, &mut self.relay.to_server)
-            | self.client.write(context, &mut self.relay.to_client)
+        self.server.write(context, &mut self.proxy.to_server)
+            | self.client.write(context, &mut self.proxy.to_client)
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> bool {
-        self.server.read(context, &mut self.relay.from_server)
-            | self.client.read(context, &mut self.relay.from_client)
+        self.server.read(context, &mut self.proxy.from_server)
+            | self.client.read(context, &mut self.proxy.from_client)
     }
 
     /// Whether a statement of the gateway has left the session in an unknown state.
@@ -144,7 +144,7 @@ impl Link {
 
     /// Writes what is left, and closes both sockets. The server's goes first, so that a slow client keeps no locks.
     pub(crate) async fn close(self) {
-        let Self { mut relay, mut client, server, .. } = self;
+        let Self { mut proxy, mut client, server, .. } = self;
         let flush = async |side: &mut Side, bytes: &mut BytesMut| {
             let written = poll_fn(|context| {
                 while side.write(context, bytes) {}
@@ -157,16 +157,16 @@ impl Link {
             });
             tokio::time::timeout(LAST_BYTES_WITHIN, written).await.ok();
         };
-        flush(&mut { server }, &mut relay.to_server).await;
-        flush(&mut client, &mut relay.to_client).await;
+        flush(&mut { server }, &mut proxy.to_server).await;
+        flush(&mut client, &mut proxy.to_client).await;
     }
 
     /// Waits for the answer to a message of the gateway. If the future is dropped, the session stays lost.
-    async fn ask(&mut self, send: impl FnOnce(&mut Relay)) -> Result<Reply, SqlError> {
+    async fn ask(&mut self, send: impl FnOnce(&mut Proxy)) -> Result<Reply, SqlError> {
         if std::mem::replace(&mut self.is_lost, true) {
             return Err(SqlError::lost(Closed::Server));
         }
-        send(&mut self.relay);
+        send(&mut self.proxy);
         let Some(Event::Replied(reply)) = self.next(false).await.map_err(SqlError::lost)? else {
             return Err(SqlError::lost("the server has answered something else"));
         };
@@ -181,11 +181,11 @@ impl Link {
 
     /// Runs commands of the gateway, up to the first that fails.
     pub(crate) async fn commands(&mut self, commands: &[&str]) -> Result<(), SqlError> {
-        self.ask(|relay| relay.run(commands.iter().copied())).await.map(drop)
+        self.ask(|proxy| proxy.run(commands.iter().copied())).await.map(drop)
     }
 }
 
-/// The rules for lent sessions need only `query` and `run`.
+/// The rules for lent sessions need neither `execute` nor `count`.
 impl Session for Link {
     fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
         Box::pin(async move { self.commands(&[commands]).await })
@@ -197,18 +197,30 @@ impl Session for Link {
 
     fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
         Box::pin(async move {
-            let reply = self.ask(|relay| relay.query(query, values)).await?;
+            let reply = self.ask(|proxy| proxy.query(query, values)).await?;
             Ok(reply.rows.into_iter().map(Row::from_iter).collect())
         })
     }
 
     fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
+        Box::pin(async move { self.ask(|proxy| proxy.run(message.commands())).await.map(answer) })
+    }
+
+    fn query_and_run<'a>(
+        &'a mut self,
+        query: &'a str,
+        values: &'a [Option<&'a str>],
+        message: Message<'a>,
+    ) -> SqlFuture<'a, Answer> {
         Box::pin(async move {
-            let (reply, mut answer) =
-                (self.ask(|relay| relay.run(message.commands())).await?, Answer::default());
-            reply.rows.into_iter().for_each(|row| answer.add_row(Row::from_iter(row)));
-            answer.set_warning(reply.warning);
-            Ok(answer)
+            self.ask(|proxy| proxy.query_and_run(query, values, message.commands())).await.map(answer)
         })
     }
+}
+
+fn answer(reply: Reply) -> Answer {
+    let mut answer = Answer::default();
+    reply.rows.into_iter().for_each(|row| answer.add_row(Row::from_iter(row)));
+    answer.set_warning(reply.warning);
+    answer
 }

@@ -30,9 +30,6 @@ const GSS_REQUEST: i32 = 80_877_104;
 /// The server's own limit for the first message.
 const START_MAX: usize = 10_000;
 
-/// Added to the name of a database, it gives a session in which only branches may write.
-const STRICT: &[u8] = b"_strict";
-
 /// How long the first message may take, and the rest of the login. The second is the server's default.
 const START_WITHIN: Duration = Duration::from_secs(10);
 const LOGIN_WITHIN: Duration = Duration::from_mins(1);
@@ -82,6 +79,7 @@ struct Client {
 struct Choice {
     served: Arc<Served>,
     is_strict: bool,
+    login: Box<str>,
     /// The first message for the server, with the server's name of the database.
     start: Vec<u8>,
 }
@@ -133,7 +131,7 @@ pub(crate) async fn serve(
                 .hint("Connect with sslmode=verify-full.")
                 .into());
         }
-        let Choice { served: chosen, is_strict, start } = choose(&shared, &start)?;
+        let Choice { served: chosen, is_strict, login, start } = choose(&shared, &start)?;
         let place = shared.places.try_acquire().map_err(|_full| {
             Report::error("53300", "the gateway has too many clients")
                 .hint("Raise its setting connections_max.")
@@ -141,15 +139,23 @@ pub(crate) async fn serve(
         let host = chosen.database.server();
         let logging_in = Box::pin(log_in(&mut client, &chosen, &host, &start, shared.options.unsafe_trust));
         let (server, key) = timeout(LOGIN_WITHIN, logging_in).await.map_err(too_late)??;
-        Ok((chosen, is_strict, place, host, server, key))
+        Ok((chosen, is_strict, login, place, host, server, key))
     };
     match admitted.await {
-        Ok((chosen, is_strict, _place, host, server, key)) => {
-            let (cancel, _counted) = (Cancel::new(&chosen.database, host, &key), chosen.metrics.connected());
+        Ok((chosen, is_strict, login, _place, host, server, key)) => {
+            let (cancel, _counted) =
+                (Cancel::new(&chosen.database, host.clone(), &key), chosen.metrics.connected());
             shared.keys().insert(key.clone(), cancel.clone());
             let mut link = Link::new(client.socket, server);
-            link.relay.is_strict = is_strict;
-            Session::new(link, Arc::clone(&shared), chosen, cancel).run().await;
+            link.proxy.is_strict = is_strict;
+            // Whatever the session does: at a former primary, a PREPARE can wait for a standby without end.
+            tokio::select! {
+                biased;
+                () = chosen.database.left(&host) => {
+                    tracing::info!(database = chosen.name(), "a connection to the former primary is closed");
+                }
+                () = Session::new(link, Arc::clone(&shared), Arc::clone(&chosen), login, cancel).run() => {}
+            }
             shared.keys().remove(&key);
         }
         Err(Failed::Refused(error)) => {
@@ -207,32 +213,39 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
     let version = reader.number().filter(|version| version >> 16 == 3);
     let version =
         version.ok_or_else(|| Report::error("0A000", "only version 3 of the protocol is supported"))?;
-    let (mut user, mut name, mut others) = (None, None, Vec::new());
+    let (mut user, mut name, mut options, mut others) = (None, None, None, Vec::new());
     while let key @ [_, ..] = reader.text().ok_or_else(malformed)? {
         let value = reader.text().ok_or_else(malformed)?;
         if key == b"database" {
             name = Some(value).filter(|name| !name.is_empty());
             continue;
         }
+        if key == b"options" {
+            options = Some(value);
+            continue;
+        }
         user = if key == b"user" { Some(value) } else { user };
         others.extend([key, &[0], value, &[0]].concat());
     }
     let name = name.or(user).unwrap_or_default();
-    let find = |name| shared.databases.iter().find(|chosen| chosen.name().as_bytes() == name);
-    let Some(chosen) = find(name).or_else(|| find(name.strip_suffix(STRICT)?)) else {
-        let problem =
-            format!("the gateway has no database \"{}\"", name[..name.len().min(64)].escape_ascii());
-        return Err(Report::error("3D000", &problem)
-            .hint("Use the name before the = in its option --database.")
-            .into());
-    };
+    let chosen = shared.database(name)?;
     let is_strict = chosen.name().as_bytes() != name;
     if is_strict {
         // Unlike a SET, this is also what RESET and DISCARD return to.
         others.extend(b"default_transaction_read_only\0on\0");
     }
+    // Of two values the server takes the later, which is the client's.
+    let of_url = chosen.database.options();
+    let options: Vec<_> = of_url.get_options().map(str::as_bytes).into_iter().chain(options).collect();
+    if !options.is_empty() {
+        others.extend([b"options\0", &options.join(&b' ')[..], &[0]].concat());
+    }
+    if let Some(name) = of_url.get_application_name() {
+        others.splice(..0, [b"application_name\0", name.as_bytes(), &[0]].concat());
+    }
     let database = chosen.database.name_at_server();
     let body = [&version.to_be_bytes()[..], &others, b"database\0", database.as_bytes(), &[0, 0]].concat();
     let start = [&wire::length(4 + body.len()).to_be_bytes()[..], &body].concat();
-    Ok(Choice { served: Arc::clone(chosen), is_strict, start })
+    let login = String::from_utf8_lossy(user.unwrap_or_default()).into();
+    Ok(Choice { served: Arc::clone(chosen), is_strict, login, start })
 }

@@ -3,6 +3,8 @@
 //! A balancer can lead the connections of one transaction to several of them. A branch must enlist at the coordinator of its
 //! root, which has no address. So each serves its coordinator at a Unix socket that is named after the incarnation. Every
 //! context contains that, so nothing is configured and nothing is stored in the log. Both ends must have the same user.
+//!
+//! An address in the log would give each of them a share of all recovery, and would need access control.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pactum::{Connector, Incarnation, Pactum, Participant};
+use pactum::{Cluster, Connector, Incarnation, Pactum, Participant};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -68,10 +70,11 @@ impl Neighbours {
         known.own = Some((own, AbortOnDropHandle::new(tokio::spawn(serving))));
     }
 
-    /// Finds the gateway whose coordinator this is. At the first time, the participants attach to it.
+    /// Finds the gateway whose coordinator this is, unless it has another log. At the first time, the participants attach to it.
     pub(crate) async fn find(
         &self,
         owner: Incarnation,
+        cluster: Option<Cluster>,
         participants: &Mutex<Vec<Participant>>,
     ) -> Option<Neighbour> {
         if self.known().is_own(owner) {
@@ -81,15 +84,18 @@ impl Neighbours {
             return Some(found);
         }
         dial(owner).await.ok()?;
+        let (address, gone) = (format!("http://gateway-{owner}:1"), CancellationToken::new());
+        let connector = connector(owner, gone.clone());
+        let builder =
+            || Pactum::builder([&address]).connector(connector.clone()).discovery(false).grace(ANSWER_WITHIN);
+        // A copy for tests may run beside its original.
+        let answered = builder().connect_timeout(ANSWER_WITHIN).connect().await.ok();
+        if answered.and_then(|it| it.cluster()).zip(cluster).is_some_and(|(theirs, ours)| theirs != ours) {
+            return None;
+        }
         let mut known = self.known();
         known.find(owner).or_else(|| {
-            let (address, gone) = (format!("http://gateway-{owner}:1"), CancellationToken::new());
-            let connector = connector(owner, gone.clone());
-            let pactum = Pactum::builder([&address])
-                .connector(connector.clone())
-                .discovery(false)
-                .grace(ANSWER_WITHIN);
-            let pactum = pactum.connect_lazy().ok()?;
+            let pactum = builder().connect_lazy().ok()?;
             for participant in &*participants.lock().unwrap_or_else(PoisonError::into_inner) {
                 participant.attach_to(owner, &address, &connector, gone.clone()).ok()?;
             }

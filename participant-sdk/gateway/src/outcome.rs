@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use pactum::{Branch, Context, Outcome, OutcomeError, Standing, TransactionId};
+use pactum::resource::PreparedBranch;
+use pactum::{Branch, Context, Outcome, OutcomeError, Resource as _, Standing, TransactionId};
 use pactum_proto::headers::{self, EnlistedHeader};
 use tokio::time::{sleep, timeout};
 
@@ -56,6 +57,7 @@ pub(crate) async fn outcome(shared: &Shared, receipt: Option<&str>) -> Result<St
 async fn ask(shared: &Shared, id: TransactionId, branches: &[Branch]) -> Result<Standing, OutcomeError> {
     if let Some(Neighbour::Running(owner)) = shared.neighbour(id).await
         && let Ok(standing) = owner.outcome(id, branches.to_vec()).await
+        && owner.cluster() == shared.cluster()
     {
         return Ok(standing);
     }
@@ -65,15 +67,16 @@ async fn ask(shared: &Shared, id: TransactionId, branches: &[Branch]) -> Result<
 /// Returns when our databases have no prepared branch of the transaction. A client that is told `committed` goes on as after
 /// its COMMIT, and expects to find its rows.
 async fn visible(shared: &Shared, id: TransactionId, branches: &[Branch]) {
-    let is_prepared = "SELECT EXISTS (SELECT FROM pg_catalog.pg_prepared_xacts WHERE strpos(replace(gid, '-', ''), $1) > 0)";
-    let gid = &id.gid.as_uuid().simple().to_string();
+    let Some(cluster) = &shared.cluster() else { return };
+    let has_it = move |listed: Vec<PreparedBranch>| listed.iter().any(|it| it.name.id == id);
     let takes_part =
         |name: &str| branches.is_empty() || branches.iter().any(|it| it.resource.as_str() == name);
     let mut waits = Vec::new();
     for served in shared.databases.iter().filter(|served| takes_part(served.name())) {
-        let pool = served.database.resource().own_pool();
+        // It keeps a connection for this, also while clients have all others.
+        let resource = served.database.resource();
         waits.push(async move {
-            while sqlx::query_scalar(is_prepared).bind(gid).fetch_one(pool).await.unwrap_or(false) {
+            while resource.recover(cluster).await.is_ok_and(has_it) {
                 sleep(LOOK_AGAIN).await;
             }
         });

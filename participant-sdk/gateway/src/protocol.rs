@@ -1,6 +1,6 @@
 //! One session after its login, as a pure state machine. It opens no socket and reads no clock. Public only for fuzzing.
 //!
-//! * `relay`: passes messages on, and holds those that need Pactum.
+//! * `proxy`: passes messages on, and holds those that need Pactum.
 //! * `scan`: recognises these statements. `names`: remembers which prepared statements and portals have them.
 //! * `flow`: matches the server's answers to what was sent. `own`: the gateway's own statements.
 //! * `block`: the state of the session's transaction, with its `savepoints` and its `snapshot`.
@@ -11,7 +11,7 @@ mod flow;
 pub(crate) mod message;
 mod names;
 mod own;
-mod relay;
+mod proxy;
 mod savepoints;
 pub mod scan;
 mod snapshot;
@@ -19,6 +19,6 @@ pub(crate) mod wire;
 
 pub use self::block::Role;
 pub use self::own::Reply;
-pub(crate) use self::relay::{ALLOW_WRITES, ONLY_BRANCHES_WRITE};
-pub use self::relay::{BUFFER_MAX, Event, Relay};
+pub(crate) use self::proxy::{ALLOW_WRITES, ONLY_BRANCHES_WRITE};
+pub use self::proxy::{BUFFER_MAX, Event, Proxy, Proxy as Relay};
 pub use self::wire::{Fault, Report};

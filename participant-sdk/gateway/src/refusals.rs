@@ -5,6 +5,7 @@ use std::error::Error;
 use pactum::error::is_worth_repeating;
 use pactum::participant::EnlistError;
 use pactum::resource::BranchError;
+use pactum::snapshot::SnapshotError;
 use pactum::{AbortReason, BeginError, OutcomeError, SqlError};
 use pactum_proto::error::ErrorCode;
 
@@ -76,6 +77,20 @@ pub(crate) fn no_outcome(error: &OutcomeError) -> Report {
             .hint("Ask at a gateway with the identity of the root's.");
     }
     unavailable(&error.to_string())
+}
+
+pub(crate) fn no_snapshot(error: &SnapshotError) -> Report {
+    let problem = error.to_string();
+    match error {
+        SnapshotError::Denied(_) => Report::error("42501", &problem),
+        SnapshotError::Refused { is_temporary: false, .. } => Report::error("55000", &problem),
+        _ => unavailable(&problem),
+    }
+}
+
+pub(crate) fn may_not_hold() -> Report {
+    Report::error("42501", "this login may not take snapshots, which hold all commits back for a moment")
+        .hint("In this database's server, run CREATE ROLE pactum_snapshots, and GRANT it to the login.")
 }
 
 pub(crate) fn not_joined(error: &BranchError) -> Report {

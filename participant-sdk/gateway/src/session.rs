@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use pactum::application::Commit;
 use pactum::resource::postgres::LentBranch;
 use pactum::resource::postgres::driver::Session as _;
-use pactum::{AbortKind, AbortReason, Certainty, Context, Outcome, Transaction};
+use pactum::{AbortKind, AbortReason, Certainty, CommitOrder, Context, Outcome, Transaction};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::database::Cancel;
@@ -37,6 +37,8 @@ pub(crate) struct Session {
     link: Link,
     shared: Arc<Shared>,
     served: Arc<Served>,
+    /// The role as which the client has logged in.
+    login: Box<str>,
     cancel: Cancel,
     open: Option<Open>,
     /// When to cancel the statement of an aborted branch next, and when to give up.
@@ -52,18 +54,24 @@ struct Open {
 }
 
 impl Session {
-    pub(crate) fn new(link: Link, shared: Arc<Shared>, served: Arc<Served>, cancel: Cancel) -> Self {
-        Self { link, shared, served, cancel, open: None, clearing: None }
+    pub(crate) fn new(
+        link: Link,
+        shared: Arc<Shared>,
+        served: Arc<Served>,
+        login: Box<str>,
+        cancel: Cancel,
+    ) -> Self {
+        Self { link, shared, served, login, cancel, open: None, clearing: None }
     }
 
     /// Serves the client until one side ends the connection, or the gateway stops.
     pub(crate) async fn run(mut self) {
         if let Some(error) = self.serve().await {
-            self.link.relay.end_with(&error);
+            self.link.proxy.end_with(&error);
         }
         // The server would notice the end only after its statement.
         let must_cancel =
-            (self.open.take().is_some() || self.link.relay.must_be_cleared()) && self.link.relay.is_busy();
+            (self.open.take().is_some() || self.link.proxy.must_be_cleared()) && self.link.proxy.is_busy();
         let cancelling = async {
             if must_cancel {
                 self.cancel.send().await;
@@ -79,22 +87,22 @@ impl Session {
             let aborted = self.open.as_ref().map(|open| open.branch.aborted());
             let cancel_at = self
                 .clearing
-                .filter(|_| self.link.relay.must_be_cleared())
+                .filter(|_| self.link.proxy.must_be_cleared())
                 .map(|(next, _)| sleep_until(next));
             let step = tokio::select! {
                 biased;
                 () = or_never(aborted) => self.aborted().boxed().await,
                 () = or_never(cancel_at) => self.cancel_statement().boxed().await,
-                () = &mut leaving, if !self.link.relay.is_leaving => {
-                    self.link.relay.is_leaving = true;
+                () = &mut leaving, if !self.link.proxy.is_leaving => {
+                    self.link.proxy.is_leaving = true;
                     Continue(())
                 }
-                () = &mut closing, if self.link.relay.is_leaving && !is_closing => {
+                () = &mut closing, if self.link.proxy.is_leaving && !is_closing => {
                     is_closing = true;
                     Continue(())
                 }
                 event = self.link.next(is_closing) => match event {
-                    // In a box, so that a session that only relays needs little memory.
+                    // In a box, so that a session that only forwards needs little memory.
                     Ok(Some(event)) => self.handle(event).boxed().await,
                     Ok(None) => Break(refusals::stopping()),
                     Err(Closed::Client | Closed::Server) => return None,
@@ -153,8 +161,8 @@ impl Session {
 
     /// `flaw`: why the branch cannot commit.
     async fn commit(&mut self, flaw: Option<&str>) -> Step {
-        let Some(Open { branch, context, root, _counted }) = self.open.take() else {
-            let error = self.link.relay.doomed().cloned();
+        let Some(Open { branch, context, mut root, _counted }) = self.open.take() else {
+            let error = self.link.proxy.doomed().cloned();
             return self
                 .fail_commit(error.unwrap_or_else(|| refusals::aborted_for("it is not open", false)))
                 .await;
@@ -166,8 +174,14 @@ impl Session {
             return self.fail_commit(refusals::aborted_for(flaw, false)).await;
         }
         let (is_aborted, order) = (branch.aborted(), branch.commit_order());
-        let returned = match branch.prepare(&mut self.link).await {
-            Ok(returned) => returned,
+        // Only a root's session waits for the decision, and a root commits after its other branches.
+        let commits_first =
+            root.is_some() && (order == Some(CommitOrder::None) || context.enlisted().len() == 1);
+        let deciding = async {
+            Some(decide(order.into_iter().fold(root.take()?.commit(), Commit::order), &context).await)
+        };
+        let (returned, decided) = match branch.commit(&mut self.link, commits_first, deciding).await {
+            Ok(ended) => ended,
             Err(reason) => {
                 self.served.metrics.ended(Ending::Aborted);
                 let error = match (is_aborted.now_or_never(), root) {
@@ -182,20 +196,26 @@ impl Session {
                 return self.fail_commit(error).await;
             }
         };
-        let Some(root) = root else {
+        let Some((ending, result)) = decided else {
             self.served.metrics.ended(Ending::Prepared);
-            self.link.relay.committed(None);
+            self.link.proxy.committed(None);
             return Continue(());
         };
-        let (ending, result) = decide(order.into_iter().fold(root.commit(), Commit::order), &context).await;
         self.served.metrics.ended(ending);
+        let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
         match result {
-            Ok(warning) => self.link.relay.committed(warning.as_ref()),
+            Ok(warning) => self.link.proxy.committed(warning.as_ref()),
             // A rollback would have undone the settings, and the client expects that.
-            Err(error) if ending == Ending::Unknown || returned.has_other_settings => return Break(error),
-            Err(error) => self.link.relay.refuse(error),
+            Err(error) if ending == Ending::Unknown || returned.has_other_settings || is_lost => {
+                return Break(error);
+            }
+            Err(error) => self.link.proxy.refuse(error),
         }
-        Continue(())
+        if is_lost {
+            Break(refusals::unavailable("the connection to the database is lost"))
+        } else {
+            Continue(())
+        }
     }
 
     /// A strict session is read-only by default, but some drivers begin each transaction with READ WRITE.
@@ -205,7 +225,7 @@ impl Session {
             .query("SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL", &[])
             .await;
         if written.is_ok_and(|rows| rows.is_empty()) && self.link.commands(&["COMMIT"]).await.is_ok() {
-            self.link.relay.committed(None);
+            self.link.proxy.committed(None);
             return Continue(());
         }
         let error = self.link.error.take().unwrap_or_else(refusals::no_branch);
@@ -213,13 +233,13 @@ impl Session {
     }
 
     async fn fail_commit(&mut self, error: Report) -> Step {
-        if self.link.relay.is_in_transaction() {
+        if self.link.proxy.is_in_transaction() {
             timeout(CLEAR_WITHIN, self.link.commands(&["ROLLBACK"])).await.ok();
         }
-        if self.link.is_lost() || self.link.relay.is_in_transaction() {
+        if self.link.is_lost() || self.link.proxy.is_in_transaction() {
             return Break(error);
         }
-        self.link.relay.refuse(error);
+        self.link.proxy.refuse(error);
         Continue(())
     }
 
@@ -232,7 +252,7 @@ impl Session {
     async fn aborted(&mut self) -> Step {
         if let Some(open) = &self.open {
             let error = why_aborted(&self.shared, &open.context).await;
-            self.link.relay.doom(error);
+            self.link.proxy.doom(error);
             self.clearing = Some((Instant::now(), Instant::now() + CLEAR_WITHIN));
         }
         self.end(Ending::Aborted);
@@ -247,7 +267,7 @@ impl Session {
                 false,
             ));
         }
-        if self.link.relay.is_busy() {
+        if self.link.proxy.is_busy() {
             self.cancel.send().await;
         }
         *next = Instant::now() + CANCEL_AGAIN;
@@ -275,7 +295,7 @@ async fn or_never(future: Option<impl Future<Output = ()>>) {
     }
 }
 
-/// Commits a root whose own branch is prepared. Returns a warning for the client, or its error.
+/// Commits a root whose own branch can commit. Returns a warning for the client, or its error.
 async fn decide(commit: Commit, context: &Context) -> (Ending, Result<Option<Report>, Report>) {
     match commit.await {
         Ok(outcome) if outcome.heuristic().is_some() => {

@@ -11,9 +11,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::database::{Cancel, Database};
+use crate::exporter::Exporters;
 use crate::metrics::{DatabaseMetrics, Metrics};
 use crate::neighbours::{Neighbour, Neighbours};
+use crate::protocol::Report;
 use crate::watch::Watch;
+
+/// Added to the name of a database, it gives a session in which only branches may write.
+const STRICT: &[u8] = b"_strict";
 
 /// The settings of a gateway. Change those of [`Options::default`].
 #[derive(Clone, Debug)]
@@ -49,6 +54,7 @@ pub(crate) struct Served {
     pub(crate) database: Database,
     pub(crate) metrics: DatabaseMetrics,
     pub(crate) watch: Watch,
+    pub(crate) exporters: Exporters,
 }
 
 impl Served {
@@ -64,6 +70,8 @@ pub(crate) struct Shared {
     pub(crate) databases: Vec<Arc<Served>>,
     /// One for each database, in their order.
     pub(crate) participants: Mutex<Vec<Participant>>,
+    /// Why no coordinator took transactions when they were last asked.
+    pub(crate) coordinators_not_ready: tokio::sync::watch::Sender<Vec<String>>,
     pub(crate) neighbours: Neighbours,
     pub(crate) metrics: Metrics,
     /// One permit for each client.
@@ -81,10 +89,20 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// The database that a client means by this name.
+    pub(crate) fn database(&self, name: &[u8]) -> Result<&Arc<Served>, Report> {
+        let find = |name| self.databases.iter().find(|served| served.name().as_bytes() == name);
+        find(name).or_else(|| find(name.strip_suffix(STRICT)?)).ok_or_else(|| {
+            let problem =
+                format!("the gateway has no database \"{}\"", name[..name.len().min(64)].escape_ascii());
+            Report::error("3D000", &problem).hint("Use the name before the = in its option --database.")
+        })
+    }
+
     /// The other gateway on this machine at which the transaction has begun.
     pub(crate) async fn neighbour(&self, id: TransactionId) -> Option<Neighbour> {
         self.pactum.embedded_services()?;
-        self.neighbours.find(id.incarnation, &self.participants).await
+        self.neighbours.find(id.incarnation, self.pactum.cluster(), &self.participants).await
     }
 
     /// No panic is possible while the lock is held.

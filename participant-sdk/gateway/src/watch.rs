@@ -10,7 +10,10 @@ use tokio::time::timeout;
 
 use crate::database::Database;
 
-/// The time between two looks, and the most that one may take.
+/// Longer than the SDK tries to connect, so that it can name the cause.
+const ANSWER_WITHIN: Duration = Duration::from_secs(6);
+
+/// The time between two looks.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// What the last look at a database has found.
@@ -39,7 +42,7 @@ impl Watch {
 
     pub(crate) async fn look(&self, database: &Database, cluster: &Cluster) {
         let (name, listing) = (database.name(), database.resource().examine_all(cluster, 0));
-        let why = match timeout(LOOK_EVERY, listing).await {
+        let why = match timeout(ANSWER_WITHIN, listing).await {
             Ok(Ok(listed)) => return self.reached(name, listed.others),
             Ok(Err(error)) => error.to_string(),
             Err(_) => String::from("it does not answer"),

@@ -1,6 +1,6 @@
 //! Wrong and large input ends its own connection, and costs no memory.
 
-use pactum_gateway::protocol::{BUFFER_MAX, Relay};
+use pactum_gateway::protocol::{BUFFER_MAX, Proxy};
 use pactum_gateway::{Database, Options};
 
 use crate::client::{Client, message, query, start_message, sync};
@@ -68,19 +68,19 @@ async fn a_client_beyond_the_limit_is_refused_until_another_leaves() {
 /// The shell reads no more into a full buffer.
 #[test]
 fn a_message_of_a_gigabyte_is_streamed_and_waits_for_a_slow_reader() {
-    let (mut relay, piece, pieces) = (Relay::default(), vec![b' '; 1 << 16], 16_000);
+    let (mut proxy, piece, pieces) = (Proxy::default(), vec![b' '; 1 << 16], 16_000);
     let head = |kind| [&[kind], &u32::try_from(4 + (pieces << 16)).unwrap().to_be_bytes()[..]].concat();
-    relay.from_client.extend(head(b'Q'));
+    proxy.from_client.extend(head(b'Q'));
     for to_server in [true, false] {
         let (mut written, mut passed) = (0, 0);
         for turn in 0.. {
-            let from = if to_server { &mut relay.from_client } else { &mut relay.from_server };
+            let from = if to_server { &mut proxy.from_client } else { &mut proxy.from_server };
             if from.len() < BUFFER_MAX && written < pieces {
                 from.extend_from_slice(&piece);
                 written += 1;
             }
-            assert_eq!(relay.advance(), Ok(None));
-            let to = if to_server { &mut relay.to_server } else { &mut relay.to_client };
+            assert_eq!(proxy.advance(), Ok(None));
+            let to = if to_server { &mut proxy.to_server } else { &mut proxy.to_client };
             assert!(to.len() < 4 * BUFFER_MAX);
             if turn % 9 == 0 {
                 passed += to.len();
@@ -90,6 +90,6 @@ fn a_message_of_a_gigabyte_is_streamed_and_waits_for_a_slow_reader() {
                 break;
             }
         }
-        relay.from_server.extend(head(b'D'));
+        proxy.from_server.extend(head(b'D'));
     }
 }

@@ -112,7 +112,14 @@ impl Block {
         }
         match (function, self.status, self.role) {
             (_, Status::Failed, _) => refuse("25P02", "cannot run in a failed transaction", "Roll it back."),
-            (Function::Outcome, ..) | (Function::Include, Status::Open, Some(Role::Root)) => None,
+            (Function::Outcome, ..)
+            | (Function::Snapshot, _, None)
+            | (Function::Include, Status::Open, Some(Role::Root)) => None,
+            (Function::Snapshot, ..) => refuse(
+                "25001",
+                "was called in a branch, whose writes it would not see",
+                "Call it outside of the transaction.",
+            ),
             (_, Status::Idle, _) => refuse(
                 "25P01",
                 "needs an open transaction",

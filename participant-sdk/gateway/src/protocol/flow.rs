@@ -50,6 +50,8 @@ pub(super) struct Flow {
     is_copying: bool,
     /// The server may be keeping answers back.
     needs_flush: bool,
+    /// The last message that was counted.
+    last: Option<Frontend>,
 }
 
 impl Flow {
@@ -66,6 +68,21 @@ impl Flow {
     /// Whether the server may be working.
     pub(super) fn is_busy(&self) -> bool {
         !self.due.is_empty()
+    }
+
+    /// Whether another Sync would change nothing.
+    pub(super) fn is_synced(&self) -> bool {
+        self.last == Some(Frontend::Sync) && self.is_quiet()
+    }
+
+    /// Whether nothing is under way but messages of the client that run no statement.
+    pub(super) fn only_prepares(&self) -> bool {
+        use Frontend::{Bind, Close, Describe, Parse};
+        !self.is_deaf()
+            && self
+                .due
+                .iter()
+                .all(|due| due.owner == Owner::Client && matches!(due.kind, Parse | Bind | Describe | Close))
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -104,6 +121,7 @@ impl Flow {
             _ => !self.is_deaf(),
         };
         if is_counted {
+            self.last = Some(kind);
             self.needs_flush = !matches!(kind, Frontend::Sync | Frontend::Query | Frontend::FunctionCall);
             self.due.push_back(Due { kind, owner, undo, has_result: false, savepoint: None });
         } else if let Some(undo) = undo {

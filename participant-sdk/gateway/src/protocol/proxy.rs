@@ -1,9 +1,10 @@
 //! Passes the messages of one session on, and holds those that need Pactum.
 //!
-//! Such a message waits until all earlier ones are answered, and then becomes an [`Event`]. Nothing more of the client is
-//! taken until that is answered. Meanwhile the gateway may run statements of its own.
+//! Such a message waits until all earlier statements have ended, and then becomes an [`Event`]. Nothing more of the client is
+//! taken until that is answered. Meanwhile the gateway may run statements of its own. They follow the client's Parse and Bind
+//! without a wait.
 //!
-//! The server produces the result of a call, so descriptions and formats are its own. It also gets a statement that fails
+//! The server parses and describes a stand-in for a call, and the gateway adds the row. The server also gets a statement that fails
 //! whenever the client gets an error. So both agree on the state of the transaction, and on what is skipped.
 
 mod statements;
@@ -18,6 +19,7 @@ use super::flow::{Flow, Owner};
 use super::message::{Backend, Field, Frontend, Status};
 use super::names::Names;
 use super::own::{self, Prepared, Reply};
+use super::savepoints::Name;
 use super::scan::{Function, Statement, scan};
 use super::wire::{self, Fault, HEAD, Reader, Report, put};
 
@@ -38,31 +40,35 @@ pub(crate) const ONLY_BRANCHES_WRITE: &str =
 /// Comes before the first query of a branch in a strict session.
 pub(crate) const ALLOW_WRITES: &str = "SET TRANSACTION READ WRITE";
 
-const SET_ANSWER: &str = "SELECT pg_catalog.set_config('pactum.answer_' || $1, $2, true)";
+/// The body of an Execute that fails. The server then skips all up to the next Sync.
+const NO_PORTAL: &[u8] = b"pactum: refused\0\0\0\0\0";
+
+/// What follows its name in the description of a column: no table, the type `text` without length or modifier, in text format.
+const TEXT_COLUMN: [u8; 18] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 25, 255, 255, 255, 255, 255, 255, 0, 0];
 
 /// What the shell must deal with.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Needs [`Relay::answer`] or [`Relay::refuse`]. `None` is a missing argument, or NULL.
+    /// Needs [`Proxy::answer`] or [`Proxy::refuse`]. `None` is a missing argument, or NULL.
     Call(Function, Option<Arc<str>>),
-    /// The COMMIT of a branch. Needs [`Relay::committed`], or a rollback and [`Relay::refuse`]. If the branch cannot
+    /// The COMMIT of a branch. Needs [`Proxy::committed`], or a rollback and [`Proxy::refuse`]. If the branch cannot
     /// commit, this says why.
     Commit(Option<&'static str>),
     /// The local transaction of a branch was rolled back.
     RolledBack,
     /// The server has committed a branch alone. The client was not told yet, and the session must end.
     Escaped,
-    /// After [`Relay::doom`]: the local transaction can now be replaced by a failed one.
+    /// After [`Proxy::doom`]: the local transaction can now be replaced by a failed one.
     Clear,
     /// The gateway's own message is answered.
     Replied(Reply),
-    /// After [`Relay::took_snapshot`]: the branch has no work yet, and its first statement has arrived.
+    /// After [`Proxy::took_snapshot`]: the branch has no work yet, and its first statement has arrived.
     FirstStatement,
     /// A rollback to a savepoint may have undone the guard of the branch.
     Unguarded,
-    /// In a [strict](Relay::is_strict) session, the COMMIT of a transaction that is no branch. It needs the same as a branch's.
+    /// In a [strict](Proxy::is_strict) session, the COMMIT of a transaction that is no branch. It needs the same as a branch's.
     LocalCommit,
-    /// With [`Relay::is_leaving`]: a pool checks this idle connection. If it ends now, the pool opens another one.
+    /// With [`Proxy::is_leaving`]: a pool checks this idle connection. If it ends now, the pool opens another one.
     Ping,
 }
 
@@ -71,8 +77,9 @@ pub enum Event {
 enum Held {
     /// The body of a Query.
     Query(Vec<u8>),
-    /// The body of an Execute.
-    Execute(Vec<u8>),
+    Execute,
+    /// An Execute whose Parse or Bind has failed. The client has that error, and expects no other answer.
+    Skipped,
 }
 
 /// The part of a message that has not arrived yet.
@@ -97,7 +104,7 @@ impl Rest {
 
 /// One session. The shell fills the two buffers `from_…`, calls [`advance`](Self::advance), and empties the two others.
 #[derive(Debug, Default)]
-pub struct Relay {
+pub struct Proxy {
     /// What the client has sent.
     pub from_client: BytesMut,
     /// What the server must get.
@@ -118,13 +125,15 @@ pub struct Relay {
     portals: Names,
     prepared: Prepared,
     held: Option<Held>,
+    /// The gateway has answered the last Execute, and can answer the end of its batch too.
+    has_answered: bool,
     /// The name of the last call.
     called: &'static str,
     /// What has arrived of the answer to the gateway's own message.
     reply: Option<Reply>,
 }
 
-impl Relay {
+impl Proxy {
     /// Handles what has arrived, up to the next event.
     ///
     /// # Errors
@@ -218,7 +227,11 @@ impl Relay {
             (Owner::Gateway | Owner::Nobody | Owner::Refused(_), _) => false,
         };
         self.down = Rest { bytes: HEAD + length, is_hidden: !is_shown };
-        if kind == Backend::Error && owner != Owner::Client
+        if let (Backend::Error, Owner::Client, Some(held @ Held::Execute)) = (kind, &owner, &mut self.held) {
+            *held = Held::Skipped;
+            self.reply.iter_mut().for_each(|reply| reply.add(kind, body));
+        }
+        if kind == Backend::Error && (owner != Owner::Client || self.held.is_some())
             || kind == Backend::CommandComplete && matches!(body, b"DISCARD ALL\0" | b"DEALLOCATE ALL\0")
         {
             self.prepared.forget();
@@ -255,6 +268,9 @@ impl Relay {
 
     fn replace_error(&mut self, owner: &Owner, body: &[u8]) {
         self.block.failed();
+        if *owner == Owner::Gateway {
+            return;
+        }
         let own = if let Owner::Refused(own) = owner { Some(&**own) } else { self.block.doom.as_ref() };
         if let Some(own) = own {
             self.down.is_hidden = Report::read(body).is("ERROR");
@@ -291,15 +307,20 @@ impl Relay {
 
     /// Runs commands of the gateway, up to the first that fails. [`Event::Replied`] follows.
     pub fn run<'a>(&mut self, commands: impl Iterator<Item = &'a str>) {
-        self.reply = Some(Reply::default());
         if matches!(self.held, Some(Held::Query(_))) {
             // This costs the server less, and the client's own Query would end its unnamed statement too.
+            self.reply = Some(Reply::default());
             return self.send(
                 Frontend::Query,
                 &[commands.collect::<Vec<_>>().join("; ").as_bytes(), &[0]],
                 &Owner::Gateway,
             );
         }
+        self.run_extended(commands);
+    }
+
+    fn run_extended<'a>(&mut self, commands: impl Iterator<Item = &'a str>) {
+        self.reply = Some(Reply::default());
         for command in commands {
             let kinds = own::command(&mut self.to_server, command);
             self.count(kinds, &Owner::Gateway);
@@ -309,10 +330,19 @@ impl Relay {
 
     /// The same for one query that comes often.
     pub fn query(&mut self, query: &str, values: &[Option<&str>]) {
-        self.reply = Some(Reply::default());
+        self.query_and_run(query, values, std::iter::empty());
+    }
+
+    /// The same for both at once.
+    pub fn query_and_run<'a>(
+        &mut self,
+        query: &str,
+        values: &[Option<&str>],
+        commands: impl Iterator<Item = &'a str>,
+    ) {
         let kinds = self.prepared.query(&mut self.to_server, query, values);
         self.count(kinds, &Owner::Gateway);
-        self.send(Frontend::Sync, &[], &Owner::Gateway);
+        self.run_extended(commands);
     }
 
     /// The open transaction has become a branch.
@@ -326,30 +356,28 @@ impl Relay {
         self.block.snapshot.taken(self.block.role == Some(Role::Joined), is_serializable);
     }
 
-    /// Gives the held call its result, which must have no quote or backslash.
+    /// Gives the held call its result, which must be ASCII. The server must have answered everything.
     pub fn answer(&mut self, value: &str) {
-        self.block.snapshot.answers_call = true;
         if self.called == Function::Include.name() {
             self.block.includes();
         }
-        match self.held.take() {
-            Some(Held::Query(body)) => {
-                let Some(Statement::Call(call)) = Reader(&body).text().and_then(scan) else { return };
-                self.statements.set(b"", None);
-                self.send(
-                    Frontend::Query,
-                    &[&call.instead(&format!("'{value}'::text")), &[0]],
-                    &Owner::Client,
-                );
-            }
-            Some(Held::Execute(body)) => {
-                let kinds =
-                    self.prepared.query(&mut self.to_server, SET_ANSWER, &[Some(self.called), Some(value)]);
-                self.count(kinds, &Owner::Nobody);
-                self.send(Frontend::Execute, &[&body], &Owner::Client);
-            }
-            None => {}
+        if let Some(Held::Query(body)) = &self.held
+            && let Some(Statement::Call(call)) = Reader(body).text().and_then(scan)
+        {
+            let name = Name::new(call.alias.unwrap_or(self.called.as_bytes()));
+            put(
+                &mut self.to_client,
+                Backend::RowDescription,
+                &[&[0, 1], name.as_bytes(), &[0], &TEXT_COLUMN],
+            );
         }
+        // A text has the same bytes in the binary format.
+        put(
+            &mut self.to_client,
+            Backend::DataRow,
+            &[&[0, 1], &wire::length(value.len()).to_be_bytes(), value.as_bytes()],
+        );
+        self.complete(b"SELECT 1\0");
     }
 
     /// Makes the held message fail, and with it an open transaction.
@@ -363,7 +391,8 @@ impl Relay {
                     &owner,
                 );
             }
-            Some(Held::Execute(_)) => self.send(Frontend::Execute, &[b"pactum: refused\0", &[0; 4]], &owner),
+            Some(Held::Execute) => self.send(Frontend::Execute, &[NO_PORTAL], &owner),
+            Some(Held::Skipped) => self.send(Frontend::Execute, &[NO_PORTAL], &Owner::Gateway),
             None => {}
         }
     }
@@ -379,6 +408,8 @@ impl Relay {
         put(&mut self.to_client, Backend::CommandComplete, &[tag]);
         if let Some(Held::Query(_)) = self.held.take() {
             put(&mut self.to_client, Backend::ReadyForQuery, &[self.block.status.body()]);
+        } else {
+            self.has_answered = self.flow.is_synced();
         }
     }
 

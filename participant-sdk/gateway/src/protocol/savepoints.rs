@@ -20,6 +20,10 @@ impl Name {
         name.truncate(NAME_MAX);
         Self(name.into())
     }
+
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 /// So many names are kept.

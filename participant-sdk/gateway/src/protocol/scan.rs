@@ -4,7 +4,7 @@
 //! against COMMIT. It must never see one where the server would not. So it gives up at everything that depends on a
 //! setting or an encoding, such as a backslash in a string.
 
-/// The four calls.
+/// The calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Function {
     /// `pactum.begin([seconds])`
@@ -15,10 +15,12 @@ pub enum Function {
     Include,
     /// `pactum.outcome(receipt)`
     Outcome,
+    /// `pactum.snapshot(databases)`
+    Snapshot,
 }
 
 impl Function {
-    const ALL: [Self; 4] = [Self::Begin, Self::Join, Self::Include, Self::Outcome];
+    const ALL: [Self; 5] = [Self::Begin, Self::Join, Self::Include, Self::Outcome, Self::Snapshot];
 
     /// Its name in SQL, without the schema.
     pub fn name(self) -> &'static str {
@@ -27,6 +29,7 @@ impl Function {
             Self::Join => "join",
             Self::Include => "include",
             Self::Outcome => "outcome",
+            Self::Snapshot => "snapshot",
         }
     }
 }
@@ -73,7 +76,7 @@ pub enum Statement<'a> {
     RollBack,
     /// With the name, as it was written.
     Savepoint(Verb, &'a [u8]),
-    /// One of the four.
+    /// One of the calls.
     Call(Call<'a>),
 }
 

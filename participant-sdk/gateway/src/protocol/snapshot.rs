@@ -16,8 +16,6 @@ enum Work {
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     work: Work,
-    /// The next result is that of a call.
-    pub(super) answers_call: bool,
     pub(super) must_be_renewed: bool,
 }
 
@@ -34,7 +32,7 @@ impl Snapshot {
 
     /// A statement of the client has a result. The tag is empty for a suspended portal or a function call.
     pub(super) fn ran(&mut self, tag: &[u8]) {
-        if std::mem::take(&mut self.answers_call) || matches!(tag, b"BEGIN\0" | b"START TRANSACTION\0") {
+        if matches!(tag, b"BEGIN\0" | b"START TRANSACTION\0") {
             return;
         }
         self.must_be_renewed = false;

@@ -1,4 +1,4 @@
-//! The four calls.
+//! The calls of the schema `pactum`.
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::outcome::{list, outcome, receipt};
 use crate::protocol::scan::Function;
 use crate::protocol::{ALLOW_WRITES, Report, Role};
 use crate::refusals;
+use crate::snapshot::snapshot;
 
 /// A call has failed.
 enum Failed {
@@ -45,12 +46,15 @@ impl Session {
         let result = match function {
             Function::Begin => self.begin(argument).await,
             Function::Join => self.join(argument).await,
-            Function::Include => self.include(argument).map_err(Failed::from),
+            Function::Include => self.include(argument).await.map_err(Failed::from),
             Function::Outcome => outcome(&self.shared, argument).await.map_err(Failed::from),
+            Function::Snapshot => {
+                snapshot(&self.shared, &self.served, &self.login, argument).await.map_err(Failed::from)
+            }
         };
         match result {
-            Ok(value) => self.link.relay.answer(&value),
-            Err(Failed::Refused(error)) if !self.link.is_lost() => self.link.relay.refuse(error),
+            Ok(value) => self.link.proxy.answer(&value),
+            Err(Failed::Refused(error)) if !self.link.is_lost() => self.link.proxy.refuse(error),
             Err(Failed::Refused(error) | Failed::Fatal(error)) => return Break(error),
         }
         Continue(())
@@ -102,7 +106,7 @@ impl Session {
         if let Some(problem) = self.served.watch.problem_now(&self.served.database).await {
             return Err(refusals::unavailable(&problem));
         }
-        if self.link.relay.is_strict {
+        if self.link.proxy.is_strict {
             self.link.commands(&[ALLOW_WRITES]).await.map_err(|error| refusals::not_writable(&error))?;
         }
         Ok(())
@@ -113,15 +117,19 @@ impl Session {
     }
 
     fn opened(&mut self, branch: LentBranch, context: Context, root: Option<Transaction>) {
-        self.link.relay.joined(if root.is_some() { Role::Root } else { Role::Joined });
+        self.link.proxy.joined(if root.is_some() { Role::Root } else { Role::Joined });
         if branch.keeps_snapshot() {
-            self.link.relay.took_snapshot(branch.is_serializable());
+            self.link.proxy.took_snapshot(branch.is_serializable());
         }
         let awaited = (!self.shared.branches.is_closed()).then(|| self.shared.branches.token());
         self.open = Some(Open { branch, context, root, _counted: self.served.metrics.open(awaited) });
     }
 
-    fn include(&self, enlisted: Option<&str>) -> Result<String, Report> {
+    async fn include(&mut self, enlisted: Option<&str>) -> Result<String, Report> {
+        if self.link.proxy.is_busy() {
+            // Brings the answers to the client's Parse and Bind.
+            self.link.commands(&[]).await.map_err(|error| refusals::unavailable(&error.to_string()))?;
+        }
         let enlisted = enlisted.unwrap_or_default();
         let invalid = |problem: &str| {
             let hint = "Pass the result of pactum.join, or the header pactum-enlisted of the response. If there is none, the \

@@ -1,13 +1,16 @@
 //! Finds out which statement a message of the client runs, and holds it if it needs the gateway.
 
-use super::{ALLOW_WRITES, Event, Held, Relay};
+use super::{ALLOW_WRITES, Event, Held, Proxy};
 use crate::protocol::flow::Owner;
-use crate::protocol::message::{Frontend, Object, Status};
+use crate::protocol::message::{Backend, Frontend, Object, Status};
 use crate::protocol::names::{Meaning, Undo, Value};
 use crate::protocol::own;
 use crate::protocol::savepoints::Savepoints;
 use crate::protocol::scan::{Function, Statement, Verb, is_ping, scan};
 use crate::protocol::wire::{Reader, Report, put};
+
+/// What the server has instead of a call. It runs only if the gateway has missed the Execute, and then fails.
+const UNSEEN_CALL: &str = "pg_catalog.current_setting('pactum: the gateway did not see this call')";
 
 /// What became of a message of the client.
 pub(super) enum Taken {
@@ -16,9 +19,12 @@ pub(super) enum Taken {
     Held(Event),
 }
 
-impl Relay {
+impl Proxy {
     /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
     pub(super) fn take_of_client(&mut self, kind: Frontend, body: &[u8], is_whole: bool) -> Taken {
+        if std::mem::take(&mut self.has_answered) && self.ends_batch(kind, body) {
+            return Taken::Passed;
+        }
         let mut reader = Reader(body);
         let first = reader.text().unwrap_or_default();
         let text = match kind {
@@ -47,7 +53,7 @@ impl Relay {
         };
         let runs = runs.filter(|_| !self.flow.is_deaf());
         if let Some(meaning) = runs.as_ref().filter(|meaning| self.matters(meaning)) {
-            if !self.settle() {
+            if !(self.may_follow_at_once(kind, meaning) || self.settle()) {
                 return Taken::Waits;
             }
             if *meaning != Meaning::RollBack {
@@ -63,6 +69,33 @@ impl Relay {
             self.flow.is_about(name);
         }
         Taken::Passed
+    }
+
+    /// Answers what drivers send after an Execute, since the server has just had the gateway's own Sync. Returns whether it did.
+    fn ends_batch(&mut self, kind: Frontend, body: &[u8]) -> bool {
+        match (kind, body) {
+            _ if !self.flow.is_synced() || self.down.bytes > 0 => return false,
+            (Frontend::Sync, []) => {
+                put(&mut self.to_client, Backend::ReadyForQuery, &[self.block.status.body()]);
+            }
+            (Frontend::Close, b"P\0") => put(&mut self.to_client, Backend::CloseComplete, &[]),
+            _ => return false,
+        }
+        (self.up.is_hidden, self.has_answered) = (true, kind == Frontend::Close);
+        true
+    }
+
+    /// Whether the gateway's statements can be sent together with the Parse and Bind of this Execute.
+    fn may_follow_at_once(&self, kind: Frontend, meaning: &Meaning) -> bool {
+        let asks_the_server =
+            matches!(meaning, Meaning::Call(Function::Begin | Function::Join | Function::Include, _))
+                || *meaning == Meaning::Commit && self.block.role.is_some() && self.block.flaw().is_none();
+        let is_open = self.block.status == Status::Open && self.block.doom.is_none();
+        kind == Frontend::Execute
+            && asks_the_server
+            && is_open
+            && self.flow.only_prepares()
+            && self.down.bytes == 0
     }
 
     /// Whether this is a Parse or Bind of `begin` or `join`. It takes a snapshot, after which writes cannot be allowed.
@@ -132,7 +165,7 @@ impl Relay {
 
     fn parsed_instead(&self, name: &[u8], statement: Statement<'_>) -> Option<Vec<u8>> {
         match statement {
-            Statement::Call(call) => Some(call.instead(&set_answer(call.function))),
+            Statement::Call(call) => Some(call.instead(UNSEEN_CALL)),
             // A failed transaction does not even parse a RELEASE. This text never runs.
             Statement::Savepoint(Verb::Release, _) if name.is_empty() && self.block.doom.is_some() => {
                 Some(br#"ROLLBACK TO "pactum: aborted""#.into())
@@ -149,7 +182,7 @@ impl Relay {
             return;
         }
         self.portals.set(portal, None);
-        self.held = Some(Held::Execute(body.into()));
+        self.held = Some(Held::Execute);
         if self.block.status == Status::Failed {
             // The server would warn of a portal that was bound in a failed transaction, and never ran.
             self.send(Frontend::Close, &[&[Object::Portal.into()], portal, &[0]], &Owner::Nobody);
@@ -178,13 +211,4 @@ impl Relay {
         }
         None
     }
-}
-
-/// The result of a prepared call. It fails unless the gateway has seen the Execute, and has set the answer.
-fn set_answer(function: Function) -> String {
-    format!(
-        "coalesce(nullif(pg_catalog.current_setting('pactum.answer_{}', true), ''), \
-         pg_catalog.current_setting('pactum: the gateway did not see this call'))",
-        function.name()
-    )
 }

@@ -1,0 +1,70 @@
+//! A root in the log's database commits together with the decision, if no other branch must commit before it.
+
+use crate::client::{extended, sync};
+use crate::stand::{NONE, Stand};
+
+async fn stand() -> Stand {
+    let stand = Stand::start().await;
+    stand
+        .send(0, "GRANT USAGE ON SCHEMA pactum TO app; GRANT ALL ON ALL TABLES IN SCHEMA pactum TO app")
+        .await;
+    stand
+}
+
+#[tokio::test]
+async fn it_does_alone_or_without_an_order() {
+    let stand = stand().await;
+    let (mut a, mut b) = stand.both().await;
+    for (id, before, has_inner) in [
+        (1, "PREPARE pactum_decide (uuid, uuid, int8, text, text, int2) AS SELECT", false),
+        (2, "SELECT", true),
+        (3, "SET pactum.commit_order = 'none'", true),
+        (4, "DECLARE kept CURSOR WITH HOLD FOR SELECT 7", false),
+    ] {
+        a.run(before).await;
+        let (context, insert) = (a.begin().await, format!("INSERT INTO items VALUES ({id})"));
+        a.run(&insert).await;
+        let branch = b.join(&context).await;
+        b.run(&insert).await;
+        b.run(if has_inner { "COMMIT" } else { "ROLLBACK" }).await;
+        if has_inner {
+            a.include(&branch).await;
+        }
+        assert_eq!(
+            a.exchange(&[extended("COMMIT"), sync()]).await,
+            ["1", "2", "C COMMIT", "Z I"],
+            "{}",
+            a.report
+        );
+    }
+    assert_eq!(stand.items().await, [vec![1, 2, 3, 4], vec![2, 3]]);
+    let were_last =
+        "SELECT array_agg(id ORDER BY id) FROM items i JOIN pactum.decisions d ON d.xmin = i.xmin";
+    assert_eq!([a.run(were_last).await, a.run("FETCH kept").await], ["{1,3}", "7"]);
+}
+
+#[tokio::test]
+async fn it_is_rolled_back_if_it_or_another_branch_or_the_log_refuses() {
+    let stand = stand().await;
+    let (mut a, mut b) = stand.both().await;
+    a.run("SET pactum.commit_order = 'none'").await;
+    for (at_root, at_inner, error) in [
+        ("INSERT INTO once VALUES (1), (1)", "COMMIT", "E 23505"),
+        ("SELECT", "ROLLBACK", "E 4000"),
+        ("UPDATE pactum.incarnations SET ended_at = now()", "COMMIT", "E 4000"),
+    ] {
+        let branch = b.join(&a.begin().await).await;
+        a.include(&branch).await;
+        for (client, end) in [(&mut b, at_inner), (&mut a, at_root)] {
+            client.run("INSERT INTO items VALUES (1)").await;
+            client.run(end).await;
+        }
+        let answers = a.ask("COMMIT").await;
+        assert!(
+            answers[0].starts_with(error) && answers[1..] == ["Z I"],
+            "{at_root}: {answers:?} {}",
+            a.report
+        );
+        assert_eq!(stand.items().await, NONE);
+    }
+}
