@@ -31,12 +31,14 @@
 //!
 //! None of this needs the lease that relays take. It only keeps two of them from sending everything twice.
 
+mod encoding;
 mod metrics;
 mod outbox;
 mod progress;
 mod queue;
 mod relay;
-mod round;
+mod scheduler;
+mod sending;
 mod sink;
 mod sinks;
 mod statement;
@@ -44,7 +46,7 @@ mod statement;
 pub use self::outbox::{Backlog, Outbox, OutboxError, Waiting};
 pub use self::progress::Progress;
 pub use self::relay::Relay;
-pub use self::sink::{Delivery, Outgoing, Sink};
+pub use self::sink::{Delivery, Limits, Outgoing, Sink};
 #[cfg(feature = "kafka")]
 pub use self::sinks::kafka::Kafka;
 #[cfg(feature = "nats")]

@@ -6,6 +6,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
 
+use crate::encoding::{self, ascii};
 use crate::statement::{self, Statement, in_time};
 
 /// A relay's lease has this name, followed by its destination.
@@ -25,22 +26,24 @@ SELECT destination, coalesce(waiting, 0), coalesce(rejected, 0), extract(epoch F
                FROM pactum_participant.lease WHERE starts_with(name, $1) AND until > now()) relays USING (destination)
  ORDER BY destination";
 
+/// `$1` whether to escape the bytes of texts that are not ASCII.
 macro_rules! waiting {
     () => {
-        "id, destination, topic, key, octet_length(body), extract(epoch FROM now() - created_at)::float8, attempts, \
-         coalesce(retry_at = 'infinity', false), error"
+        "id, destination, topic, CASE WHEN $1 THEN encode(convert_to(key, getdatabaseencoding()), 'escape') ELSE key END, \
+         octet_length(body), extract(epoch FROM now() - created_at)::float8, attempts, coalesce(retry_at = 'infinity', false), \
+         CASE WHEN $1 THEN encode(convert_to(error, getdatabaseencoding()), 'escape') ELSE error END"
     };
 }
 
 const LIST: &str = concat!(
     "SELECT ",
     waiting!(),
-    " FROM pactum_participant.outbox WHERE destination = coalesce($1, destination) \
-     ORDER BY retry_at IS DISTINCT FROM 'infinity', retry_at IS NULL, position LIMIT $2"
+    " FROM pactum_participant.outbox WHERE destination = coalesce($2, destination) \
+     ORDER BY retry_at IS DISTINCT FROM 'infinity', retry_at IS NULL, position LIMIT $3"
 );
 
 const FIND: &str =
-    concat!("SELECT ", waiting!(), " FROM pactum_participant.outbox WHERE id = ANY ($1) ORDER BY position");
+    concat!("SELECT ", waiting!(), " FROM pactum_participant.outbox WHERE id = ANY ($2) ORDER BY position");
 
 const RETRY: &str = "UPDATE pactum_participant.outbox SET retry_at = NULL WHERE id = ANY ($1) RETURNING id";
 
@@ -103,7 +106,11 @@ impl Outbox {
         Self { pool }
     }
 
-    pub(crate) async fn check(&self) -> Result<(), OutboxError> {
+    /// Checks that a relay could use it now.
+    ///
+    /// # Errors
+    /// It could not.
+    pub async fn check(&self) -> Result<(), OutboxError> {
         Ok(in_time(sqlx::raw_sql(CHECK).execute(&self.pool)).await.map(drop)?)
     }
 
@@ -129,7 +136,11 @@ impl Outbox {
     /// # Errors
     /// The outbox cannot be read.
     pub async fn list(&self, destination: Option<&str>, limit: u32) -> Result<Vec<Waiting>, OutboxError> {
-        self.run(sqlx::query(LIST).bind(destination).bind(i64::from(limit)), waiting).await
+        self.run_with_texts(
+            |escapes| sqlx::query(LIST).bind(escapes).bind(destination).bind(i64::from(limit)),
+            waiting,
+        )
+        .await
     }
 
     /// Those of these messages that are in the outbox.
@@ -137,7 +148,7 @@ impl Outbox {
     /// # Errors
     /// The outbox cannot be read.
     pub async fn find(&self, ids: &[Uuid]) -> Result<Vec<Waiting>, OutboxError> {
-        self.run(sqlx::query(FIND).bind(ids), waiting).await
+        self.run_with_texts(|escapes| sqlx::query(FIND).bind(escapes).bind(ids), waiting).await
     }
 
     /// Lets the relay send these messages again now. Returns those that are in the outbox.
@@ -168,7 +179,25 @@ impl Outbox {
         by: &str,
         reason: &str,
     ) -> Result<Vec<Uuid>, OutboxError> {
-        self.run(sqlx::query(DROP).bind(ids).bind(by).bind(reason), |row| row.try_get(0)).await
+        let statement = |escapes| {
+            let [by, reason] = [by, reason].map(|text| if escapes { ascii(text) } else { text.to_owned() });
+            sqlx::query(DROP).bind(ids).bind(by).bind(reason)
+        };
+        self.run_with_texts(statement, |row| row.try_get(0)).await
+    }
+
+    /// Runs it again with escaped texts, if one does not fit the encoding.
+    async fn run_with_texts<T>(
+        &self,
+        statement: impl Fn(bool) -> Statement<'static>,
+        read: fn(&PgRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>, OutboxError> {
+        match self.run(statement(false), read).await {
+            Err(OutboxError::Database(error)) if encoding::is_cause_of(&error) => {
+                self.run(statement(true), read).await
+            }
+            result => result,
+        }
     }
 
     async fn run<T>(
@@ -179,7 +208,7 @@ impl Outbox {
         let mut connection = in_time(self.pool.acquire()).await?;
         // In a task, so that a caller who hangs up leaves no open transaction in the service's pool.
         let running = tokio::spawn(async move {
-            statement::run(&mut connection, "BEGIN", statement)
+            statement::run(&mut connection, "BEGIN", vec![statement])
                 .await
                 .inspect_err(|_| connection.close_on_drop())
         });

@@ -4,14 +4,20 @@ use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{Connection as _, PgConnection, Row as _};
-use uuid::Uuid;
 
+use crate::encoding::{self, REJECT_UNREADABLE};
+use crate::progress::{Progress, why_unfinished};
+use crate::scheduler::rows::{BYTES_MAX, Due, Exchange, Hold, Obstacle, ROWS, Read, Rows, Source};
 use crate::sink::Outgoing;
-use crate::statement::{in_time, run};
+use crate::statement::{Statement, in_time, run};
 
-/// The most rows, and about the most bytes of bodies, that are read at once. They bound a relay's memory.
-const ROWS_MAX: u16 = 1000;
-const BYTES_MAX: u32 = 8 << 20;
+/// How many messages of other topics a read looks at, if it leaves topics out. Many of them may wait behind those in their keys. So
+/// after a read that was not full, the next looks farther.
+const NEAR: i64 = 2 * ROWS as i64;
+const FAR: i64 = 100_000;
+
+/// The longest reason that is stored, in characters.
+const REASON_MAX: usize = 512;
 
 /// The table is usually empty, so its statistics are wrong just when it is large. These settings leave the planner only the
 /// plans whose cost does not grow with the backlog. A lost delete causes no more than a repetition. A relay that stands still
@@ -23,18 +29,16 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; \
      SET LOCAL synchronous_commit = off; SET LOCAL idle_in_transaction_session_timeout = '5s'; \
      SET LOCAL statement_timeout = '25s'";
 
-/// `$1` destination, `$2` rows, `$3` bytes, `$4` keys to leave out, `$5` sorted positions to leave out.
+/// `$1` destination, `$2` rows, `$3` bytes.
 macro_rules! read {
-    ($order:literal, $condition:literal) => {
+    ($order:literal, $($condition:expr),+) => {
         concat!(
             "SELECT position, id, branch, topic, key, headers::text, body, attempts, \
                     date_part('epoch', now() - created_at) \
                FROM (SELECT *, sum(octet_length(body)) OVER (ORDER BY ",
             $order,
-            " ROWS UNBOUNDED PRECEDING) AS bytes FROM pactum_participant.outbox o \
-              WHERE destination = $1 AND (key = ANY ($4)) IS NOT TRUE \
-                AND ($5::bigint[])[width_bucket(position, $5::bigint[])] IS DISTINCT FROM position AND ",
-            $condition,
+            " ROWS UNBOUNDED PRECEDING) AS bytes FROM pactum_participant.outbox o WHERE destination = $1 AND ",
+            $($condition,)+
             " ORDER BY ",
             $order,
             " LIMIT $2) due WHERE bytes - octet_length(body) < $3"
@@ -42,18 +46,57 @@ macro_rules! read {
     };
 }
 
+/// `$4` keys and `$5` sorted positions to leave out. The server makes a hash table of a sub-select.
+macro_rules! is_asked {
+    () => {
+        "($5::bigint[])[width_bucket(position, $5::bigint[])] IS DISTINCT FROM position \
+         AND (key IN (SELECT unnest($4::text[]))) IS NOT TRUE"
+    };
+}
+
+/// `$6` topics to leave out.
+macro_rules! is_left_out {
+    () => {
+        "(topic IN (SELECT unnest($6::text[])))"
+    };
+}
+
 /// Usually no message is held. The first sub-select runs once, and then saves a look-up for each row.
-const READ_NEW: &str = read!(
+macro_rules! and_is_new {
+    () => {
+        " AND retry_at IS NULL AND ((SELECT retry_at FROM pactum_participant.outbox \
+                                      WHERE destination = $1 AND retry_at IS NOT NULL ORDER BY retry_at LIMIT 1) IS NULL \
+           OR NOT EXISTS (SELECT FROM pactum_participant.outbox held \
+                           WHERE held.destination || ':' || held.key = o.destination || ':' || o.key \
+                             AND num_nulls(held.retry_at) = 0 AND held.position + 0 < o.position))"
+    };
+}
+
+const READ_NEW: &str = read!("position", is_asked!(), and_is_new!());
+
+/// `$7` how many messages of other topics to look at. One that is left out hides the later ones of its key.
+const READ_OTHER_TOPICS: &str = read!(
     "position",
-    "retry_at IS NULL AND ((SELECT retry_at FROM pactum_participant.outbox \
-                             WHERE destination = $1 AND retry_at IS NOT NULL ORDER BY retry_at LIMIT 1) IS NULL \
-         OR NOT EXISTS (SELECT FROM pactum_participant.outbox held \
-                         WHERE held.destination || ':' || held.key = o.destination || ':' || o.key \
-                           AND num_nulls(held.retry_at) = 0 AND held.position + 0 < o.position))"
+    "position = ANY (ARRAY(WITH wanted AS MATERIALIZED (\
+         SELECT position, key FROM pactum_participant.outbox o WHERE destination = $1 AND NOT ",
+    is_left_out!(),
+    " AND ",
+    is_asked!(),
+    and_is_new!(),
+    " ORDER BY position LIMIT $7) \
+      SELECT position FROM (\
+          SELECT position, bool_and(is_wanted) OVER (PARTITION BY key COLLATE \"C\" ORDER BY position) AS is_free \
+            FROM (SELECT position, key, true AS is_wanted FROM wanted UNION ALL \
+                  SELECT position, key, false FROM pactum_participant.outbox \
+                   WHERE destination = $1 AND position < (SELECT max(position) FROM wanted) AND key IS NOT NULL AND ",
+    is_left_out!(),
+    " IS TRUE AND ",
+    is_asked!(),
+    ") seen) judged WHERE is_free ORDER BY position LIMIT $2))"
 );
 
 /// A message is held only while it is the first of its key, so these need no order among each other.
-const READ_HELD: &str = read!("retry_at", "retry_at <= now()");
+const READ_HELD: &str = read!("retry_at", "retry_at <= now() AND NOT ", is_left_out!(), " AND ", is_asked!());
 
 /// `$2` is sorted, so `width_bucket` finds a row's place in the arrays. The id is compared since positions come again after
 /// a failover.
@@ -66,123 +109,112 @@ macro_rules! these {
 const DELETE: &str = concat!("DELETE FROM pactum_participant.outbox", these!());
 
 const HOLD: &str = concat!(
-    "UPDATE pactum_participant.outbox SET error = left(($4::text[])[width_bucket(position, $2::bigint[])], 512), \
+    "UPDATE pactum_participant.outbox SET error = ($4::text[])[width_bucket(position, $2::bigint[])], \
      retry_at = coalesce(now() + interval '1 s' * ($5::float8[])[width_bucket(position, $2::bigint[])], 'infinity'), \
-     attempts = attempts + ($6::bool[])[width_bucket(position, $2::bigint[])]::int",
+     attempts = attempts + ($6::int[])[width_bucket(position, $2::bigint[])]",
     these!()
 );
-
-/// The result of one read.
-pub(crate) struct Read {
-    pub(crate) due: Vec<Due>,
-    /// There may be more.
-    pub(crate) is_full: bool,
-    pub(crate) took: Duration,
-}
-
-/// A message that may be sent now, unless its transaction is unfinished.
-pub(crate) struct Due {
-    pub(crate) row: RowId,
-    /// The name of the branch that published it.
-    pub(crate) branch: Option<String>,
-    pub(crate) attempts: u32,
-    pub(crate) age: Duration,
-    pub(crate) message: Outgoing,
-}
-
-/// The messages are sent in two lanes, so that those which fail again and again take no time from the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
-    /// Those that were never held back, and whose key is not held.
-    New,
-    /// Those that were held back and are due, longest due first.
-    Held,
-}
-
-/// A row's position and id.
-pub(crate) type RowId = (i64, Uuid);
-
-/// Why a message holds its key.
-pub(crate) struct Hold {
-    pub(crate) row: RowId,
-    pub(crate) why: String,
-    /// `None`: until an operator acts.
-    pub(crate) pause: Option<Duration>,
-    pub(crate) was_sent: bool,
-}
 
 pub(crate) struct Queue {
     connection: PgConnection,
     destination: String,
+    /// Whether the database has refused a text for its encoding.
+    needs_ascii: bool,
+    sight: i64,
 }
 
 impl Queue {
     pub(crate) async fn open(options: &PgConnectOptions, destination: &str) -> sqlx::Result<Self> {
         let connection = in_time(PgConnection::connect_with(options)).await?;
-        Ok(Self { connection, destination: destination.to_owned() })
+        Ok(Self { connection, destination: destination.to_owned(), needs_ascii: false, sight: NEAR })
     }
 
-    /// The first messages of a lane, without those of these keys and at these sorted positions.
-    pub(crate) async fn read(
+    /// In one transaction. Without `progress`, no message waits for the other branches of its transaction.
+    pub(crate) async fn exchange(
         &mut self,
-        lane: Lane,
-        keys: &[String],
-        positions: &[i64],
-    ) -> sqlx::Result<Read> {
-        let (began, sql) = (Instant::now(), if lane == Lane::New { READ_NEW } else { READ_HELD });
-        let query =
-            sqlx::query(sql).bind(&self.destination).bind(i64::from(ROWS_MAX)).bind(i64::from(BYTES_MAX));
-        let query = query.bind(keys).bind(positions);
-        let rows = run(&mut self.connection, BEGIN, query).await?;
-        let mut all = rows.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
-        if lane == Lane::New {
-            all.sort_by_key(|due| due.row);
-        }
-        let bytes: usize = all.iter().map(|due| due.message.body.len()).sum();
-        let is_full = all.len() == usize::from(ROWS_MAX) || bytes >= BYTES_MAX as usize;
-        Ok(Read { due: all, is_full, took: began.elapsed() })
-    }
-
-    pub(crate) async fn delete(&mut self, mut rows: Vec<RowId>) -> sqlx::Result<()> {
-        if rows.is_empty() {
-            return Ok(());
-        }
-        rows.sort_unstable();
-        let (positions, ids): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
-        let query = sqlx::query(DELETE).bind(&self.destination).bind(positions).bind(ids);
-        run(&mut self.connection, BEGIN, query).await.map(drop)
-    }
-
-    pub(crate) async fn hold(&mut self, mut holds: Vec<Hold>) -> sqlx::Result<()> {
-        if holds.is_empty() {
-            return Ok(());
-        }
-        holds.sort_unstable_by_key(|hold| hold.row);
-        let column = |hold: Hold| {
-            let (why, pause) = (hold.why.replace('\0', ""), hold.pause.map(|pause| pause.as_secs_f64()));
-            (hold.row.0, hold.row.1, why, pause, hold.was_sent)
+        mut exchange: Exchange,
+        progress: Option<&dyn Progress>,
+    ) -> sqlx::Result<Option<Rows>> {
+        exchange.deletes.sort_unstable();
+        let (began, statements) = (Instant::now(), self.statements(&exchange));
+        let found = match run(&mut self.connection, BEGIN, statements).await {
+            Err(error) if encoding::is_cause_of(&error) => {
+                self.needs_ascii = true;
+                let statements =
+                    [sqlx::query(REJECT_UNREADABLE)].into_iter().chain(self.statements(&exchange));
+                run(&mut self.connection, BEGIN, statements.collect()).await?
+            }
+            found => found?,
         };
-        let (positions, ids, whys, pauses, sent): (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
-            holds.into_iter().map(column).collect();
-        let query = sqlx::query(HOLD).bind(&self.destination).bind(positions).bind(ids);
-        run(&mut self.connection, BEGIN, query.bind(whys).bind(pauses).bind(sent)).await.map(drop)
+        let (Some(Read { source, rows_max, .. }), took) = (exchange.read, began.elapsed()) else {
+            return Ok(None);
+        };
+        let mut due = found.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
+        if let Some(progress) = progress {
+            let branches = found.iter().map(|row| row.try_get(2)).collect::<sqlx::Result<Vec<_>>>()?;
+            for (due, why) in due.iter_mut().zip(why_unfinished(progress, &branches).await) {
+                due.obstacle = due.obstacle.take().or(why.map(|why| Obstacle { why, is_final: false }));
+            }
+        }
+        let bytes: usize = due.iter().map(|due| due.message.body.len()).sum();
+        let is_full = due.len() == usize::from(rows_max) || bytes >= BYTES_MAX as usize;
+        if source == Source::New {
+            due.sort_by_key(|due| due.row);
+            self.sight = if is_full { NEAR } else { FAR };
+        }
+        Ok(Some(Rows { source, due, is_full, took }))
+    }
+
+    fn statements(&self, Exchange { deletes, holds, read }: &Exchange) -> Vec<Statement<'static>> {
+        let (query, mut all) = (|sql: &'static str| sqlx::query(sql).bind(&self.destination), Vec::new());
+        if !deletes.is_empty() {
+            let (positions, ids): (Vec<_>, Vec<_>) = deletes.iter().copied().unzip();
+            all.push(query(DELETE).bind(positions).bind(ids));
+        }
+        if !holds.is_empty() {
+            let columns = |hold: &Hold| {
+                let why: String =
+                    hold.why.chars().filter(|letter| *letter != '\0').take(REASON_MAX).collect();
+                let why = if self.needs_ascii { encoding::ascii(&why) } else { why };
+                (hold.row.0, hold.row.1, why, hold.pause.map(|pause| pause.as_secs_f64()), hold.attempts)
+            };
+            let (positions, ids, whys, pauses, attempts): (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
+                holds.values().map(columns).collect();
+            all.push(query(HOLD).bind(positions).bind(ids).bind(whys).bind(pauses).bind(attempts));
+        }
+        if let Some(Read { source, rows_max, positions, keys, topics }) = read {
+            let read = |sql| {
+                query(sql).bind(i64::from(*rows_max)).bind(i64::from(BYTES_MAX)).bind(keys).bind(positions)
+            };
+            all.push(match source {
+                Source::New if topics.is_empty() => read(READ_NEW),
+                Source::New => read(READ_OTHER_TOPICS).bind(topics).bind(self.sight),
+                Source::Held => read(READ_HELD).bind(topics),
+            });
+        }
+        all
     }
 }
 
 fn due(row: &PgRow) -> sqlx::Result<Due> {
+    // Only a row that was not written by `publish` can have other headers than strings.
     let headers = row.try_get::<Option<&str>, _>(5)?.map(serde_json::from_str).transpose();
+    let obstacle = headers
+        .as_ref()
+        .err()
+        .map(|error| Obstacle { why: format!("its headers cannot be read: {error}"), is_final: true });
     let message = Outgoing {
         id: row.try_get(1)?,
         topic: row.try_get(3)?,
         key: row.try_get(4)?,
-        headers: headers.map_err(|error| sqlx::Error::Decode(error.into()))?.unwrap_or_default(),
+        headers: headers.ok().flatten().unwrap_or_default(),
         body: row.try_get::<Vec<u8>, _>(6)?.into(),
     };
     Ok(Due {
         row: (row.try_get(0)?, message.id),
-        branch: row.try_get(2)?,
         attempts: row.try_get::<i32, _>(7)?.unsigned_abs(),
         age: Duration::try_from_secs_f64(row.try_get(8)?).unwrap_or_default(),
         message,
+        obstacle,
     })
 }

@@ -2,20 +2,56 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use uuid::Uuid;
 
+const HOUR: Duration = Duration::from_hours(1);
+
+/// How the reason of [`Delivery::again_after`] begins. A new variant would break programs that match all.
+const PAUSE: &str = "asked to wait ";
+
 /// A broker, or any other receiver of messages.
 pub trait Sink: Send + Sync + 'static {
     /// Sends the messages in any order, or all at once, and returns one result for each, in the batch's order. No two
-    /// have the same key. After 30 s, or a panic, all count as [`Delivery::Again`]. Two calls can run at once: one with new
-    /// messages, and one with those that are sent again.
+    /// have the same key. After the [timeout](Limits), or a panic, all count as [`Delivery::Again`]. Several calls can run at once.
     fn send(&self, batch: &[Outgoing]) -> impl Future<Output = Vec<Delivery>> + Send;
 
-    /// The most messages in one batch.
+    /// The most messages in one batch. They have one topic, and wait for the slowest of them. So return 1 unless the receiver takes
+    /// a batch as a whole.
     fn batch_max(&self) -> usize {
         1000
+    }
+
+    /// By default 30 s, and two batches in flight. A relay reads this when it begins to send.
+    fn limits(&self) -> Limits {
+        Limits::new(Duration::from_secs(30), self.batch_max().saturating_mul(2))
+    }
+}
+
+/// The bounds within which a relay follows its receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    pub(crate) timeout: Duration,
+    pub(crate) in_flight: usize,
+}
+
+impl Limits {
+    /// How long an answer may take, from 10 ms to an hour, and the most messages that wait for one, from 1 to 4 000. Other values
+    /// count as the nearest of these.
+    pub fn new(timeout: Duration, in_flight: usize) -> Self {
+        Self { timeout: timeout.clamp(Duration::from_millis(10), HOUR), in_flight: in_flight.clamp(1, 4000) }
+    }
+
+    /// How long an answer may take.
+    pub fn timeout(self) -> Duration {
+        self.timeout
+    }
+
+    /// The most messages that wait for one.
+    pub fn in_flight(self) -> usize {
+        self.in_flight
     }
 }
 
@@ -29,6 +65,19 @@ pub enum Delivery {
     Again(String),
     /// The receiver will never take it, for this reason. It holds its key until an operator retries or drops it.
     Rejected(String),
+}
+
+impl Delivery {
+    /// [`Again`](Self::Again), and the receiver wants no message for this time, as with `Retry-After`. At most an hour counts.
+    pub fn again_after(pause: Duration, why: &str) -> Self {
+        Self::Again(format!("{PAUSE}{} s: {why}", pause.min(HOUR).as_secs_f64()))
+    }
+
+    pub(crate) fn pause(&self) -> Option<Duration> {
+        let Self::Again(why) = self else { return None };
+        let (seconds, _) = why.strip_prefix(PAUSE)?.split_once(" s: ")?;
+        Some(Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?.min(HOUR))
+    }
 }
 
 /// A committed message.

@@ -12,16 +12,19 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) type Statement<'a> = Query<'a, Postgres, PgArguments>;
 
-/// Runs the statement without a name, in a transaction of its own. `begin` may have settings, but only with `SET LOCAL`. Close
-/// the connection if this fails or is dropped.
+/// Runs statements without a name in one transaction, and returns the rows of the last. `begin` may have settings, but only with
+/// `SET LOCAL`. Close the connection if this fails or is dropped.
 pub(crate) async fn run(
     connection: &mut PgConnection,
     begin: &'static str,
-    statement: Statement<'_>,
+    statements: Vec<Statement<'_>>,
 ) -> sqlx::Result<Vec<PgRow>> {
     let running = async {
         let mut transaction = connection.begin_with(begin).await?;
-        let rows = statement.persistent(false).fetch_all(&mut *transaction).await?;
+        let mut rows = Vec::new();
+        for statement in statements {
+            rows = statement.persistent(false).fetch_all(&mut *transaction).await?;
+        }
         transaction.commit().await.map(|()| rows)
     };
     in_time(Box::pin(running)).await

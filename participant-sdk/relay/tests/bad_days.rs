@@ -1,10 +1,14 @@
 //! Sinks that fail, relays that end, and what operators see and do then.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use pactum::{BoxError, Cluster, TransactionId};
 use pactum_process::wait::eventually;
-use pactum_relay::{Delivery, Outbox, OutboxError, Outgoing, Relay, Sink};
+use pactum_relay::{Delivery, Outbox, OutboxError, Outgoing, Progress, Relay, Sink};
 use sqlx::PgPool;
 
 use crate::stand::{Memory, Shop, database, message};
@@ -160,16 +164,78 @@ async fn a_sink_that_fails_or_panics_loses_nothing_and_keeps_the_order() {
 #[tokio::test]
 async fn large_messages_are_read_in_parts() {
     let (shop, sink) = (Shop::open().await, Memory::default());
-    let publish = "SELECT pactum_participant.publish('events', 't', repeat('x', 900000)::bytea) FROM generate_series(1, 25)";
+    let publish = "SELECT pactum_participant.publish('events', 't', repeat('x', 900000)::bytea) FROM generate_series(1, 25); \
+        UPDATE pactum_participant.outbox SET branch = concat_ws(':', 'pactum:shop', md5(''), md5(id::text), '0000000000000001')";
     shop.sql(publish).await.unwrap();
-    sink.answer(|_| Delivery::Again("it is down".into()));
-    let _relay = shop.relay(sink.clone()).await;
-    shop.held("it is down").await;
-    let one_read = "SELECT max(count) FROM (SELECT count(*) FROM pactum_participant.outbox WHERE error IS NOT NULL \
-                    GROUP BY xmin::text) reads";
-    assert_eq!(sqlx::query_scalar::<_, i64>(one_read).fetch_one(&shop.pool).await.unwrap(), 10);
-    sink.answer(|_| Delivery::Delivered);
+    let reads = Reads::default();
+    let _relay = Relay::start(&reads, &shop.pool, "events", sink.clone()).await.unwrap();
     shop.drained().await;
+    assert_eq!((reads.0.load(Ordering::Relaxed), sink.bodies().len()), (10, 25));
+}
+
+/// The most transactions that one read has had.
+#[derive(Clone, Default)]
+struct Reads(Arc<AtomicUsize>);
+
+impl Progress for Reads {
+    fn cluster(&self) -> Option<Cluster> {
+        "shop".parse().ok()
+    }
+
+    fn unfinished<'a>(
+        &'a self,
+        ids: &'a BTreeSet<TransactionId>,
+    ) -> BoxFuture<'a, Result<BTreeSet<TransactionId>, BoxError>> {
+        self.0.fetch_max(ids.len(), Ordering::Relaxed);
+        Box::pin(async { Ok(BTreeSet::new()) })
+    }
+}
+
+/// Never answers for the topic `dead`.
+struct Deaf(Memory);
+
+impl Sink for Deaf {
+    async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
+        if batch[0].topic == "dead" { std::future::pending().await } else { self.0.send(batch).await }
+    }
+}
+
+#[tokio::test]
+async fn a_message_passes_the_backlog_of_a_dead_topic_unless_its_key_waits_there() {
+    let (shop, sink) = (Shop::open().await, Memory::default());
+    let publish = "SELECT pactum_participant.publish('events', 'dead', '') FROM generate_series(1, 20000); \
+                   SELECT pactum_participant.publish('events', 'dead', '', 'a')";
+    shop.sql(publish).await.unwrap();
+    shop.publish(&[message("a", "behind"), message("b", "1"), message("b", "2")]).await.unwrap();
+    let _relay = shop.relay(Deaf(sink.clone())).await;
+    sink.gets(&["1", "2"]).await;
+}
+
+#[tokio::test]
+async fn a_reason_that_the_encoding_lacks_is_stored() {
+    let (shop, sink) = (Shop::with_encoding("latin1").await, Memory::default());
+    sink.answer(
+        |it| if it.body == "odd" { Delivery::Rejected("it’s odd".into()) } else { Delivery::Delivered },
+    );
+    shop.publish(&[message("größe", "odd"), message("größe", "behind")]).await.unwrap();
+    let _relay = shop.relay(sink.clone()).await;
+    let odd = shop.held(r"it\u{2019}s odd").await;
+    shop.outbox.drop_messages(&[odd.id], "Łucja", "it’s odd").await.unwrap();
+    sink.gets(&["behind"]).await;
+    assert_eq!(sink.arrived.lock().unwrap()[0].key.as_deref(), Some("größe"));
+}
+
+#[tokio::test]
+async fn a_message_that_is_no_utf8_is_rejected_alone_and_can_be_dropped() {
+    for encoding in ["sql_ascii", "win1252"] {
+        let (shop, sink) = (Shop::with_encoding(encoding).await, Memory::default());
+        shop.publish(&[message("a", "odd"), message("b", "other")]).await.unwrap();
+        shop.sql(r"UPDATE pactum_participant.outbox SET key = E'\x81' WHERE key = 'a'").await.unwrap();
+        let _relay = shop.relay(sink.clone()).await;
+        sink.gets(&["other"]).await;
+        shop.outbox.drop_messages(&[shop.held("UTF-8").await.id], "ada", "odd").await.unwrap();
+        shop.drained().await;
+    }
 }
 
 #[tokio::test]

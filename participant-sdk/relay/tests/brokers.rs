@@ -126,3 +126,15 @@ async fn kafka_gets_all_in_order() {
     let batch: Vec<_> = (0..8).map(|_| Outgoing::new("orders.placed", None, vec![0; 60_000])).collect();
     assert_eq!(sink.send(&batch).await, vec![Delivery::Delivered; 8]);
 }
+
+#[test]
+fn kafka_takes_the_users_timeout_under_either_name() {
+    for name in ["delivery.timeout.ms", "message.timeout.ms"] {
+        // The default would be refused beside this delay.
+        let config = ClientConfig::new().set(name, "45000").set("queue.buffering.max.ms", "20000").clone();
+        assert!(
+            (0..16)
+                .all(|_| Kafka::new(config.clone()).unwrap().limits().timeout() == Duration::from_secs(45))
+        );
+    }
+}

@@ -32,7 +32,17 @@ pub(crate) struct Shop {
 
 impl Shop {
     pub(crate) async fn open() -> Self {
-        let (log, pool) = (database(), PgPool::connect(&database()).await.unwrap());
+        Self::at(&database()).await
+    }
+
+    pub(crate) async fn with_encoding(encoding: &str) -> Self {
+        let create = format!("CREATE DATABASE {encoding} ENCODING {encoding} LOCALE 'C' TEMPLATE template0");
+        SERVER.psql("postgres", &create).unwrap();
+        Self::at(&SERVER.url(encoding)).await
+    }
+
+    async fn at(url: &str) -> Self {
+        let (log, pool) = (database(), PgPool::connect(url).await.unwrap());
         outbox::install(&pool).await.unwrap();
         let pactum = Pactum::embedded(&log).await.unwrap();
         let orders = pactum.postgres("orders", pool.clone()).await.unwrap();

@@ -15,10 +15,12 @@ async fn receiver() -> (String, mpsc::UnboundedReceiver<HeaderMap>) {
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), mpsc::unbounded_channel());
     let url = format!("http://{}/hook", listener.local_addr().unwrap());
     let routes = Router::new().fallback(async move |headers: HeaderMap, body: Bytes| {
+        let pause = headers.get("pause").map(|it| [("retry-after", it.clone())]);
         heard.send(headers).unwrap();
         (
             StatusCode::from_bytes(&body).unwrap_or(StatusCode::OK),
-            [("location", "/elsewhere")],
+            [("location", "/elsewhere"), ("date", "Tue, 01 Jan 2030 10:00:00 GMT")],
+            pause,
             "a field is missing",
         )
     });
@@ -81,4 +83,34 @@ fn a_wrong_url_or_secret_is_refused() {
     for secret in ["", "secret", "whsec_YWFh", "whsec_!"] {
         Webhook::new("http://host/").unwrap().signed(secret).unwrap_err();
     }
+}
+
+#[tokio::test]
+async fn a_pause_is_read_as_seconds_or_by_the_receivers_clock() {
+    let (url, _requests) = receiver().await;
+    for (status, asked, seconds) in [
+        ("429", "60", 60),
+        ("503", "Tue, 01 Jan 2030 10:00:20 GMT", 20),
+        ("429", "999999999999", 3600),
+        ("429", "-5", 1),
+        ("410", "soon", 60),
+    ] {
+        let mut message = Outgoing::new("t", None, status);
+        message.headers.insert("pause".into(), asked.into());
+        let answer = format!("{:?}", Webhook::new(&url).unwrap().send(&[message]).await);
+        assert!(answer.contains(&format!("asked to wait {seconds} s: status {status}")), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn text_arrives_whole_or_is_rejected_and_an_empty_request_has_the_usual_headers() {
+    let ((url, mut requests), mut twice) = (receiver().await, Outgoing::new("t", None, ""));
+    twice.headers.extend(["Tag", "tag"].map(|name| (name.into(), name.into())));
+    let batch = [twice, Outgoing::new("t", Some(" 7"), ""), Outgoing::new("t", None, "")];
+    let answers = Webhook::new(&url).unwrap().send(&batch).await;
+    assert!(matches!(answers[..], [Delivery::Rejected(_), Delivery::Rejected(_), Delivery::Delivered]));
+    let headers = requests.recv().await.unwrap();
+    assert!(
+        headers["user-agent"].as_bytes().starts_with(b"pactum-relay/") && headers["content-length"] == "0"
+    );
 }

@@ -2,24 +2,28 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures::future::join_all;
 use rdkafka::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{DeliveryFuture, FutureProducer, FutureRecord, Producer as _};
 
-use crate::sink::{Delivery, Outgoing, Sink};
+use crate::sink::{Delivery, Limits, Outgoing, Sink};
 
-/// After this time, no more messages of a rejected batch are tried alone. The relay would give up the whole call.
-const SORT_OUT_TIME_MAX: Duration = Duration::from_secs(15);
+/// Two names of one setting. If both were set, either could win.
+const TIMEOUT: [&str; 2] = ["message.timeout.ms", "delivery.timeout.ms"];
+const LINGER: [&str; 2] = ["linger.ms", "queue.buffering.max.ms"];
 
 /// Sends each message to the topic of that name, and waits for all replicas that are in sync. While the topic does not
 /// exist, the message waits.
 #[derive(Clone)]
 pub struct Kafka {
     config: ClientConfig,
-    producer: Arc<Mutex<FutureProducer>>,
+    limits: Limits,
+    /// The usual one, and one that makes no batches. Each is made when it is needed.
+    producers: Arc<Mutex<[Option<FutureProducer>; 2]>>,
 }
 
 impl Kafka {
@@ -29,50 +33,74 @@ impl Kafka {
     /// # Errors
     /// A setting is invalid.
     pub fn new(mut config: ClientConfig) -> Result<Self, KafkaError> {
-        // The relay makes the batches, and repeats a message before its own time limit.
-        for (name, default) in
-            [("partitioner", "murmur2_random"), ("linger.ms", "1"), ("message.timeout.ms", "10000")]
+        for (names, default) in
+            [(&["partitioner"][..], "murmur2_random"), (&LINGER, "1"), (&TIMEOUT, "10000")]
         {
-            if config.get(name).is_none() {
-                config.set(name, default);
+            if names.iter().all(|name| config.get(name).is_none()) {
+                config.set(names[0], default);
             }
         }
         config.remove("request.required.acks").set("acks", "all").set("enable.idempotence", "true");
-        Ok(Self { producer: Arc::new(Mutex::new(config.create()?)), config })
+        // Zero means no limit.
+        let millis =
+            TIMEOUT.iter().find_map(|name| config.get(name)?.parse().ok()).filter(|millis| *millis > 0);
+        let limits = Limits::new(millis.map_or(Duration::MAX, Duration::from_millis), 2000);
+        Ok(Self { producers: Arc::new(Mutex::new([Some(config.create()?), None])), config, limits })
     }
 
-    /// An idempotent producer stops for good after some errors of a broker, and must be replaced.
-    fn producer(&self) -> Result<FutureProducer, KafkaError> {
-        let mut producer = self.producer.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, problem)) = producer.client().fatal_error() {
-            tracing::warn!(problem, "the producer for Kafka has failed, and is replaced");
-            *producer = self.config.create()?;
+    /// Default: the setting `delivery.timeout.ms` or else 10 s, and 2 000 messages.
+    ///
+    /// # Errors
+    /// The timeout does not fit the other settings.
+    pub fn with_limits(mut self, limits: Limits) -> Result<Self, KafkaError> {
+        if limits.timeout != self.limits.timeout {
+            self.config.remove(TIMEOUT[1]).set(TIMEOUT[0], limits.timeout.as_millis().to_string());
+            self = Self::new(self.config)?;
         }
-        Ok(producer.clone())
+        Ok(Self { limits, ..self })
+    }
+
+    fn enqueue(&self, message: &Outgoing, is_alone: bool) -> Result<DeliveryFuture, KafkaError> {
+        let slot = &mut self.producers.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(is_alone)];
+        let producer = match slot {
+            Some(producer) => producer,
+            None if is_alone => slot.insert(self.config.clone().set("batch.num.messages", "1").create()?),
+            None => slot.insert(self.config.create()?),
+        };
+        let sent = enqueue(producer, message);
+        // An idempotent producer stops for good after some errors of a broker.
+        if sent.is_err()
+            && let Some((_, problem)) = producer.client().fatal_error()
+        {
+            tracing::warn!(problem, "the producer for Kafka has failed, and is replaced");
+            *slot = None;
+        }
+        sent
+    }
+
+    async fn deliver(&self, message: &Outgoing) -> Delivery {
+        match stored(self.enqueue(message, false)).await {
+            // A broker rejects a whole batch of the producer for the fault of one message, or for its size.
+            Delivery::Rejected(_) => stored(self.enqueue(message, true)).await,
+            delivery @ (Delivery::Delivered | Delivery::Again(_)) => delivery,
+        }
     }
 }
 
 impl Sink for Kafka {
     async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
-        let (producer, began) = match self.producer() {
-            Ok(producer) => (producer, Instant::now()),
-            Err(error) => return vec![Delivery::Again(error.to_string()); batch.len()],
-        };
-        let sent: Vec<_> = batch.iter().map(|message| enqueue(&producer, message)).collect();
-        let mut deliveries = Vec::with_capacity(sent.len());
-        for sent in sent {
-            deliveries.push(stored(sent).await);
+        match batch {
+            [message] => vec![self.deliver(message).await],
+            _ => join_all(batch.iter().map(|message| self.deliver(message)).collect::<Vec<_>>()).await,
         }
-        // A broker rejects a whole batch of the producer for the fault of one message, or for its size.
-        for (delivery, message) in deliveries.iter_mut().zip(batch) {
-            let (Delivery::Rejected(why), 2..) = (&delivery, batch.len()) else { continue };
-            *delivery = if began.elapsed() < SORT_OUT_TIME_MAX {
-                stored(enqueue(&producer, message)).await
-            } else {
-                Delivery::Again(why.clone())
-            };
-        }
-        deliveries
+    }
+
+    fn batch_max(&self) -> usize {
+        1
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
     }
 }
 

@@ -8,6 +8,7 @@
 use std::collections::HashSet;
 use std::error::Error as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use async_nats::HeaderMap;
 use async_nats::connection::State;
@@ -17,7 +18,7 @@ use async_nats::jetstream::{self, ErrorCode};
 use futures::future::join_all;
 use uuid::Uuid;
 
-use crate::sink::{Delivery, Outgoing, Sink};
+use crate::sink::{Delivery, Limits, Outgoing, Sink};
 
 /// How many refused messages are remembered. A forgotten one may have to wait for the stream's window.
 const REFUSED_MAX: usize = 100_000;
@@ -29,7 +30,9 @@ const REFUSED_MAX: usize = 100_000;
 /// message and still blocks its id, it gets another `Nats-Msg-Id`.
 #[derive(Clone, Debug)]
 pub struct Nats {
+    client: async_nats::Client,
     context: jetstream::Context,
+    limits: Limits,
     /// The messages whose last try was refused, and so cannot be stored later.
     refused: Arc<Mutex<HashSet<Uuid>>>,
 }
@@ -37,7 +40,16 @@ pub struct Nats {
 impl Nats {
     /// Uses this client. With `retry_on_initial_connect`, it can be made while the server is down.
     pub fn new(client: async_nats::Client) -> Self {
-        Self { context: jetstream::new(client), refused: Arc::default() }
+        let limits = Limits::new(Duration::from_secs(5), 2000);
+        Self { context: jetstream::new(client.clone()), client, limits, refused: Arc::default() }
+            .with_limits(limits)
+    }
+
+    /// Default: 5 s, and 2 000 messages.
+    #[must_use]
+    pub fn with_limits(mut self, limits: Limits) -> Self {
+        self.context.set_timeout(limits.timeout);
+        Self { limits, ..self }
     }
 
     async fn publish(&self, message: &Outgoing, nats_id: Uuid) -> Result<PublishAckFuture, Delivery> {
@@ -48,6 +60,7 @@ impl Nats {
                 "a subject must not begin with $, nor have a wildcard or an empty part".into(),
             ));
         }
+        super::check_blanks(message).map_err(Delivery::Rejected)?;
         let mut headers = HeaderMap::new();
         for (name, value) in &message.headers {
             if name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("nats-")) {
@@ -97,7 +110,7 @@ impl Nats {
 impl Sink for Nats {
     async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
         // The client would keep them, and send each try of an outage when it is over.
-        if self.context.client().connection_state() != State::Connected {
+        if self.client.connection_state() != State::Connected {
             return vec![
                 Delivery::Again("not connected to NATS: the log of the relay says why".into());
                 batch.len()
@@ -108,6 +121,14 @@ impl Sink for Nats {
             sent.push(self.delivery(message, self.publish(message, message.id).await));
         }
         join_all(sent).await
+    }
+
+    fn batch_max(&self) -> usize {
+        1
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
     }
 }
 
@@ -149,6 +170,11 @@ fn failed(error: &PublishError) -> Delivery {
         || code(error).is_some_and(|code| too_large.contains(&code))
     {
         Delivery::Rejected(error.to_string())
+    } else if error.kind() == PublishErrorKind::TimedOut {
+        Delivery::Again(
+            "no stream has answered in time; NATS is also silent if this user may not publish to the subject"
+                .into(),
+        )
     } else {
         Delivery::Again(error.to_string())
     }

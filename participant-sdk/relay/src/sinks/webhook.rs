@@ -9,8 +9,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::join_all;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use http::{Method, Request, Uri};
+use http::header::{
+    ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT,
+};
+use http::{Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
@@ -19,16 +21,22 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use sha2::Sha256;
 use tokio::time::timeout;
 
-use crate::sink::{Delivery, Outgoing, Sink};
-
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+use crate::sink::{Delivery, Limits, Outgoing, Sink};
 
 /// The body of an answer tells operators why a message has failed, unless it is longer or slower than this.
 const ANSWER_BYTES_MAX: usize = 4096;
 const BODY_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// How many requests are sent at once.
-const REQUESTS_MAX: usize = 32;
+/// The pauses after the statuses 429 and 410, if the receiver names none. Nothing is dropped, so one that is gone is still asked.
+const PAUSE_IF_BUSY: Duration = Duration::from_secs(1);
+const PAUSE_IF_GONE: Duration = Duration::from_mins(1);
+
+/// A message may replace them. Firewalls block requests without them.
+const USUAL: [(HeaderName, &str); 3] = [
+    (ACCEPT, "*/*"),
+    (CONTENT_TYPE, "application/octet-stream"),
+    (USER_AGENT, concat!("pactum-relay/", env!("CARGO_PKG_VERSION"))),
+];
 
 /// They would change where a request goes, where it ends, or whether it is believed.
 const RESERVED: [&str; 10] = [
@@ -48,13 +56,14 @@ const RESERVED: [&str; 10] = [
 /// receiver is repaired.
 const REJECTIONS: [u16; 5] = [400, 413, 415, 422, 431];
 
-/// Sends each message as a POST to one URL. Only a status of 2xx within 10 s is a delivery, and no redirect is followed.
-/// The statuses 400, 413, 415, 422 and 431 reject the message. The topic is in the header `pactum-topic`.
+/// Sends each message as a POST to one URL. Only a status of 2xx is a delivery, and no redirect is followed.
+/// The statuses 400, 413, 415, 422 and 431 reject the message, and `Retry-After` is obeyed. The topic is in the header `pactum-topic`.
 #[derive(Clone)]
 pub struct Webhook {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     url: Uri,
-    signer: Option<Hmac<Sha256>>,
+    signers: Vec<Hmac<Sha256>>,
+    limits: Limits,
 }
 
 impl Webhook {
@@ -89,17 +98,27 @@ impl Webhook {
         };
         let connector = builder.https_or_http().enable_http1().build();
         let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
-        Ok(Self { client, url, signer: None })
+        Ok(Self { client, url, signers: Vec::new(), limits: Limits::new(Duration::from_secs(15), 64) })
+    }
+
+    /// Default: 15 s, and 64 requests.
+    #[must_use]
+    pub fn with_limits(self, limits: Limits) -> Self {
+        Self { limits, ..self }
     }
 
     /// Signs the id, the time and the body of each request. `secret` is `whsec_` and at least 24 random bytes in base64.
+    /// During a rotation, give both secrets with a blank between them. Each request then has both signatures.
     ///
     /// # Errors
     /// The secret has another form.
     pub fn signed(self, secret: &str) -> Result<Self, WebhookError> {
-        let key = secret.trim().strip_prefix("whsec_").and_then(|key| STANDARD.decode(key).ok());
-        let signer = key.filter(|key| key.len() >= 24).and_then(|key| Hmac::new_from_slice(&key).ok());
-        Ok(Self { signer: Some(signer.ok_or(WebhookError::Secret)?), ..self })
+        let signer = |secret: &str| {
+            let key = STANDARD.decode(secret.strip_prefix("whsec_")?).ok().filter(|key| key.len() >= 24)?;
+            Hmac::new_from_slice(&key).ok()
+        };
+        let signers = secret.split_whitespace().map(signer).collect::<Option<Vec<_>>>();
+        Ok(Self { signers: signers.filter(|all| !all.is_empty()).ok_or(WebhookError::Secret)?, ..self })
     }
 
     fn headers(&self, message: &Outgoing) -> Result<HeaderMap, String> {
@@ -108,12 +127,14 @@ impl Webhook {
         {
             return Err(format!("the header {name} is reserved"));
         }
+        super::check_blanks(message)?;
         let (id, now) = (message.id.to_string(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
         let time = now.as_secs().to_string();
-        let signature = self.signer.clone().map(|signer| {
+        let signatures = self.signers.iter().cloned().map(|signer| {
             let signed = signer.chain_update(format!("{id}.{time}.")).chain_update(&message.body);
             format!("v1,{}", STANDARD.encode(signed.finalize().into_bytes()))
         });
+        let signature = signatures.reduce(|all, one| format!("{all} {one}"));
         let own = [
             (Outgoing::ID_HEADER, Some(&id)),
             (Outgoing::KEY_HEADER, message.key.as_ref()),
@@ -123,12 +144,16 @@ impl Webhook {
             ("webhook-signature", signature.as_ref()),
         ];
         let given = message.headers.iter().map(|(name, value)| (name.as_str(), value));
-        let mut headers =
-            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))]);
+        let mut headers = HeaderMap::from_iter([(CONTENT_LENGTH, message.body.len().into())]);
         for (name, value) in given.chain(own.into_iter().filter_map(|(name, value)| Some((name, value?)))) {
             let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
             let (name, value) = header.ok_or_else(|| format!("the header {name} cannot be sent"))?;
-            headers.insert(name, value);
+            if headers.insert(&name, value).is_some() {
+                return Err(format!("it has the header {name} twice, since HTTP ignores the case of names"));
+            }
+        }
+        for (name, value) in USUAL {
+            headers.entry(name).or_insert(HeaderValue::from_static(value));
         }
         Ok(headers)
     }
@@ -141,11 +166,12 @@ impl Webhook {
         let mut request = Request::new(Full::new(message.body.clone()));
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
             (Method::POST, self.url.clone(), headers);
-        let Ok(answer) = timeout(ANSWER_TIME_MAX, self.client.request(request)).await else {
+        let Ok(answer) = timeout(self.limits.timeout, self.client.request(request)).await else {
             return Delivery::Again("no answer in time".into());
         };
         match answer {
             Ok(response) => {
+                let pause = pause(response.status(), response.headers());
                 let (status, body) =
                     (response.status(), Limited::new(response.into_body(), ANSWER_BYTES_MAX));
                 // Also after a success, so that the connection can be used again.
@@ -160,6 +186,8 @@ impl Webhook {
                     Delivery::Delivered
                 } else if REJECTIONS.contains(&status.as_u16()) {
                     Delivery::Rejected(why)
+                } else if let Some(pause) = pause {
+                    Delivery::again_after(pause, &why)
                 } else {
                     Delivery::Again(why)
                 }
@@ -172,13 +200,31 @@ impl Webhook {
     }
 }
 
+/// How long the receiver wants no request. A time of day is compared with the receiver's own clock.
+fn pause(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
+    let text = |name| Some(headers.get(name)?.to_str().ok()?.trim());
+    let date = |name| httpdate::parse_http_date(text(name)?).ok();
+    let seconds = text(RETRY_AFTER).and_then(|text| Duration::try_from_secs_f64(text.parse().ok()?).ok());
+    let asked = seconds
+        .or_else(|| date(RETRY_AFTER)?.duration_since(date(DATE).unwrap_or_else(SystemTime::now)).ok());
+    asked.filter(|pause| !pause.is_zero()).or(match status {
+        StatusCode::TOO_MANY_REQUESTS => Some(PAUSE_IF_BUSY),
+        StatusCode::GONE => Some(PAUSE_IF_GONE),
+        _ => None,
+    })
+}
+
 impl Sink for Webhook {
     async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
         join_all(batch.iter().map(|message| self.post(message)).collect::<Vec<_>>()).await
     }
 
     fn batch_max(&self) -> usize {
-        REQUESTS_MAX
+        1
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
     }
 }
 

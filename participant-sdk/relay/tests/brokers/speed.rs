@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use pactum_relay::async_nats::{HeaderMap, jetstream};
 use pactum_relay::rdkafka::message::{Header, OwnedHeaders};
 use pactum_relay::rdkafka::producer::{FutureProducer, FutureRecord};
-use pactum_relay::{Delivery, Kafka, Nats, Outgoing, Sink};
+use pactum_relay::{Delivery, Kafka, Limits, Nats, Outgoing, Sink};
 use uuid::Uuid;
 
 use crate::stand::Shop;
@@ -33,6 +33,14 @@ impl<S: Sink> Sink for Counting<S> {
         self.1.fetch_add(delivered.try_into().unwrap(), Ordering::Relaxed);
         deliveries
     }
+
+    fn batch_max(&self) -> usize {
+        self.0.batch_max()
+    }
+
+    fn limits(&self) -> Limits {
+        self.0.limits()
+    }
 }
 
 /// The resident memory of this process, in MiB.
@@ -42,9 +50,12 @@ fn memory() -> f64 {
     line.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap() / 1024.0
 }
 
-/// The rate at which a relay empties a backlog, and the most memory meanwhile.
-async fn relay(shop: &Shop, sink: impl Sink, backlog: u32) -> (f64, f64) {
-    let branch = format!("pactum:{}:{}", shop.pactum.cluster().unwrap(), Uuid::new_v4().simple());
+async fn fill(shop: &Shop, backlog: u32) {
+    let (owner, log) = (Uuid::new_v4(), sqlx::PgPool::connect(&shop.log).await.unwrap());
+    let ended =
+        "INSERT INTO pactum.incarnations (id, address, ended_at, recovered_at) VALUES ($1, '', now(), now())";
+    sqlx::query(ended).bind(owner).execute(&log).await.unwrap();
+    let branch = format!("pactum:{}:{}", shop.pactum.cluster().unwrap(), owner.simple());
     // The planner's statistics are those of an empty table, as after a quiet time.
     shop.sql("TRUNCATE pactum_participant.outbox; ANALYZE pactum_participant.outbox").await.unwrap();
     let fill = format!(
@@ -54,6 +65,29 @@ async fn relay(shop: &Shop, sink: impl Sink, backlog: u32) -> (f64, f64) {
     );
     shop.sql(&fill).await.unwrap();
     shop.sql("CHECKPOINT").await.unwrap();
+}
+
+/// The rate at which PostgreSQL alone reads and deletes a backlog, 1 000 rows at a time.
+async fn database(shop: &Shop) -> f64 {
+    fill(shop, BACKLOG).await;
+    let (mut session, began) = (shop.pool.acquire().await.unwrap().detach(), Instant::now());
+    let settings = "SET synchronous_commit = off; SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off";
+    sqlx::raw_sql(settings).execute(&mut session).await.unwrap();
+    let read = "SELECT position, id, branch, topic, key, headers, body FROM pactum_participant.outbox \
+                WHERE destination = 'events' AND retry_at IS NULL ORDER BY position LIMIT 1000";
+    let delete =
+        "DELETE FROM pactum_participant.outbox WHERE destination = 'events' AND position BETWEEN $1 AND $2";
+    while let [first, .., last] =
+        sqlx::query_scalar::<_, i64>(read).fetch_all(&mut session).await.unwrap()[..]
+    {
+        sqlx::query(delete).bind(first).bind(last).execute(&mut session).await.unwrap();
+    }
+    f64::from(BACKLOG) / began.elapsed().as_secs_f64()
+}
+
+/// The rate at which a relay empties a backlog, and the most memory meanwhile.
+async fn relay(shop: &Shop, sink: impl Sink, backlog: u32) -> (f64, f64) {
+    fill(shop, backlog).await;
     let (delivered, began, mut most) = (Arc::new(AtomicU32::new(0)), Instant::now(), 0_f64);
     let relay = shop.relay(Counting(sink, Arc::clone(&delivered))).await;
     while delivered.load(Ordering::Relaxed) < backlog {
@@ -83,9 +117,18 @@ async fn compare(name: &str, sink: impl Sink + Clone, send: impl AsyncFn(String,
     for _ in 0..=ROUNDS {
         let (bare, (rate, memory)) = (bare().await, relay(&shop, sink.clone(), BACKLOG).await);
         let (long_rate, long_memory) = relay(&shop, sink.clone(), 10 * BACKLOG).await;
-        rounds.push([bare, rate, rate / bare, long_rate / rate, memory, long_memory / memory]);
+        rounds.push([
+            database(&shop).await,
+            bare,
+            rate,
+            rate / bare,
+            long_rate / rate,
+            memory,
+            long_memory / memory,
+        ]);
     }
-    for (place, figure) in ["bare", "relay", "to_bare", "long_rate", "mib", "long_memory"].iter().enumerate()
+    for (place, figure) in
+        ["database", "bare", "relay", "to_bare", "long_rate", "mib", "long_memory"].iter().enumerate()
     {
         // The first round warms up.
         let mut all: Vec<f64> = rounds[1..].iter().map(|round| round[place]).collect();

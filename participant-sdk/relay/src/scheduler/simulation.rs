@@ -1,0 +1,283 @@
+//! The scheduler with receivers that are slow, small, limited or broken. All times are simulated, and those that
+//! `docs/messages.md` promises are checked here. `PACTUM_SEED_BASE` chooses other seeds.
+
+mod world;
+
+use self::world::Reaction::{self, Hangs, LosesAnswer, Refuses, Works};
+use self::world::{World, ms};
+use super::Time;
+use super::rows::hash;
+use crate::sink::Delivery::{self, Delivered};
+use crate::sink::Outgoing;
+
+const MANY: usize = 10_000;
+
+fn again() -> Delivery {
+    Delivery::Again(String::new())
+}
+
+fn is_healthy(message: &Outgoing) -> bool {
+    !message.topic.starts_with("dead") && !message.key.as_ref().is_some_and(|key| key.starts_with("dead"))
+}
+
+/// Publishes `count` messages, `every` so many ms. A `#` in the topic or the key stands for one of so many numbers.
+fn publish(
+    world: &mut World,
+    (from, every, count): (u64, u64, u64),
+    (topic, key, numbers): (&str, &str, u64),
+) {
+    for place in 0..count {
+        let [topic, key] = [topic, key].map(|name| name.replace('#', &(place % numbers).to_string()));
+        world.publish(ms(from + every * place), &topic, Some(&*key).filter(|key| !key.is_empty()));
+    }
+}
+
+#[test]
+fn a_small_receiver_gets_a_burst_at_its_own_pace() {
+    for (workers, time) in [(1, 50), (1, 500), (1, 3000), (4, 500), (4, 2000), (1, 6000)] {
+        for (names, batch_max) in [(("t", "", 1), 1), (("t#", "k#", 100), 1), (("t", "k#", 20), 32)] {
+            let mut world = World::new(workers, move |_, _, _| Works(ms(time), Delivered));
+            world.batch_max = batch_max;
+            publish(&mut world, (0, 0, 100), names);
+            let (took, repeated) = (world.run(is_healthy), world.repetitions());
+            assert!(
+                took <= ms(130 * time / workers as u64) && repeated <= 10,
+                "{workers} {time} {names:?}: {took:?}, {repeated}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_slow_receiver_with_many_workers_gets_many_at_once() {
+    for (time, count) in [(100, 5000), (5000, 5000)] {
+        let mut world = World::new(MANY, move |_, _, _| Works(ms(time), Delivered));
+        publish(&mut world, (0, 0, count), ("t", "", 1));
+        let took = world.run(is_healthy);
+        assert!(took <= ms(time * count / 50) && world.repetitions() == 0, "{time}: {took:?}");
+    }
+}
+
+#[test]
+fn a_receiver_that_becomes_slow_under_load_recovers() {
+    let mut world =
+        World::new(1, |it, _, _| Works(ms(if it.id.as_u128() < 500 { 2 } else { 500 }), Delivered));
+    publish(&mut world, (0, 0, 800), ("t", "", 1));
+    let (took, repeated) = (world.run(is_healthy), world.repetitions());
+    assert!(took <= ms(200_000) && repeated <= 64, "{took:?}, {repeated}");
+}
+
+const FAILURES: [fn() -> Reaction; 3] =
+    [|| Hangs, || Works(ms(20), again()), || Works(ms(20), Delivery::Rejected(String::new()))];
+
+fn with_dead(workers: usize, failure: fn() -> Reaction) -> World {
+    World::new(workers, move |it, _, _| if is_healthy(it) { Works(ms(20), Delivered) } else { failure() })
+}
+
+#[test]
+fn beside_dead_topics_a_backlog_keeps_its_rate() {
+    for (workers, keys, count) in [(1, 1, 1000), (4, 100, 4000), (MANY, 8, 8000), (MANY, 500, 60_000)] {
+        let run = |failure, dead, topics| {
+            let mut world = with_dead(workers, failure);
+            publish(&mut world, dead, ("dead#", "", topics));
+            publish(&mut world, (0, 0, count), ("t", "k#", keys));
+            world.run(is_healthy)
+        };
+        let alone = run(FAILURES[0], (0, 0, 0), 1);
+        for (number, failure) in FAILURES.into_iter().enumerate() {
+            for (dead, topics) in [((0, 1000, 100), 1), ((0, 0, 9000), 3)] {
+                let took = run(failure, dead, topics);
+                assert!(
+                    took * 9 <= alone * 10,
+                    "{workers} {keys} {number} {dead:?}: {took:?}, and {alone:?} alone"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn beside_dead_topics_and_keys_a_message_is_sent_within_a_second() {
+    for (number, failure) in FAILURES.into_iter().enumerate() {
+        for (dead, names) in [
+            ((0, 1000, 60), ("dead", "", 1)),
+            ((0, 1000, 60), ("dead#", "", 60)),
+            ((0, 1000, 60), ("t", "dead#", 60)),
+            ((0, 0, 500), ("t", "dead#", 500)),
+            ((5000, 0, 500), ("t", "dead#", 500)),
+            ((0, 0, 9000), ("t", "dead#", 30)),
+            ((0, 0, 9000), ("dead#", "", 30)),
+            ((5000, 0, 9000), ("dead#", "", 300)),
+        ] {
+            for batch_max in [1, 32] {
+                let mut world = with_dead(MANY, failure);
+                world.batch_max = batch_max;
+                publish(&mut world, dead, names);
+                publish(&mut world, (1100, 250, 80), ("t", "k", 1));
+                world.run(is_healthy);
+                // Until its first delivery, nothing tells this key from the dead ones.
+                let (first, later) = (world.worst_wait(Time::ZERO), world.worst_wait(ms(5000)));
+                assert!(
+                    first <= ms(4000) && later <= ms(1000),
+                    "{number} {dead:?} {names:?} {batch_max}: {first:?}, {later:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_key_does_not_wait_for_the_backlog_of_others_and_that_is_not_read_again_and_again() {
+    for names in [("t", "busy", 1), ("t", "busy#", 50), ("t", "busy#", 900), ("busy", "", 1)] {
+        let mut world = with_dead(8, FAILURES[0]);
+        publish(&mut world, (0, 0, 50_000), names);
+        publish(&mut world, (20_000, 0, 1), ("t", "k", 1));
+        world.run(|it| it.key.as_deref() == Some("k"));
+        let (wait, scanned) = (world.worst_wait(ms(1)), world.scanned);
+        assert!(wait <= ms(5000) && scanned < 5_000_000, "{names:?}: {wait:?}, {scanned}");
+    }
+}
+
+#[test]
+fn an_idle_relay_looks_ten_times_a_second_and_a_failure_is_repeated_within_ten() {
+    let mut world =
+        World::new(1, |_, now, _| Works(ms(1), if now < ms(90_000) { again() } else { Delivered }));
+    publish(&mut world, (1234, 0, 1), ("t", "k", 1));
+    world.run(is_healthy);
+    let sent = &world.messages[0].sent;
+    let pauses: Vec<_> = sent.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+    assert!(sent[0] <= ms(1340) && pauses[0] <= ms(120), "{sent:?}");
+    assert!(pauses.len() < 20 && pauses.iter().all(|pause| *pause <= ms(10_000)), "{pauses:?}");
+}
+
+#[test]
+fn a_receiver_that_is_down_is_not_hammered_and_gets_all_soon_after_its_return() {
+    for failure in [|| Hangs, || Refuses(again())] {
+        let is_down = |now| (ms(1000)..ms(100_000)).contains(&now);
+        let mut world =
+            World::new(MANY, move |_, now, _| if is_down(now) { failure() } else { Works(ms(5), Delivered) });
+        publish(&mut world, (0, 20, 2000), ("t", "", 1));
+        let (took, repeated) = (world.run(is_healthy), world.repetitions());
+        assert!(took <= ms(112_000) && repeated <= 2000 + 100 * 50, "{took:?}, {repeated}");
+    }
+}
+
+#[test]
+fn nothing_is_sent_during_a_pause_that_the_receiver_has_asked_for() {
+    for allowed in [0, 30] {
+        let (mut left, mut refused_at) = (allowed, None);
+        let mut world = World::new(MANY, move |_, now, _| {
+            if let Some(at) = refused_at.take_if(|at| now > *at + ms(1)) {
+                assert!(now >= at + ms(60_000), "{now:?}");
+                left = 30;
+            }
+            left -= 1;
+            if left >= 0 {
+                return Works(ms(5), Delivered);
+            }
+            refused_at.get_or_insert(now);
+            Refuses(Delivery::again_after(ms(60_000), ""))
+        });
+        publish(&mut world, (0, 0, 200), ("t#", "", 3));
+        let (took, repeated) = (world.run(is_healthy), world.repetitions());
+        assert!(took <= ms(430_000) && repeated <= 200, "{took:?}, {repeated}");
+    }
+}
+
+#[test]
+fn an_operator_can_end_such_a_pause() {
+    let mut world = World::new(MANY, |_, now, _| {
+        if now < ms(1000) {
+            Refuses(Delivery::again_after(ms(3_000_000), ""))
+        } else {
+            Works(ms(5), Delivered)
+        }
+    });
+    publish(&mut world, (0, 100, 50), ("t", "k#", 5));
+    world.retry_all(ms(20_000));
+    let took = world.run(is_healthy);
+    assert!((ms(20_000)..ms(21_000)).contains(&took), "{took:?}");
+}
+
+#[test]
+fn a_key_that_fails_for_a_moment_does_not_queue_behind_those_that_hang() {
+    let failures: [(fn() -> Reaction, u64); 2] = [(|| Refuses(again()), 4000), (|| Hangs, 18_000)];
+    for (failure, within) in failures {
+        for dead in [30, 300] {
+            let mut world = World::new(MANY, move |it, now, _| match is_healthy(it) {
+                false => Hangs,
+                true if (ms(60_000)..ms(61_000)).contains(&now) => failure(),
+                true => Works(ms(20), Delivered),
+            });
+            publish(&mut world, (100, 0, dead), ("t", "dead#", dead));
+            publish(&mut world, (0, 2000, 40), ("t", "k", 1));
+            world.run(is_healthy);
+            assert!(
+                world.worst_wait(ms(60_000)) <= ms(within),
+                "{dead} {within}: {:?}",
+                world.worst_wait(ms(60_000))
+            );
+        }
+    }
+}
+
+#[test]
+fn a_topic_that_always_asks_for_a_pause_does_not_stop_the_others_for_good() {
+    let mut world = with_dead(MANY, || Refuses(Delivery::again_after(ms(5000), "")));
+    publish(&mut world, (0, 1000, 60), ("dead", "", 1));
+    publish(&mut world, (0, 250, 240), ("t", "k", 1));
+    world.run(is_healthy);
+    assert!(world.worst_wait(ms(20_000)) <= ms(200), "{:?}", world.worst_wait(ms(20_000)));
+}
+
+#[test]
+fn a_receiver_that_refuses_what_it_cannot_take_gets_fewer_at_once() {
+    let mut world =
+        World::new(4, |_, _, is_busy| if is_busy { Refuses(again()) } else { Works(ms(100), Delivered) });
+    publish(&mut world, (0, 0, 2000), ("t", "", 1));
+    let (took, repeated) = (world.run(is_healthy), world.repetitions());
+    assert!(took <= ms(75_000) && repeated <= 500, "{took:?}, {repeated}");
+}
+
+#[test]
+fn with_any_receiver_and_crashes_nothing_is_lost_out_of_order_or_starves() {
+    static LARGE: [u8; 900_000] = [0; 900_000];
+    let base: u64 = std::env::var("PACTUM_SEED_BASE").map_or(0, |seed| seed.parse().unwrap());
+    let seeds = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 2000 } else { 30 };
+    for seed in base..base + seeds {
+        let run = std::thread::Builder::new().name(format!("seed {seed}")).spawn(move || {
+            let mut state = seed;
+            let mut below = move |bound: u64| {
+                state = hash(state);
+                state % bound
+            };
+            let mut pick = |all: [u64; 3]| all[usize::try_from(below(3)).unwrap()];
+            let (time, odds, count, keys) =
+                (pick([2, 10, 100]), pick([100, 1000, 100_000]), pick([50, 500, 3000]), pick([3, 100, 5000]));
+            let (topics, span, large) = (pick([1, 4, 500]), pick([1, 2000, 60_000]), pick([5, 100, 100_000]));
+            let [workers, in_flight, batch_max] =
+                [[1, 8, 500], [4, 64, 2000], [1, 1, 100]].map(|all| pick(all).try_into().unwrap());
+            let mut chance = below;
+            let mut world = World::new(workers, move |message, _, _| match chance(odds) {
+                _ if !is_healthy(message) => Hangs,
+                0 => LosesAnswer,
+                1 => Refuses(Delivery::again_after(ms(chance(3000)), "")),
+                2..10 => Works(ms(1), again()),
+                _ => Works(ms(1 + chance(time)), Delivered),
+            });
+            (world.limits.in_flight, world.batch_max) = (in_flight, batch_max);
+            publish(&mut world, (0, below(100), below(20)), ("t0", "dead#", 5));
+            for _ in 0..count {
+                let key = (below(5) > 0).then(|| below(keys).to_string());
+                let message = world.publish(ms(below(span)), &format!("t{}", below(topics)), key.as_deref());
+                message.finished += ms(if below(20) == 0 { below(5000) } else { 0 });
+                message.content.body = LARGE[..if below(large) == 0 { LARGE.len() } else { 10 }].into();
+            }
+            for _ in 0..below(4) {
+                world.crash(ms(below(span + 3000)));
+            }
+            world.run(is_healthy);
+        });
+        run.unwrap().join().unwrap();
+    }
+}

@@ -1,0 +1,102 @@
+//! Carries out what the [`Scheduler`] decides.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::progress::Progress;
+use crate::queue::Queue;
+use crate::scheduler::rows::{Exchange, Rows};
+use crate::scheduler::{Call, Scheduler};
+use crate::sink::{Delivery, Sink};
+
+/// A sink gets this much longer than its timeout, so that it can name the cause.
+const GRACE: Duration = Duration::from_millis(1500);
+
+/// Sends until the stop, or until the database fails.
+pub(crate) async fn send(
+    queue: Queue,
+    sink: &impl Sink,
+    progress: Option<&Arc<dyn Progress>>,
+    stop: &CancellationToken,
+    warn: impl Fn(&str),
+) -> sqlx::Result<()> {
+    let (start, limits) = (Instant::now(), sink.limits());
+    let mut scheduler = Scheduler::new(limits, sink.batch_max());
+    let (mut calls, mut idle, mut exchanging) = (FuturesUnordered::new(), Some(queue), None);
+    loop {
+        if stop.is_cancelled() {
+            scheduler.stop();
+        }
+        if scheduler.has_stopped() {
+            return Ok(());
+        }
+        let now = start.elapsed();
+        while let Some(call) = scheduler.poll_call(now) {
+            calls.push(deliver(sink, call, limits.timeout + GRACE));
+        }
+        if let Some(exchange) = scheduler.poll_exchange(now)
+            && let Some(queue) = idle.take()
+        {
+            report(&exchange, &warn);
+            exchanging = Some(spawn(queue, exchange, progress.cloned()));
+        }
+        tokio::select! {
+            biased;
+            Some(ended) = OptionFuture::from(exchanging.as_mut()) => {
+                let (queue, rows) = ended.unwrap_or(Err(sqlx::Error::WorkerCrashed))?;
+                (idle, exchanging) = (Some(queue), None);
+                scheduler.exchanged(rows, start.elapsed());
+            }
+            Some(first) = calls.next() => {
+                for (call, deliveries) in std::iter::successors(Some(first), |_| calls.next().now_or_never().flatten()) {
+                    scheduler.answered(call, deliveries, start.elapsed());
+                }
+                // A sink that never waits must not keep the thread.
+                tokio::task::coop::consume_budget().await;
+            }
+            () = sleep_until(start + scheduler.poll_timeout(now)) => {}
+        }
+    }
+}
+
+/// In a task, since each of its round trips would otherwise wait until the sink pauses.
+fn spawn(
+    mut queue: Queue,
+    exchange: Exchange,
+    progress: Option<Arc<dyn Progress>>,
+) -> AbortOnDropHandle<sqlx::Result<(Queue, Option<Rows>)>> {
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        let rows = queue.exchange(exchange, progress.as_deref()).await?;
+        Ok((queue, rows))
+    }))
+}
+
+fn report(exchange: &Exchange, warn: &dyn Fn(&str)) {
+    for hold in exchange.holds.values() {
+        if hold.pause.is_some() {
+            warn(&hold.why);
+        } else {
+            tracing::error!(id = %hold.row.1, why = hold.why, "a message was rejected: see `pactum outbox list`");
+        }
+    }
+}
+
+async fn deliver(sink: &impl Sink, call: Call, limit: Duration) -> (Call, Vec<Delivery>) {
+    let (count, sent) =
+        (call.messages.len(), AssertUnwindSafe(async { sink.send(&call.messages).await }).catch_unwind());
+    let problem = match timeout(limit, sent).await {
+        Ok(Ok(deliveries)) if deliveries.len() == count => return (call, deliveries),
+        Ok(Ok(deliveries)) => format!("the sink gave {} results for {count} messages", deliveries.len()),
+        Ok(Err(_panic)) => String::from("the sink panicked"),
+        Err(_elapsed) => String::from("the sink did not answer in time"),
+    };
+    (call, vec![Delivery::Again(problem); count])
+}
