@@ -15,6 +15,7 @@ def pytest_configure():
     server.sql(
         "CREATE ROLE me LOGIN CREATEDB PASSWORD 'secret'", *(f"CREATE DATABASE {name} OWNER me" for name in names)
     )
+    server.sql("CREATE ROLE pactum_snapshots ROLE me", "CREATE ROLE guest LOGIN PASSWORD 'secret'")
     urls = {name: f"postgres://me:secret@127.0.0.1:{server.port}/{name}" for name in names[:3]}
     port = start_gateway(os.environ["PACTUM"], urls["orders"], urls, "--set=timeout_default=5min", "--set=lease=1min")
     processes.run([os.environ["PACTUM"], "outbox", "install", "--keys", "--database", urls["orders"]], env=ENVIRONMENT)
@@ -34,6 +35,8 @@ def leaves_nothing_behind():
         each.in_atomic_block or each.run_on_commit or not each.get_autocommit() for each in connections.all()
     )
     held = "SELECT 1 FROM pg_prepared_xacts UNION SELECT 1 FROM pg_stat_activity WHERE state LIKE 'idle in%'"
+    # The gateway keeps its exported snapshots for some seconds.
+    held += " AND application_name <> 'pactum-snapshots'"
     processes.wait_until(lambda: not sql("log", held), "a transaction has stayed open")
     for alias in connections:
         sql(alias, "DELETE FROM shop_row")

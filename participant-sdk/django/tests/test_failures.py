@@ -3,6 +3,7 @@
 import select
 import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from socketserver import ThreadingTCPServer
@@ -147,3 +148,21 @@ def test_an_unknown_outcome_is_not_repeated_and_has_a_receipt(monkeypatch):
     assert outcome(raised.value.receipt, wait=60) == "committed" and rows() == {"one"}
     with commit_is_cut(arrives=True), pytest.raises(OutcomeUnknown):
         atomic(retries=3)(write)("local", "default")
+
+
+@pytest.mark.parametrize(("answer", "advice"), [("forgotten", "key, send it again"), ("heuristic", "pactum tx show")])
+def test_an_outcome_that_stays_unclear_repeats_neither_question_nor_work(answer, advice, monkeypatch):
+    call, answers = gateway.call, [answer]
+    monkeypatch.setattr(gateway, "call", lambda *given: answers.pop() if given[1] == "outcome" else call(*given))
+    with commit_is_cut(arrives=True), pytest.raises(OutcomeUnknown, match=advice) as raised:
+        atomic(retries=3)(write)("one")
+    assert "Ask again" not in str(raised.value) and rows() == {"one"}
+
+
+def test_a_silent_gateway_does_not_prolong_the_wait_for_an_outcome(monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as silent, monkeypatch.context() as patch:
+        address = {"port": silent.getsockname()[1], "connect_timeout": 30}
+        patch.setitem(connections["default"].settings_dict, "GATEWAY", address)
+        began = time.monotonic()
+        assert outcome("receipt", wait=1) == "unknown"
+        assert time.monotonic() - began < 20 and address["connect_timeout"] == 30

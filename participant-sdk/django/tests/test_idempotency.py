@@ -15,6 +15,7 @@ from django.test import RequestFactory
 from rest_framework.decorators import api_view
 from rest_framework.response import Response
 from rest_framework.test import force_authenticate
+from rest_framework.views import APIView
 from shop.models import write
 from support import rows, sql
 
@@ -106,3 +107,13 @@ def test_a_message_before_the_second_database_belongs_to_a_branch():
         sql("default", "SELECT pactum_participant.publish('events', 'topic', 'body')")
         write("one")
     assert sql("default", "SELECT branch IS NULL FROM pactum_participant.outbox") == [(False,)]
+
+
+def test_a_method_without_method_decorator_is_refused():
+    class Orders(APIView):
+        @idempotent
+        def post(self, request):
+            return Response(status=201)
+
+    with pytest.raises(TypeError, match="method_decorator"):
+        Orders.as_view()(RequestFactory().post("/", headers={"Idempotency-Key": "one"}))

@@ -40,7 +40,7 @@ def no_gateway():
 )
 def test_its_tests_need_no_gateway(command, more, no_gateway):
     status, output = python(*command.split(), MORE=more, **no_gateway)
-    assert status == 0 and ("Ran 8 tests" in output or "8 passed" in output), output
+    assert status == 0 and ("Ran 10 tests" in output or "10 passed" in output), output
 
 
 def test_a_pool_works_and_sqlite_is_only_for_tests():

@@ -209,22 +209,29 @@ class Database:
 
 
 @contextlib.contextmanager
-def copy_of_the_server(database: Database, *options: str) -> Iterator[int]:
-    """Starts a server on a backup, and yields its port."""
+def copy_of_the_server(database: Database, *options: str, kind: str = "backup") -> Iterator[int]:
+    """Starts a server on a backup, and yields its port. The other kinds are `standby`, and `empty` for a new system."""
     ((programs,),) = database.run("select setting from pg_config where name = 'BINDIR'")
     ((original,),) = database.run("show data_directory")
+    ((login,),) = database.run("select current_user")
     # PostgreSQL refuses to run as root.
     user = os.stat(original).st_uid if os.geteuid() == 0 else None
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         if user is not None:
             os.chown(folder, user, -1)
         backup = [f"{programs}/pg_basebackup", "--checkpoint=fast", "--no-sync", "-D", folder, "-d", database.url]
-        subprocess.run(backup, user=user, cwd="/", check=True)
+        make = {
+            "backup": backup,
+            "standby": [*backup, "--write-recovery-conf"],
+            "empty": [f"{programs}/initdb", "--no-sync", "--auth=trust", "-EUTF8", "-D", folder, "-U", login],
+        }
+        subprocess.run(make[kind], user=user, cwd="/", check=True)
         port = int(free_address().split(":")[1])
 
         def answers() -> bool:
-            with contextlib.suppress(psycopg.OperationalError), psycopg.connect(database.at(port)) as connection:
-                return connection.execute("select pg_is_in_recovery()").fetchone() == (False,)
+            url = make_conninfo(database.at(port), dbname="postgres")
+            with contextlib.suppress(psycopg.OperationalError), psycopg.connect(url) as connection:
+                return connection.execute("select pg_is_in_recovery()").fetchone() == (kind == "standby",)
             return False
 
         command = [f"{programs}/postgres", "-D", folder, "-p", str(port), *options]

@@ -9,7 +9,7 @@ from support import add
 
 import pactum
 
-SQL = Path(__file__).parents[2] / "src/resource/postgres"
+SQL = Path(__file__).parents[2] / "src/resource/postgres/tables"
 
 
 def test_threads_and_tasks_share_one_run(shop, orders, stock):

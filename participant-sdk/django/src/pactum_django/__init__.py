@@ -1,9 +1,9 @@
 """`transaction.atomic()` for several PostgreSQL databases, through `pactum gateway`.
 
-* `blocks`, `middleware`, `services`, `idempotency`: what a project uses. `checks`: the system checks.
+* `blocks`, `middleware`, `services`, `idempotency`, `snapshots`: what a project uses. `checks`: the system checks.
 * `backend`, `base`: the database backend. It reports each block and statement to a `shared` transaction.
 * `branches`: the local transactions of that, and their commit. `gateway`: the statements for the gateway.
-* `order`: which database commits last.
+* `order`: which database commits last. `reading`: one database's part of a snapshot.
 * `foreign`: databases with another backend. `statements`: what the words of SQL tell.
 """
 
@@ -15,5 +15,16 @@ from .gateway import outcome
 from .idempotency import idempotent
 from .middleware import AtomicRequests
 from .services import call
+from .snapshots import snapshot
 
-__all__ = ["Aborted", "AtomicRequests", "OutcomeUnknown", "PactumMixin", "atomic", "call", "idempotent", "outcome"]
+__all__ = [
+    "Aborted",
+    "AtomicRequests",
+    "OutcomeUnknown",
+    "PactumMixin",
+    "atomic",
+    "call",
+    "idempotent",
+    "outcome",
+    "snapshot",
+]

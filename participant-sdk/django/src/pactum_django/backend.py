@@ -6,6 +6,7 @@ import itertools
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +19,7 @@ from . import statements
 from .errors import Aborted
 
 if TYPE_CHECKING:
+    from .reading import Reading
     from .shared import SharedTransaction
 
 #: Begins the names of a shared transaction's savepoints.
@@ -40,6 +42,18 @@ thread = Local(thread_critical=True)
 
 def current() -> SharedTransaction | None:
     return getattr(thread, "shared", None)
+
+
+def in_snapshot() -> bool:
+    return getattr(thread, "in_snapshot", False)
+
+
+class Work(Enum):
+    """What the program has run in its transaction on one database."""
+
+    NONE = auto()
+    READS = auto()
+    MORE = auto()
 
 
 def tick_of(hook: Hook) -> int:
@@ -76,6 +90,7 @@ def _joining(usual: Any) -> type:
         def get(cursor: Any) -> Any:
             if cursor.db.shared:
                 cursor.db.shared.use(cursor.db, name)
+            cursor.db.before_statement(name)
             return getattr(usual, name).__get__(cursor) if hasattr(usual, name) else getattr(cursor.cursor, name)
 
         return property(get)
@@ -91,6 +106,8 @@ class PactumMixin(BaseDatabaseWrapper):
     """
 
     shared: SharedTransaction | None = None
+    reading: Reading | None = None
+    work = Work.NONE
     atomic_blocks: list[transaction.Atomic]
     run_on_commit: list[Any]
     rollback_exc: BaseException | None
@@ -146,6 +163,8 @@ class PactumMixin(BaseDatabaseWrapper):
     def share(self, shared: SharedTransaction) -> dict[str, int]:
         """Puts a block around the program's, without connecting. Returns what the program has open."""
         opened, of_test = dict(self._opened), self.test_blocks
+        if len(self.atomic_blocks) == of_test:
+            self.work = Work.NONE
         if of_test:
             of_program = self.savepoint_ids[of_test - 1 :]
             opened = dict(itertools.dropwhile(lambda item: item[0] not in of_program, opened.items()))
@@ -176,7 +195,28 @@ class PactumMixin(BaseDatabaseWrapper):
             self.shared, self.atomic_blocks, self.savepoint_ids, self.run_on_commit = kept
             self.in_atomic_block = True
 
+    # For snapshots.
+
+    def before_statement(self, sql: Any) -> None:
+        if self.reading:
+            self.reading.check(statements.text(sql, self.connection))
+        elif self.in_atomic_block and self.work != Work.MORE:
+            sql = statements.text(sql, self.connection)
+            if not statements.is_savepoint_of_django(sql):
+                self.work = Work.READS if statements.leaves_nothing(sql) else Work.MORE
+
     # What Django calls.
+
+    def connect(self) -> None:
+        if self.reading:
+            raise transaction.TransactionManagementError(f"A new connection {self.alias!r} would leave the snapshot.")
+        super().connect()
+
+    def chunked_cursor(self) -> Any:
+        cursor = super().chunked_cursor()
+        if self.reading:
+            self.reading.cursors.add(cursor)
+        return cursor
 
     def ensure_connection(self) -> None:
         if not self.shared and (shared := current()) and self.alias not in (*shared.aliases, NO_DB_ALIAS):
@@ -198,10 +238,12 @@ class PactumMixin(BaseDatabaseWrapper):
 
     def _execute(self, execute: Callable[..., Any], *statement: Any) -> Any:
         if not self.shared:
+            self.before_statement(statement[0])
             return execute(*statement)
         sql = statements.text(statement[0], self.connection)
         try:
             self.shared.use(self, sql)
+            self.before_statement(sql)
             result = execute(*statement)
         except Error:
             if statements.only_unlocks(sql):
@@ -221,6 +263,7 @@ class PactumMixin(BaseDatabaseWrapper):
             # That is done. Django would connect for it, and could fail after the commit.
             return
         super().set_autocommit(autocommit, force_begin_transaction_with_broken_autocommit)
+        self.work = Work.NONE
         self._opened = {} if autocommit else {BEGINNING: next(_ticks)}
 
     def savepoint(self) -> str | None:
@@ -230,6 +273,8 @@ class PactumMixin(BaseDatabaseWrapper):
             return self.shared.savepoint(
                 self, is_of_orm=caller is not None and caller.f_globals.get("__package__") == "django.db.models"
             )
+        if len(self.atomic_blocks) == self.test_blocks:
+            self.work = Work.NONE
         if name := super().savepoint():
             self._opened[name] = next(_ticks)
         return name
@@ -281,6 +326,9 @@ class PactumMixin(BaseDatabaseWrapper):
             self.run_on_commit[-1][0].update([next(_ticks)], self.shared.levels if self.shared else ())
 
     def close(self) -> None:
+        if self.reading:
+            self.reading.is_closed = True
+            return
         if not self.shared:
             return super().close()
         if self in self.shared.branches.begun or self.test_blocks:

@@ -15,7 +15,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.utils.asyncio import async_unsafe
 
-from .backend import PactumMixin, current
+from .backend import PactumMixin, current, in_snapshot
 from .errors import may_pass
 from .gateway import TIMEOUT_MAX
 from .shared import SharedTransaction, independent
@@ -51,6 +51,8 @@ def block(
     caller: str | None = None,
 ) -> Iterator[SharedTransaction]:
     """A plain atomic block in the shared transaction, which begins now if there is none."""
+    if in_snapshot():
+        raise transaction.TransactionManagementError("A snapshot only reads. Use pactum_django.atomic after its block.")
     shared = current() or SharedTransaction(first, without, caller)
     depth = len(shared.levels)
     is_outermost = depth == 0

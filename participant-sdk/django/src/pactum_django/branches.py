@@ -14,6 +14,15 @@ from .errors import Aborted, OutcomeUnknown, sqlstate
 from .gateway import Status
 from .order import CommitOrder
 
+_ASK_AGAIN = "Ask again: pactum_django.outcome({!r})"
+
+#: For the outcomes that another question does not change.
+_ADVICE = {
+    "forgotten": "It is too old for the log, or the log was restored or is another one. If the request has an "
+    "idempotency key, send it again. Otherwise look at its rows.",
+    "heuristic": "An operator must compare the databases: pactum tx show {}",
+}
+
 
 class Branches:
     def __init__(self, root: PactumMixin, begun: list[PactumMixin], caller: str | None, is_test: bool) -> None:
@@ -26,6 +35,8 @@ class Branches:
         #: Whether another service has the root. A commit then only prepares.
         self.has_caller = caller is not None
         self.context = caller
+        #: Whether it has begun at the gateway, or would have outside of tests.
+        self.is_global = self.has_caller
         self.deadline: float | None = None
         #: What called services have returned.
         self.remote: list[str] = []
@@ -94,6 +105,7 @@ class Branches:
             self.join_all()
 
     def join_all(self) -> None:
+        self.is_global = True
         self.root, *others = self.order.fix(self.begun, self.root)
         if self.is_test:
             return
@@ -169,7 +181,8 @@ class Branches:
                 self.may_have_committed = False
                 raise Aborted("The answer to the COMMIT was lost, and the transaction has aborted.") from error
             if outcome != "committed":
-                ask = f" Its outcome is {outcome!r}. Ask again: pactum_django.outcome({receipt!r})" if receipt else ""
+                advice = _ADVICE.get(outcome, _ASK_AGAIN).format(receipt)
+                ask = f" Its outcome is {outcome!r}. {advice}" if receipt else ""
                 raise OutcomeUnknown(f"The transaction may have committed.{ask}", receipt) from error
 
     def close(self) -> None:

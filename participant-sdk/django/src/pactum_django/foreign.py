@@ -12,6 +12,18 @@ from .statements import UNWRAPPED, may_write, text
 
 
 @contextmanager
+def replaced(database: BaseDatabaseWrapper, methods: dict[str, object]) -> Iterator[None]:
+    before = {name: vars(database)[name] for name in methods if name in vars(database)}
+    vars(database).update(methods)
+    try:
+        yield
+    finally:
+        for name in methods:
+            del vars(database)[name]
+        vars(database).update(before)
+
+
+@contextmanager
 def only_reads(database: BaseDatabaseWrapper, root: BaseDatabaseWrapper) -> Iterator[None]:
     def guard(execute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         # The name of a procedure or a table counts as a write too.
@@ -34,15 +46,11 @@ def only_reads(database: BaseDatabaseWrapper, root: BaseDatabaseWrapper) -> Iter
     }
     if not database.in_atomic_block:
         methods["on_commit"] = root.on_commit
-    before = {name: vars(database)[name] for name in methods if name in vars(database)}
-    vars(database).update(methods)
 
     # Not execute_wrapper(), which removes the last one. The program's own may end before this does.
     database.execute_wrappers.insert(0, guard)
     try:
-        yield
+        with replaced(database, methods):
+            yield
     finally:
-        for name in methods:
-            del vars(database)[name]
-        vars(database).update(before)
         database.execute_wrappers.remove(guard)

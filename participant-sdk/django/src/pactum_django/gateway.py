@@ -49,14 +49,20 @@ def run(database: BaseDatabaseWrapper, sql: str, *values: object) -> str:
         raise OperationalError(*error.args) from error.__cause__
 
 
-def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
+def check_is_postgres(database: BaseDatabaseWrapper) -> None:
     if database.vendor != "postgresql":
         raise ImproperlyConfigured(f"Database {database.alias!r} is not PostgreSQL, and can take part only in tests.")
+
+
+def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
+    check_is_postgres(database)
     try:
         return run(database, f"SELECT pactum.{function}(%s)", argument)
     except ProgrammingError as error:
         if sqlstate(error) in ("3F000", "42883"):
-            raise ImproperlyConfigured(f"The GATEWAY of database {database.alias!r} is no `pactum gateway`.") from error
+            raise ImproperlyConfigured(
+                f"The GATEWAY of database {database.alias!r} is no `pactum gateway`, or is too old."
+            ) from error
         raise
 
 
@@ -65,16 +71,29 @@ def has_written(database: BaseDatabaseWrapper) -> bool:
     return database.vendor != "postgresql" or run(database, ask) == "true"
 
 
+def _limit_connecting(database: BaseDatabaseWrapper, seconds: float) -> None:
+    """Divides the time among the gateway's hosts. A shorter `connect_timeout` stays, and libpq's shortest is 2 s."""
+    if database.vendor == "postgresql":
+        settings = database.settings_dict
+        given = {**settings["OPTIONS"], **settings.get("GATEWAY", {})}
+        share = seconds / len(str(given.get("hostaddr") or given.get("host")).split(","))
+        limit = float(given.get("connect_timeout") or 0)
+        timeout = max(2, round(min(share, limit if limit > 0 else TIMEOUT_MAX)))
+        settings["OPTIONS"]["connect_timeout"] = settings.setdefault("GATEWAY", {})["connect_timeout"] = timeout
+
+
 def outcome(receipt: str, *, using: str = DEFAULT_DB_ALIAS, wait: float = 10) -> str:
     """Asks how a transaction has ended: "committed", "aborted", or another outcome of the gateway's manual.
 
     It asks again for `wait` seconds, while the transaction is undecided or no gateway answers.
+    After "forgotten" or "heuristic" it may have committed, and another question does not help.
     """
     until, pause = time.monotonic() + wait, 0.01
     with closing(connections[using].copy()) as database:
         # The transaction may need all connections of the pool before it can end.
         database.settings_dict["OPTIONS"].pop("pool", None)
         while True:
+            _limit_connecting(database, until - time.monotonic())
             try:
                 database.ensure_connection()
                 answer = call(database, "outcome", receipt)

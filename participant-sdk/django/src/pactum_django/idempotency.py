@@ -97,6 +97,10 @@ def idempotent(
 
     @wraps(view)
     def decorated(request: Any, *args: Any, **kwargs: Any) -> Any:
+        # A view of Django REST framework has headers too: those of its response.
+        if not hasattr(request, "META"):
+            raise TypeError("The first argument is no request. On a method, write @method_decorator(idempotent).")
+
         def work() -> HttpResponseBase:
             if not isinstance(response := view(request, *args, **kwargs), HttpResponseBase):
                 raise TypeError("A view with @idempotent must return a response, such as a JsonResponse.")

@@ -1,4 +1,7 @@
-"""Makes the atomic blocks of several databases those of one transaction."""
+"""Makes the atomic blocks of several databases those of one transaction.
+
+Nothing reconnects inside a request, since a new session would lack the settings and locks of the old one.
+"""
 
 from __future__ import annotations
 

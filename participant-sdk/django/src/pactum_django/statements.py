@@ -16,6 +16,7 @@ TAKES_LOCK = re.compile(r"^\s*lock\b|\bfor\s+(update|share|no\s+key|key)\b|advis
 OF_ORM = re.compile(r'\sFROM "|^\s*(SET|SHOW)\s', re.I)
 END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
 UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\(([^()]|%\(\w+\)|\bhashtext\w*\([^()]*\))*\)\s*", re.I)
+SAVEPOINT = re.compile(r'(RELEASE |ROLLBACK TO )?SAVEPOINT "s\d+_x\d+"')
 MODE = re.compile(r"\s*set\s+transaction\s[\w\s,]*;?\s*", re.I)
 
 
@@ -50,6 +51,10 @@ def sets_mode(sql: str) -> bool:
     return bool(MODE.fullmatch(sql))
 
 
+def is_savepoint_of_django(sql: str) -> bool:
+    return bool(SAVEPOINT.fullmatch(sql))
+
+
 def only_unlocks(sql: str) -> bool:
     return all(map(UNLOCK.fullmatch, _statements(sql)))
 
@@ -61,6 +66,11 @@ def takes_lock(sql: str) -> bool:
 def is_plain_read(sql: str) -> bool:
     """Whether it looks like a query of the ORM. Other queries often call a function."""
     return bool(OF_ORM.search(sql)) and not may_write(sql) and not takes_lock(sql)
+
+
+def leaves_nothing(sql: str) -> bool:
+    """Whether its transaction could commit after it, and later statements would not notice."""
+    return is_plain_read(sql) and not has_word(sql, r"set\s+(local|transaction|constraints)|set_config|pg_notify")
 
 
 def publishes(sql: str) -> bool:

@@ -20,12 +20,13 @@ With asyncio, write ``async with`` in both places.
 
 from ._branch import BranchWork
 from ._channel import Tls
-from ._client import Pactum, Transaction, connect, transaction
+from ._client import Pactum, Transaction, connect, snapshot, transaction
 from ._context import Context, current
 from ._http import AsgiMiddleware, WsgiMiddleware, carry
 from ._idempotency import idempotent, idempotent_async
 from ._postgres import Postgres
-from .errors import Aborted, HeuristicOutcome, KeyReused, OutcomeUnknown, PactumError, Refused
+from ._snapshot import Snapshot
+from .errors import Aborted, HeuristicOutcome, KeyReused, NoSnapshot, OutcomeUnknown, PactumError, Refused
 
 __all__ = [
     "Aborted",
@@ -34,11 +35,13 @@ __all__ = [
     "Context",
     "HeuristicOutcome",
     "KeyReused",
+    "NoSnapshot",
     "OutcomeUnknown",
     "Pactum",
     "PactumError",
     "Postgres",
     "Refused",
+    "Snapshot",
     "Tls",
     "Transaction",
     "WsgiMiddleware",
@@ -47,5 +50,6 @@ __all__ = [
     "current",
     "idempotent",
     "idempotent_async",
+    "snapshot",
     "transaction",
 ]

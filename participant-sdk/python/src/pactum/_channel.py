@@ -13,6 +13,7 @@ from urllib.parse import SplitResult, urlsplit
 import grpc
 
 from .errors import Refused
+from .v1.snapshots_pb2 import TakeSnapshotRequest, TakeSnapshotResponse
 
 _OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
@@ -146,11 +147,25 @@ class Target:
                 methods[rpc] = channel.unary_unary(path, type(request).SerializeToString, read)
             return cast(A, methods[rpc](request, timeout=timeout, metadata=self._metadata()))
         except grpc.RpcError as error:
-            code = error.code()
-            if code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED):
-                # The next call connects anew, with the files as they are then.
-                self._open = None
-            raise CallFailed(f"{self.address}: {code.name}: {error.details()}", final=code in _FINAL) from None
+            raise self.failure(error) from None
+        except ValueError as error:  # Another thread has closed the channel.
+            raise CallFailed(f"{self.address}: {type(error).__name__}: the call was not sent") from None
+
+    def failure(self, error: grpc.RpcError) -> CallFailed:
+        """Notes the error of a call, and returns what to raise."""
+        code = error.code()
+        if code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED):
+            # The next call connects anew, with the files as they are then.
+            self._open = None
+        return CallFailed(f"{self.address}: {code.name}: {error.details()}", final=code in _FINAL)
+
+    def take_snapshot(self, requests: Iterator[TakeSnapshotRequest], timeout: float) -> Any:
+        """Opens the stream of the SnapshotsService, without waiting."""
+        channel, _ = self._open = self._open or (self.connect(), {})
+        path = "/pactum.v1.SnapshotsService/TakeSnapshot"
+        try:
+            method = channel.stream_stream(path, TakeSnapshotRequest.SerializeToString, TakeSnapshotResponse.FromString)
+            return method(requests, timeout=timeout, metadata=self._metadata())
         except ValueError as error:  # Another thread has closed the channel.
             raise CallFailed(f"{self.address}: {type(error).__name__}: the call was not sent") from None
 

@@ -22,6 +22,7 @@ from ._coordinators import Coordinators
 from ._participant import Participant
 from ._postgres import Postgres
 from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
+from ._snapshot import Snapshot
 from ._threads import Threads, result_of
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
@@ -95,6 +96,10 @@ class Pactum:
         """See :func:`pactum.transaction`."""
         request = t.BeginRequest(details=types.Details(name=name, labels=labels))
         return Transaction(self, request, timeout, join, _checked(commit_order or self._commit_order))
+
+    def snapshot(self, *databases: Postgres) -> Snapshot:
+        """See :func:`pactum.snapshot`."""
+        return Snapshot(self, databases)
 
     def wait_for_recovery(self, timeout: float = 30.0) -> bool:
         """Waits for the branches that were prepared when this process connected. Returns whether they have ended.
@@ -301,6 +306,10 @@ class Transaction:
                     return
                 problem = types.OutcomeState.Name(outcome.state)
                 if outcome.state == types.OUTCOME_STATE_FORGOTTEN:
+                    problem += (
+                        ": it is too old for the log, or the log was restored or is another one. With an idempotency "
+                        "key, run it again. Otherwise look at its rows"
+                    )
                     break
             if not branches:
                 # Only its owner knows whether a branch is missing. Without one named, nothing is ever prepared.
@@ -401,10 +410,25 @@ def transaction(
     Raises at the end of the block: :class:`Aborted`, :class:`OutcomeUnknown`, :class:`Refused`, and
     :class:`HeuristicOutcome`. Without an exception it is committed, durably.
     """
+    return _connected().transaction(name, timeout=timeout, labels=labels, join=join, commit_order=commit_order)
+
+
+def snapshot(*databases: Postgres) -> Snapshot:
+    """Reads several databases at one moment, for use with ``with`` or ``async with``.
+
+    The block gets a tuple with a connection of psycopg for each database, in a read-only transaction. Each transaction
+    of Pactum is in all of them or in none, and those that had committed before are in all.
+
+    Raises :class:`NoSnapshot` at the start of the block.
+    """
+    return _connected().snapshot(*databases)
+
+
+def _connected() -> Pactum:
     if _default is None:
         ensure_not_forked()
         raise Refused("call pactum.connect first, in each process")
-    return _default.transaction(name, timeout=timeout, labels=labels, join=join, commit_order=commit_order)
+    return _default
 
 
 @atexit.register

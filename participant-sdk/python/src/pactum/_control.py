@@ -20,7 +20,9 @@ import psycopg
 from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
+from ._exchange import exchange, row_of
 from ._limit import limited
+from ._survey import Primary, Survey, host_lists
 from .errors import Refused
 
 if TYPE_CHECKING:
@@ -58,6 +60,11 @@ SYNCHRONOUS: LiteralString = (
 #: Which database a session leads to. A copy of a server has the same system identifier, but another time of its start.
 PLACE: LiteralString = (
     "concat(encode(convert_to(current_database(), 'UTF8'), 'hex'), ' ', extract(epoch FROM pg_postmaster_start_time()))"
+)
+
+#: The server's system identifier and timeline.
+HISTORY: LiteralString = (
+    "(SELECT system_identifier::text FROM pg_control_system()), substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)"
 )
 
 _SERVER: LiteralString = "SELECT current_setting('server_version_num')::int, pg_is_in_recovery(), " + PLACE
@@ -100,11 +107,6 @@ def refuse_withheld(connection: psycopg.Connection[Any], also: str = "") -> None
         )
 
 
-def _host_lists(parameters: dict[str, Any]) -> dict[str, list[str]]:
-    """The parameters that have a value for each of several hosts."""
-    return {key: parameters[key].split(",") for key in ("host", "hostaddr", "port") if "," in parameters.get(key, "")}
-
-
 @cache
 def _warn_once(name: str) -> None:
     log.warning("database %s needs the primary, so its target_session_attrs is ignored", name)
@@ -133,7 +135,7 @@ def _parse(name: str, conninfo: str) -> dict[str, Any]:
             or ("://" in conninfo and "@" in given.get("dbname", "") and "user" not in given)
         ):
             # The service's own settings come first.
-            return _KEEPALIVE | (_for_several_hosts(name, given) if _host_lists(given) else given)
+            return _KEEPALIVE | (_for_several_hosts(name, given) if host_lists(given) else given)
     raise Refused(
         f"database {name} needs a URL like postgresql://user:password@host/database, with nothing before it and no "
         "driver in the scheme. In a password, write %25 for %, %40 for @, %2F for / and %20 for a space. In the "
@@ -197,13 +199,29 @@ class OwnConnections:
         self._passwords: dict[str, str] = {}
         #: The host that worked last.
         self._host: dict[str, str] = {}
+        self.survey = Survey(name, _connect, self._look)
+
+    def _look(self, connection: psycopg.Connection[Any]) -> Primary | None:
+        """`None` for a standby. It leaves the session unchanged, since a pooler may share that."""
+        _, is_standby, place = row_of(exchange(connection, _SERVER, ANSWER_WAIT)[0])
+        if is_standby == "t":
+            return None
+        query = f"SET LOCAL ROLE {self._role.as_string()}; SELECT {HISTORY}"
+        try:
+            system, timeline = row_of(exchange(connection, query, ANSWER_WAIT)[-1])
+        except psycopg.Error as error:
+            if isinstance(error, psycopg.errors.InsufficientPrivilege) or "wal_level" in str(error):
+                return None  # The check of the database refuses these, and names the cure.
+            raise
+        return Primary(place, system, int(timeline, 16))
 
     def _parameters(self) -> dict[str, Any]:
         return _parse(self._name, self._given()) if callable(self._given) else self._given
 
     def _in_order(self, parameters: dict[str, Any]) -> dict[str, Any]:
-        """Begins with the host that worked last, since one before it may hang."""
-        lists, last = _host_lists(parameters), self._host
+        """Begins with the host that worked last, since one before it may hang. Leaves out former primaries."""
+        parameters = self.survey.without_former(parameters)
+        lists, last = host_lists(parameters), self._host
         for index, host in enumerate(zip(*lists.values(), strict=False)):
             if host == tuple(map(last.get, lists)):
                 return parameters | {key: ",".join(each[index:] + each[:index]) for key, each in lists.items()}
@@ -218,6 +236,7 @@ class OwnConnections:
         }
 
     def _connect(self, parameters: dict[str, Any]) -> psycopg.Connection[Any]:
+        self.survey.watch(parameters)
         connection = _connect(self._in_order(parameters))
         self.note_host(connection)
         return connection
@@ -275,6 +294,9 @@ class OwnConnections:
                 raise HookError(f"PostgreSQL {row[0] // 10_000} is too old: 14 or newer is needed")
             if row[1]:
                 raise HookError("this server is a standby: connect to the primary")
+            if host_lists(parameters):
+                self.survey.note(self._look(connection))
+            self.survey.refuse_former(row[2])
             ask(connection, sql.SQL(_SET_UP).format(self._role))
         except BaseException:
             connection.close()
@@ -285,9 +307,12 @@ class OwnConnections:
     def _take(self) -> _Idle | None:
         with self._lock:
             idle = self._idle.pop() if self._idle else None
-        if idle is None or time.monotonic() - idle.used < _TRUSTED:
-            return idle
-        with contextlib.suppress(psycopg.Error):
+        if idle is None:
+            return None
+        with contextlib.suppress(psycopg.Error, Refused):
+            self.survey.refuse_former(self.places[idle.connection])
+            if time.monotonic() - idle.used < _TRUSTED:
+                return idle
             is_young = time.monotonic() - idle.made < _LIFETIME
             if is_young and ask(idle.connection, "SELECT pg_is_in_recovery()", wait=_TEST_WAIT) == [(False,)]:
                 return idle
@@ -324,3 +349,4 @@ class OwnConnections:
     def forget(self) -> None:
         """Leaves the connections to the parent process, after a fork."""
         self._idle, self._lock = [], threading.Lock()
+        self.survey.forget()

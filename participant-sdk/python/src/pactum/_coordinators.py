@@ -25,13 +25,17 @@ class Coordinators:
         self._given, self._attached = given, attached
         self._named: list[Target] = []
         self._learn_at = 0.0
-        #: The one that has begun the last transaction.
+        #: The one that answered last.
         self._last = given[0]
 
     def all(self) -> list[Target]:
         """In the order in which to ask them: the one that answered last, the given ones, and those that they named."""
         named = self._attached() if self._attached else self._named
         return list(dict.fromkeys([self._last, *self._given, *named]))
+
+    def prefer(self, target: Target) -> None:
+        """It has answered, and is asked first from now on."""
+        self._last = target
 
     def begin(self, request: t.BeginRequest, seconds: float) -> tuple[Target, TransactionId]:
         """Begins at the first coordinator that answers. A begin without an answer does no harm."""

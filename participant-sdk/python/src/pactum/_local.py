@@ -131,7 +131,7 @@ class LocalWork:
             )
 
     async def begin(self, session: Session, patience: float | None) -> None:
-        """Begins the local transaction. With `patience`, a dead or read-only connection is closed and left out."""
+        """Begins the local transaction. With `patience`, a connection that is dead or not at the primary is closed."""
         try:
             self.ensure_open()
             if session.pooled:
@@ -150,8 +150,10 @@ class LocalWork:
             names = literal(self.name), literal(self._session_name())
             then = _BEGIN.format(*names, *_milliseconds(left + _GRACE, *limits))
             found = await session.begin(then, patience or self.answer_wait)
-            if patience and not found.takes_writes:
+            survey = self.database.own.survey
+            if patience and (not found.takes_writes or survey.is_former(found.place)):
                 return session.release(close=True)
+            survey.refuse_former(found.place)
             lock, statement = limits
             shorter = min(lock, found.lock_timeout or lock), min(statement, found.statement_timeout or statement)
             if shorter != limits:

@@ -87,9 +87,16 @@ class Participant:
         ensure_real_threads()
         #: The branches that were prepared before this process started, as long as they can be expected to end.
         self._inherited: dict[str, set[str]] = {}
-        for database in databases:
-            database.check()
-            self._inherited[database.name] = {one.name for one in database.prepared("pactum:")}
+        try:
+            for database in databases:
+                database.own.survey.start()
+                database.check()
+                self._inherited[database.name] = {one.name for one in database.prepared("pactum:")}
+        except BaseException:
+            for database in databases:
+                if database._participant is None:
+                    database.close()
+            raise
         self.instance = secrets.token_bytes(16)
         self.threads = Threads(64, "pactum-branch")
         # Of their own: a branch may have to end before another can be prepared.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,7 +18,7 @@ from psycopg import sql
 
 from ._branch import BranchWork
 from ._context import Context, Failure, current, required
-from ._control import ANSWER_WAIT, SYNCHRONOUS, HookError, OwnConnections, ask, refuse_withheld
+from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, ask, refuse_withheld
 from ._exchange import exchange, literal, row_of
 from ._lost import COMMITS_MAX, Commits
 from ._session import AsyncPool, Pool, Session
@@ -45,11 +45,14 @@ log = logging.getLogger("pactum")
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}", re.ASCII)
 
 #: The server's history, and a position in its write-ahead log. `insert` is never behind `flush`.
-_ANCHOR: LiteralString = (
-    "(SELECT system_identifier::text FROM pg_control_system()), substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), "
-)
-FLUSHED: LiteralString = _ANCHOR + "pg_current_wal_flush_lsn()::text"
-_INSERTED: LiteralString = _ANCHOR + "pg_current_wal_insert_lsn()::text"
+FLUSHED: LiteralString = HISTORY + ", pg_current_wal_flush_lsn()::text"
+_INSERTED: LiteralString = HISTORY + ", pg_current_wal_insert_lsn()::text"
+
+#: After a crash, the replayed position is that of the recovery, and nothing was received.
+_STREAMED: LiteralString = "SELECT pg_last_wal_replay_lsn() - '0/0' >= %s AND pg_last_wal_receive_lsn() IS NOT NULL"
+
+#: The limit of coordinators.
+_REPLACES_MAX = 16
 
 #: Other spellings are not ours.
 _NAME = re.compile(r"pactum:[a-z0-9._-]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}", re.ASCII)
@@ -162,6 +165,9 @@ class Postgres:
 
     ``role`` is a role that all logins of the service have in common. It is needed if the login changes, since only the
     role that prepared a branch may end it.
+
+    ``replaces`` lists the system identifiers of servers that this database has replaced for good. Commits that were
+    unfinished there are then reported as hazards. ``pactum tx show`` has the number.
     """
 
     def __init__(
@@ -171,10 +177,14 @@ class Postgres:
         *,
         pool: Pool | AsyncPool | None = None,
         role: str | None = None,
+        replaces: Iterable[int | str] | int | str = (),
     ) -> None:
         if not NAME.fullmatch(name):
             # It is not repeated: it may be the connection string, in the wrong place.
             raise Refused("the first argument is no name of a database: use 1 to 64 of a-z, 0-9, '-', '_' and '.'")
+        self._replaces = [str(system) for system in ([replaces] if isinstance(replaces, int | str) else replaces)]
+        if len(self._replaces) > _REPLACES_MAX or not all(re.fullmatch("-?[0-9]{1,20}", one) for one in self._replaces):
+            raise Refused(f"replaces takes up to {_REPLACES_MAX} system identifiers, as in [7431009277162530914]")
         self.name = name
         self._pool = pool
         self._role = sql.Identifier(role) if role else sql.SQL("NONE")
@@ -228,6 +238,7 @@ class Postgres:
     def close(self) -> None:
         """Closes the idle connections."""
         self._participant, self.own.keeps = None, False
+        self.own.survey.stop()
         self.own.close_idle()
 
     def check(self) -> tuple[str, dict[str, str]]:
@@ -290,6 +301,7 @@ class Postgres:
 
     def _ensure_can_end(self, owner: str, place: str) -> None:
         """The pool has its own address and login. A branch that our connections cannot end would keep its locks."""
+        self.own.survey.refuse_former(place)
         if place != self.own.place:
             # The server may have restarted.
             self.own.close_idle()
@@ -316,7 +328,12 @@ class Postgres:
                 return BRANCH_OUTCOME_COMMITTED
             status = self._fate(connection, name, xid, anchor)
             if status == "elsewhere":
-                raise HookError(f"{name} was prepared on another server than the one that {self.name} leads to now")
+                raise HookError(
+                    f"the branch was prepared on another server than the one that {self.name} leads to now. If this "
+                    f"database has replaced the other for good, pass replaces=[{anchor.system}] to pactum.Postgres. If "
+                    "two databases share the name, give each its own. If a failover is under way, the address still "
+                    "leads to the old primary"
+                )
             if status == "committed":
                 self._make_durable(connection)
                 return BRANCH_OUTCOME_COMMITTED
@@ -434,13 +451,23 @@ class Postgres:
         (place,) = ask(connection, "SELECT " + _INSERTED)
         now = Anchor.of(*place)
         if then.system != now.system or then.timeline > now.timeline:
-            return "elsewhere"
-        if then.is_void_at(now):
+            return "unknown" if then.system in self._replaces else "elsewhere"
+        if then.is_void_at(now) and not self._was_streamed(connection, then, now):
             log.error("%s: the database went back in time since the vote, so its end cannot be proved", name)
             return "unknown"
         if status == "in progress":
             raise HookError(f"{name} is not prepared in this database, but its transaction {xid} has not ended")
         return status or "unknown"
+
+    def _was_streamed(self, connection: psycopg.Connection[Any], then: Anchor, now: Anchor) -> bool:
+        """Whether this server has replayed the PREPARE as a standby, and was then promoted to the next timeline.
+
+        The xid is then still that of the branch. The server knows this until it restarts.
+        """
+        if then.timeline + 1 == now.timeline and then.position:
+            with contextlib.suppress(psycopg.errors.InsufficientPrivilege):
+                return ask(connection, _STREAMED, [then.position]) == [(True,)]
+        return False
 
     def _make_durable(self, connection: psycopg.Connection[Any]) -> None:
         """Waits until everything that was committed before has reached the synchronous standbys."""

@@ -220,7 +220,8 @@ class Stream:
             except (psycopg.Error, PactumError) as error:
                 log.warning("database %s takes no part for now: %s", database.name, error)
                 continue
-            hello.resources.add(resource=database.name, identity=identity, settings=settings)
+            replaces = [f"postgresql:{system}/" for system in database._replaces]
+            hello.resources.add(resource=database.name, identity=identity, settings=settings, replaces=replaces)
         if not hello.resources:
             raise Refused("no database can be reached")
         return hello

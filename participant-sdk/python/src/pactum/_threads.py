@@ -7,7 +7,7 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from queue import SimpleQueue
 from typing import Any, TypeVar, cast
 
@@ -28,6 +28,20 @@ async def result_of(work: Future[T]) -> T:
     work.add_done_callback(wake)
     await done
     return work.result()
+
+
+async def is_done_within(work: Future[Any], seconds: float | None, *, in_loop: bool) -> bool:
+    """Waits in an event loop, or blocks. An error of the work stays in its future."""
+    if in_loop:
+        waiting = asyncio.ensure_future(result_of(work))
+        waiting.add_done_callback(lambda done: done.cancelled() or done.exception())
+        try:
+            await asyncio.wait([waiting], timeout=seconds)
+        finally:
+            waiting.cancel()
+    else:
+        wait([work], seconds)
+    return work.done()
 
 
 def complete(work: Coroutine[Any, Any, T]) -> T:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["Aborted", "HeuristicOutcome", "OutcomeUnknown", "PactumError", "Refused"]
+__all__ = ["Aborted", "HeuristicOutcome", "NoSnapshot", "OutcomeUnknown", "PactumError", "Refused"]
 
 
 class PactumError(Exception):
@@ -15,6 +15,15 @@ class Refused(PactumError):
 
 class KeyReused(Refused):
     """The idempotency key was used for another request."""
+
+
+class NoSnapshot(Refused):
+    """A snapshot could not be taken. The message names the cause."""
+
+    def __init__(self, message: str, *, can_retry: bool = False) -> None:
+        super().__init__(message)
+        #: Whether a later attempt may succeed without an operator.
+        self.can_retry = can_retry
 
 
 class Aborted(PactumError):
@@ -31,7 +40,8 @@ class OutcomeUnknown(PactumError):
     """The answer to the commit was lost, or the wait for it was interrupted. The transaction may be committed or
     aborted, everywhere alike.
 
-    Do not run the work again. ``pactum tx show ID`` tells the outcome.
+    Run the work again only if it has an idempotency key. ``pactum tx show ID`` tells the outcome, unless that is
+    forgotten: the transaction is too old for the log, or the log was restored or is another one. Then look at its rows.
     """
 
     def __init__(self, transaction: str, problem: str) -> None:

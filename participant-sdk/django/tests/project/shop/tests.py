@@ -3,10 +3,10 @@
 from contextlib import suppress
 
 from django.contrib.auth.models import User
-from django.db import IntegrityError, transaction
+from django.db import DatabaseError, IntegrityError, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 
-from pactum_django import atomic
+from pactum_django import atomic, snapshot
 from shop.models import names, write
 
 
@@ -27,6 +27,18 @@ class Cases:
                 write("outer")
             raise KeyError
         self.assert_rows("kept")
+
+    def test_snapshots(self):
+        write("one")
+        with snapshot("default", "stock"):
+            with self.assertRaisesRegex(DatabaseError, "read-?only"), transaction.atomic():
+                write("no")
+            self.assert_rows("one")
+        with self.assertRaisesRegex(transaction.TransactionManagementError, "plain reads"), transaction.atomic():
+            write("unseen", "default")
+            snapshot("default", "stock")(self.fail)()
+        self.client.post("/report/200")
+        self.assert_rows("one", "1 rows")
 
     def test_views(self):
         self.client.force_login(User.objects.create_superuser("admin"))

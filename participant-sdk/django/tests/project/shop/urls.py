@@ -47,6 +47,13 @@ def number(request, name):
     return HttpResponse()
 
 
+def report(request, end):
+    names("default")
+    with pactum_django.snapshot("default", "stock"):
+        count = len(names("default") | names("stock"))
+    return work(request, f"{count} rows", end)
+
+
 async def in_thread(request, **arguments):
     return await sync_to_async(work)(request, **arguments)
 
@@ -69,5 +76,6 @@ urlpatterns = [
     path("api/<name>/<end>", api_view(["POST"])(work)),
     path("alone/<name>/<end>", transaction.non_atomic_requests(lambda request, **rest: work(request, **rest))),
     path("number/<name>", number),
+    path("report/<end>", report),
     path("health", lambda _: HttpResponse()),
 ]
