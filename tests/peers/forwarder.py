@@ -7,7 +7,7 @@ import threading
 import postgres
 
 
-class Relay:
+class Forwarder:
     """Passes on all data. A round trip is everything that a client sends until the server answers."""
 
     def __init__(self, port):

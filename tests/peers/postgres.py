@@ -34,7 +34,7 @@ PLACES = (
     "/usr/local/pgsql/bin",
 )
 
-# As in coordinator/sandbox/postgres-server/src/settings.rs and coordinator/bench/src/place.rs. Settings for durability
+# As in coordinator/sandbox/postgres-server/src/settings.rs and coordinator/bench/src/harness/place.rs. Settings for durability
 # keep their defaults. There is room for all that a run writes, so that no checkpoint starts during a measurement.
 SETTINGS = {
     "listen_addresses": "127.0.0.1",
@@ -167,7 +167,7 @@ def url(port):
 
 
 def bank(directory, in_flight):
-    """Starts a server with accounts, as in coordinator/bench/src/bank.rs."""
+    """Starts a server with accounts, as in coordinator/bench/src/participant/bank.rs."""
     server = Server(directory, max_connections=300, max_prepared_transactions=2 * in_flight + 64)
     columns = "id bigint PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0)"
     server.sql(
@@ -205,3 +205,17 @@ def empty(log):
     if log.sql("SELECT to_regclass('pactum.decisions')"):
         tables += ", pactum.decisions, pactum.stragglers, pactum.undecided"
     log.sql(f"TRUNCATE {tables}")
+
+
+def writers(bank: Server, seconds: float) -> float:
+    """Returns how many transactions hold locks on accounts, on average. The server looks every few milliseconds."""
+    watch = f"""
+        DO $$ DECLARE looks float8 := 0; locks float8 := 0; BEGIN
+        WHILE clock_timestamp() < now() + make_interval(secs => {seconds}) LOOP
+            SELECT looks + 1, locks + count(*) INTO looks, locks FROM pg_locks
+            WHERE relation = 'accounts'::regclass AND mode = 'RowExclusiveLock';
+            PERFORM pg_sleep(random() * 0.004);
+        END LOOP;
+        PERFORM set_config('peers.writers', (locks / looks)::text, false);
+        END $$"""
+    return float(bank.sql(watch, "SHOW peers.writers"))

@@ -19,11 +19,11 @@ from processes import LIMIT, Failure
 
 HERE = Path(__file__).resolve().parent
 # The rows whose decisions are in the second bank's database.
-IN_BANK = ("pactum-readme", "pactum-readme-at-commit", "hand-written-readme")
-PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK)
+IN_BANK = ("pactum-readme", "pactum-readme-at-commit", "pactum-gateway", "hand-written-readme")
+PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK, "two-commits")
 JAVA = ("narayana", "atomikos", "bitronix")
 
-# As in coordinator/bench/src/bank.rs: more connections do not make PostgreSQL faster.
+# As in coordinator/bench/src/participant/bank.rs: more connections do not make PostgreSQL faster.
 CONNECTIONS_MAX = 64
 # A fixed version, so that Maven needs the network only once.
 CLASS_PATH = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath"
@@ -87,7 +87,7 @@ def build(name, directory):
 
 
 class Child:
-    """A process that reads lines from its standard input, and writes reports as in coordinator/bench/src/wire.rs. It
+    """A process that reads lines from its standard input, and writes reports as in coordinator/bench/src/harness/wire.rs. It
     ends with its standard input."""
 
     def __init__(self, name, command, orders, directory):
@@ -130,14 +130,15 @@ class Child:
 class System:
     """A compared system. Its process `load` makes the transfers."""
 
-    def measure(self, in_flight, warm_up, measure, counters=()):
-        """Returns the load's results, and by how much each counter grew in the measured time."""
+    def measure(self, in_flight, warm_up, measure, counters=(), meanwhile=dict):
+        """Returns the load's results with those of `meanwhile`, and by how much each counter grew in that time."""
         self.load.tell(self.order(in_flight, warm_up, measure))
         self.load.hear("began", warm_up)
         before = [counter() for counter in counters]
+        more = meanwhile()
         self.load.hear("ending", measure)
         counted = [counter() - earlier for counter, earlier in zip(counters, before)]
-        return self.load.hear("ended"), counted
+        return {**self.load.hear("ended"), **more}, counted
 
     def stop(self):
         for child in reversed(self.children):
@@ -157,6 +158,25 @@ class Java(System):
         return f"{in_flight} {round(warm_up * 1000)} {round(measure * 1000)}"
 
 
+class Gateway:
+    """A gateway beside the service, with a coordinator inside."""
+
+    def __init__(self, program: str, banks: list[str], log: str) -> None:
+        command = [program, "gateway", "-o", "json", f"--log={log}"]
+        command += [f"--{name}=127.0.0.1:0" for name in ("listen", "monitor-listen", "admin-listen")]
+        command += [f"--database=bank-{number}={url}" for number, url in enumerate(banks)]
+        environment = {"PATH": os.environ["PATH"], "PACTUM_LOG_LEVEL": "error"}
+        self.process = processes.start(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+        if not (addresses := self.process.stdout.readline()):
+            raise Failure("the gateway has not started")
+        server = postgres.url(json.loads(addresses)["clients"].rpartition(":")[2]).rpartition("/")[0]
+        self.banks = [f"{server}/bank-{number}" for number in range(len(banks))]
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait(LIMIT)
+
+
 class Pactum(System):
     """The processes of `pactum bench transfer`."""
 
@@ -167,7 +187,7 @@ class Pactum(System):
             self.children.append(bench_child(program, name, orders, directory))
             return self.children[-1]
 
-        # As `pool_size` in coordinator/bench/src/bank.rs.
+        # As `pool_size` in coordinator/bench/src/participant/bank.rs.
         connections = min(in_flight + in_flight // 4, CONNECTIONS_MAX) + 2
         if name in IN_BANK:
             log = banks[1]
@@ -178,6 +198,11 @@ class Pactum(System):
                 orders = {"resource": resource, "coordinator": url, "database": bank, "connections": connections}
                 start(resource, {"bank": orders})
             self.work = {"transfer": {"coordinator": url, "banks": resources}}
+        elif name in ("pactum-gateway", "two-commits"):
+            if through_gateway := name == "pactum-gateway":
+                self.children.append(Gateway(program, banks, log))
+                banks = self.children[-1].banks
+            self.work = {"nested": {"banks": banks, "connections": connections, "through_gateway": through_gateway}}
         elif name.startswith("pactum-"):
             way = "sqlx_in_turn" if name == "pactum-readme" else "statements"
             self.work = {"one_process": {"banks": banks, "log": log, "connections": connections, "way": way}}
@@ -197,7 +222,7 @@ def bench_child(program: str, name: str, orders: object, directory: Path) -> Chi
 
 
 def delay(program: str, urls: list[str], seconds: float, directory: Path) -> tuple[list[str], dict[str, float]]:
-    """Starts the relay of `pactum bench transfer --database-delay`. Returns its URLs, and the measured round trip."""
+    """Starts the forwarder of `pactum bench transfer --database-delay`. Returns its URLs, and the measured round trip."""
     orders = {"delay": {"databases": urls, "delay": duration(seconds)}}
     delaying = bench_child(program, "delay", orders, directory).hear("delaying")
     return delaying["databases"], delaying["round_trip"]

@@ -7,8 +7,11 @@ use pactum_coordinator::{Config, Coordinator, Listeners, open_log_with};
 use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Exit, Failure};
 
-use super::wire::{CoordinatorOrders, Orders, Report};
-use super::{bank, delay, flood, keeper, load, opener, participant, phased};
+use crate::harness::delay;
+use crate::harness::wire::{CoordinatorOrders, Orders, Report};
+use crate::load::{flood, opener, phased};
+use crate::participant::{bank, keeper};
+use crate::{load, participant};
 
 /// A child that has not stopped by then ends at once, even if its parent is gone.
 const STOP_WITHIN: Duration = Duration::from_secs(30);

@@ -1,11 +1,22 @@
 //! A child process that generates load on command.
 
+pub(crate) mod flood;
+pub(crate) mod hand_written;
+pub(crate) mod nested;
+pub(crate) mod one_branch;
+pub(crate) mod one_process;
+pub(crate) mod opener;
+pub(crate) mod phased;
+pub(crate) mod pipeline;
+pub(crate) mod rows;
+pub(crate) mod submit;
+pub(crate) mod worker;
+
 use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
-use super::wire::{Report, Run, UNCLEAR, Work};
-use super::worker::{Length, drive};
-use super::{hand_written, one_branch, one_process, rows, submit};
+use self::worker::{Length, drive};
+use crate::harness::wire::{Report, Run, UNCLEAR, Work};
 
 /// Carries out commands until stdin ends.
 pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
@@ -33,6 +44,7 @@ pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
                 service.close().await;
                 measured
             }
+            Work::Nested(work) => drive(nested::workers(&work, in_flight).await?, time).await,
             Work::OneDatabase(work) => {
                 drive(hand_written::in_one_database(&work, in_flight).await?, time).await
             }

@@ -11,7 +11,7 @@ use pactum_terminal::duration;
 
 pub(crate) use self::faults::{Absence, Blip, Open, Overload, Records, Recover, Repeated};
 pub(crate) use self::floors::{Floors, Part};
-use crate::transfer::Kind;
+use crate::benches::transfer::Kind;
 
 /// Measure this machine: Pactum against the log's own group commit, and against hand-written two-phase commit
 #[derive(Clone, Debug, Subcommand)]

@@ -1,5 +1,8 @@
 //! A participant without a database, and what all participants have in common.
 
+pub(crate) mod bank;
+pub(crate) mod keeper;
+
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
 };
@@ -7,8 +10,8 @@ use pactum::{AbortReason, Cluster, Participant, Resource, ResourceName};
 use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
-use super::identity::Identity;
-use super::wire::{IdleOrders, Report};
+use crate::harness::identity::Identity;
+use crate::harness::wire::{IdleOrders, Report};
 
 /// Runs a participant that does nothing until its parent ends.
 pub(super) async fn idle(orders: IdleOrders, parent: &mut Parent) -> Result<(), Failure> {

@@ -1,5 +1,9 @@
 //! The figures of a report. Their names are those of its JSON.
 
+pub(crate) mod chart;
+pub(crate) mod conflicts;
+pub(crate) mod latencies;
+pub(crate) mod sample;
 mod text;
 
 use std::collections::BTreeMap;
@@ -8,11 +12,11 @@ use std::time::Duration;
 use pactum_terminal::Exit;
 use serde::Serialize;
 
-use super::conflicts::Conflicts;
+use self::conflicts::Conflicts;
+use self::sample::{Sample, Spread};
 use super::options::{LogKind, typed};
-use super::sample::{Sample, Spread};
-use super::usage;
-use super::wire::RoundTrip;
+use crate::harness::usage;
+use crate::harness::wire::RoundTrip;
 
 /// The first fields of every report.
 #[derive(Clone, Debug, Serialize)]
@@ -92,7 +96,7 @@ pub(super) struct Row {
     pub(super) p999_ms: f64,
     pub(super) log_syncs_per_tx: Option<f64>,
     /// How often statements were sent to PostgreSQL and their answer awaited, for the log and the participants'
-    /// databases together. This and the next fields come from a separate run through relays. Null if nothing was
+    /// databases together. This and the next fields come from a separate run through forwarders. Null if nothing was
     /// counted.
     pub(super) sql_round_trips_per_tx: Option<f64>,
     /// Bytes to and from PostgreSQL.

@@ -3,7 +3,7 @@
 //!
 //! * Servers: [`PostgresServer`], [`MysqlServer`] and [`PgBouncer`], from the programs that are installed.
 //! * Processes: [`Child`] and [`Parent`], and [`halt`] to stop one at an exact step.
-//! * Connections: [`free_port`] and [`Relay`].
+//! * Connections: [`free_port`] and [`Forwarder`].
 //! * [`wait`]: waits for a condition.
 //!
 //! The two parts are also crates of their own: [`pactum_postgres_server`] and [`pactum_process`].

@@ -20,17 +20,17 @@ use pactum_terminal::{Exit, Failure, Output};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::options::{Absence, Blip, LogKind, typed};
-use super::participant::NOTHING;
-use super::place::Place;
-use super::process::Process;
-use super::relay::Wires;
-use super::report::Head;
-use super::run::System;
-use super::sample::Spread;
-use super::wire::{
+use crate::harness::place::Place;
+use crate::harness::process::Process;
+use crate::harness::proxy::Wires;
+use crate::harness::run::System;
+use crate::harness::wire::{
     IdleOrders, Orders, Phase, PhaseMeasured, PhasedOrders, Report as Said, SubmitWork, Turn, per_second,
 };
+use crate::options::{Absence, Blip, LogKind, typed};
+use crate::participant::NOTHING;
+use crate::report::Head;
+use crate::report::sample::Spread;
 
 /// Resources of the load that is affected. The first one is gone for a while.
 const TOUCHING: [&str; 2] = ["idle-1", "idle-2"];
@@ -40,40 +40,40 @@ const CATCH_UP: Duration = Duration::from_millis(500);
 
 /// The report.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     #[serde(flatten)]
     head: Head,
     gone_ms: f64,
-    pub(super) runs: Vec<Row>,
+    pub(crate) runs: Vec<Row>,
 }
 
 /// Figures for one kind of absence.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// `pause` or `restart`.
-    pub(super) absence: String,
+    pub(crate) absence: String,
     in_flight: u32,
     /// From the start of the absence until the participant attached again or continued.
     absent_ms: Spread,
     /// The longest time that an affected transaction waited for its answer, minus the median before the absence.
-    pub(super) touching_delay_ms: Spread,
+    pub(crate) touching_delay_ms: Spread,
     touching_longest_commit_ms: Spread,
     touching_longest_abort_ms: Spread,
-    pub(super) touching_p50_before_ms: Spread,
+    pub(crate) touching_p50_before_ms: Spread,
     /// By kind, over all rounds. A participant that is killed loses the work that it had not prepared.
     touching_aborted: BTreeMap<String, u64>,
-    pub(super) others_per_second_before: Spread,
-    pub(super) others_per_second_during: Spread,
+    pub(crate) others_per_second_before: Spread,
+    pub(crate) others_per_second_during: Spread,
     others_p99_before_ms: Spread,
     others_p99_during_ms: Spread,
     /// The ratio of *during* to *before*.
-    pub(super) others_p99_ratio: Spread,
-    pub(super) others_throughput_ratio: Spread,
+    pub(crate) others_p99_ratio: Spread,
+    pub(crate) others_throughput_ratio: Spread,
     others_aborted: BTreeMap<String, u64>,
     /// Transactions without an outcome, in both loads.
-    pub(super) errors: u64,
+    pub(crate) errors: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) first_error: Option<String>,
+    pub(crate) first_error: Option<String>,
 }
 
 /// One round.
@@ -85,7 +85,7 @@ struct Sample {
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Blip, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Blip, output: &Output) -> Result<Exit, Failure> {
     let report = measure_all(options, output).await?;
     report.show(output)?;
     let errors: u64 = report.runs.iter().map(|row| row.errors).sum();
@@ -93,7 +93,7 @@ pub(super) async fn run(options: &Blip, output: &Output) -> Result<Exit, Failure
 }
 
 /// Measures everything, and returns the report.
-pub(super) async fn measure_all(options: &Blip, output: &Output) -> Result<Report, Failure> {
+pub(crate) async fn measure_all(options: &Blip, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
     let mut samples: Vec<Vec<Sample>> = options.absence.iter().map(|_| Vec::new()).collect();
     for round in 1..=options.repeated.rounds {
@@ -127,7 +127,7 @@ async fn measure(options: &Blip, absence: Absence, place: &Place) -> Result<Samp
     };
     let mut touching = load("the load that uses the absent participant", TOUCHING)?.await?;
     let mut others = load("the other load", OTHERS)?.await?;
-    sleep(super::run::warm_up(options.measure)).await;
+    sleep(crate::harness::run::warm_up(options.measure)).await;
     begin([&mut touching, &mut others], Phase::Before).await?;
     sleep(options.measure).await;
     begin([&mut touching, &mut others], Phase::During).await?;

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use pactum_terminal::{Exit, Failure, Output};
 
-use super::chart;
-use super::options::{Commit, Common, LogKind};
-use super::place::{Place, SampleRow};
-use super::process::Process;
-use super::relay::Wires;
-use super::report::{Report, Row};
-use super::run::{Size, Watched, measure, measure_life, warm_up};
-use super::sample::{Sample, Spread, ratios};
-use super::wire::{Orders, RowsWork, Run, SubmitWork, Work};
+use crate::harness::place::{Place, SampleRow};
+use crate::harness::process::Process;
+use crate::harness::proxy::Wires;
+use crate::harness::run::{Size, Watched, measure, measure_life, warm_up};
+use crate::harness::wire::{Orders, RowsWork, Run, SubmitWork, Work};
+use crate::options::{Commit, Common, LogKind};
+use crate::report::chart;
+use crate::report::sample::{Sample, Spread, ratios};
+use crate::report::{Report, Row};
 
 /// The run that the required values refer to.
-pub(super) const REFERENCE: (u16, u32) = (2, 2048);
+pub(crate) const REFERENCE: (u16, u32) = (2, 2048);
 /// Calls in flight when unary calls are compared.
 const UNARY_IN_FLIGHT: u32 = 256;
 const ROUNDS: u32 = 3;
@@ -27,11 +27,11 @@ const BATCHES: [usize; 6] = [128, 256, 512, 1024, 2048, 4096];
 const CONNECTIONS: [usize; 3] = [1, 2, 4];
 
 /// One row at a time.
-pub(super) const SINGLE_ROW: Kind = Kind::Rows { batch: 1, connections: 1 };
+pub(crate) const SINGLE_ROW: Kind = Kind::Rows { batch: 1, connections: 1 };
 
 /// What is measured in each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// Transactions with the SDK.
     Submit { participants: u16, in_flight: u32 },
     /// Transactions with unary calls.
@@ -45,7 +45,7 @@ pub(super) enum Kind {
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Commit, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Commit, output: &Output) -> Result<Exit, Failure> {
     chart::check(&options.common)?;
     let report = measure_all(options, output).await?;
     // Printed first, so that an error of the chart does not lose the result of minutes.
@@ -55,7 +55,7 @@ pub(super) async fn run(options: &Commit, output: &Output) -> Result<Exit, Failu
 }
 
 /// Measures everything, and returns the report.
-pub(super) async fn measure_all(options: &Commit, output: &Output) -> Result<Report, Failure> {
+pub(crate) async fn measure_all(options: &Commit, output: &Output) -> Result<Report, Failure> {
     let mut sizes = Vec::new();
     for &participants in &options.participants {
         sizes.extend(options.in_flight.iter().map(|&in_flight| (participants, in_flight)));
@@ -67,7 +67,7 @@ pub(super) async fn measure_all(options: &Commit, output: &Output) -> Result<Rep
 }
 
 /// The samples, and the processes that took them.
-pub(super) struct Taken {
+pub(crate) struct Taken {
     bench: Bench,
     log: LogKind,
     delay: Option<Duration>,
@@ -75,12 +75,12 @@ pub(super) struct Taken {
     kinds: Vec<Kind>,
     /// For each kind, one sample per round.
     samples: Vec<Vec<Sample>>,
-    /// For each kind, the sample of a run through relays.
+    /// For each kind, the sample of a run through forwarders.
     counted: Vec<Option<Sample>>,
 }
 
 /// Measures transactions of these sizes (participants, and transactions in flight), and the runs for comparison.
-pub(super) async fn measure_sizes(
+pub(crate) async fn measure_sizes(
     log: LogKind,
     options: &Common,
     sizes: &[(u16, u32)],
@@ -120,18 +120,18 @@ pub(super) async fn measure_sizes(
 
 impl Taken {
     /// The samples of a kind, one per round. Empty if it was not measured.
-    pub(super) fn of(&self, kind: Kind) -> &[Sample] {
+    pub(crate) fn of(&self, kind: Kind) -> &[Sample] {
         let mut both = self.kinds.iter().zip(&self.samples);
         both.find(|(one, _)| **one == kind).map_or(&[], |(_, samples)| samples)
     }
 
     /// The samples of the best rate at which rows are written.
-    pub(super) fn ceiling(&self) -> &[Sample] {
+    pub(crate) fn ceiling(&self) -> &[Sample] {
         let best = self.kinds.iter().find(|kind| matches!(kind, Kind::Rows { .. }) && **kind != SINGLE_ROW);
         best.map_or(&[], |kind| self.of(*kind))
     }
 
-    /// Runs everything once through relays, except for rows, where it would show nothing.
+    /// Runs everything once through forwarders, except for rows, where it would show nothing.
     async fn count(&mut self) -> Result<(), Failure> {
         for (kind, counted) in self.kinds.iter().zip(&mut self.counted) {
             if !matches!(kind, Kind::Rows { .. }) {
@@ -142,7 +142,7 @@ impl Taken {
     }
 
     /// Ends the processes, and returns the report.
-    pub(super) async fn end(self) -> Result<Report, Failure> {
+    pub(crate) async fn end(self) -> Result<Report, Failure> {
         let report = put_together(&self);
         let Bench { place, one, load, .. } = self.bench;
         load.stop().await?;
@@ -164,7 +164,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// Takes one sample, with an empty log and new processes. If traffic is `counted`, the run goes through relays, and
+    /// Takes one sample, with an empty log and new processes. If traffic is `counted`, the run goes through forwarders, and
     /// its times are meaningless.
     async fn take(&mut self, kind: Kind, counted: bool) -> Result<Sample, Failure> {
         self.place.empty().await?;

@@ -16,12 +16,12 @@ use sqlx::error::DatabaseError;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout_at};
 
-use super::bank::{Bank, CONNECTIONS_MAX, Change, Transfers, UPDATE, audit, pool};
-use super::latencies::Latencies;
-use super::options::{Contention, LogKind};
-use super::participant::NOT_STARTED;
-use super::place::Place;
-use super::report::Head;
+use crate::harness::place::Place;
+use crate::options::{Contention, LogKind};
+use crate::participant::NOT_STARTED;
+use crate::participant::bank::{Bank, CONNECTIONS_MAX, Change, Transfers, UPDATE, audit, pool};
+use crate::report::Head;
+use crate::report::latencies::Latencies;
 
 /// A transfer that has failed is repeated after a random time up to this.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -57,7 +57,7 @@ struct Row {
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Contention, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Contention, output: &Output) -> Result<Exit, Failure> {
     let (log, banks) = tokio::try_join!(Place::make(LogKind::Postgres, None), async {
         Ok([Bank::open(options.in_flight).await?, Bank::open(options.in_flight).await?])
     })?;

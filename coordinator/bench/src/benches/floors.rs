@@ -21,8 +21,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use self::floor::{Floor, plain};
-use super::options::{Floors, Part, typed};
-use super::{report, usage};
+use crate::harness::usage;
+use crate::options::{Floors, Part, typed};
+use crate::report;
 
 /// The report.
 #[derive(Clone, Debug, Serialize)]
@@ -57,7 +58,7 @@ impl Judged {
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Floors, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Floors, output: &Output) -> Result<Exit, Failure> {
     let report = measure_all(options, output).await;
     report.show(output)?;
     report.exit()
@@ -210,10 +211,10 @@ impl Report {
 mod tests {
     use super::floor::Bound;
     use super::*;
+    use crate::harness::wire::Measured;
     use crate::options::LogKind;
     use crate::report::Row;
-    use crate::sample::{Sample, Spread};
-    use crate::wire::Measured;
+    use crate::report::sample::{Sample, Spread};
 
     fn report() -> Report {
         Report {

@@ -10,18 +10,18 @@ use pactum_terminal::table::{render, table};
 use pactum_terminal::{Exit, Failure, Output};
 use serde::Serialize;
 
-use super::identity::{self, Identity};
-use super::options::{LogKind, Overload};
-use super::participant::NOTHING;
-use super::place::Place;
-use super::process::Process;
-use super::relay::Wires;
-use super::report::Head;
-use super::run::{System, warm_up};
-use super::sample::Spread;
-use super::wire::{
+use crate::harness::identity::{self, Identity};
+use crate::harness::place::Place;
+use crate::harness::process::Process;
+use crate::harness::proxy::Wires;
+use crate::harness::run::{System, warm_up};
+use crate::harness::wire::{
     Amount, Flood, FloodMeasured, FloodOrders, Orders, Report as Said, SubmitWork, per_second,
 };
+use crate::options::{LogKind, Overload};
+use crate::participant::NOTHING;
+use crate::report::Head;
+use crate::report::sample::Spread;
 
 /// What the quiet application sends per second.
 const QUIET: f64 = 100.0;
@@ -54,7 +54,7 @@ struct Row {
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Overload, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Overload, output: &Output) -> Result<Exit, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
     let mut runs = Vec::new();
     for round in 1..=options.repeated.rounds {

@@ -11,13 +11,13 @@ use pactum_terminal::{Exit, Failure, Output};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::metrics::Metrics;
-use super::options::{LogKind, Open, Records, typed};
-use super::place::Place;
-use super::process::Process;
-use super::report::Head;
-use super::usage;
-use super::wire::{CoordinatorOrders, Open as OpenMore, OpenerOrders, Orders, Report as Said};
+use crate::harness::metrics::Metrics;
+use crate::harness::place::Place;
+use crate::harness::process::Process;
+use crate::harness::usage;
+use crate::harness::wire::{CoordinatorOrders, Open as OpenMore, OpenerOrders, Orders, Report as Said};
+use crate::options::{LogKind, Open, Records, typed};
+use crate::report::Head;
 
 /// The resources of the branches.
 const RESOURCES: [&str; 2] = ["idle-1", "idle-2"];
@@ -35,25 +35,25 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// The report.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     #[serde(flatten)]
     head: Head,
-    pub(super) runs: Vec<Row>,
+    pub(crate) runs: Vec<Row>,
     /// The maximum of all runs.
-    pub(super) bytes_per_transaction: f64,
+    pub(crate) bytes_per_transaction: f64,
     errors: u64,
 }
 
 /// Figures of one run.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// Whether the log got a record of each undecided transaction: `without` or `with`.
-    pub(super) records: String,
-    pub(super) transactions: u32,
+    pub(crate) records: String,
+    pub(crate) transactions: u32,
     participants: usize,
     labels: u32,
     /// The growth of the resident memory, divided by the number of transactions opened meanwhile.
-    pub(super) bytes_per_transaction: f64,
+    pub(crate) bytes_per_transaction: f64,
     /// With one percent of the transactions open.
     resident_mib_before: f64,
     /// With all transactions open.
@@ -61,18 +61,18 @@ pub(super) struct Row {
     peak_mib: f64,
     opened_per_second: f64,
     /// How many records the log has. A busy coordinator leaves some out.
-    pub(super) recorded: u64,
+    pub(crate) recorded: u64,
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Open, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Open, output: &Output) -> Result<Exit, Failure> {
     let report = measure_all(options, output).await?;
     report.show(output)?;
     Ok(Exit::Ok)
 }
 
 /// Measures everything, and returns the report.
-pub(super) async fn measure_all(options: &Open, output: &Output) -> Result<Report, Failure> {
+pub(crate) async fn measure_all(options: &Open, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, None).await?;
     let mut runs = Vec::new();
     for records in &options.records {

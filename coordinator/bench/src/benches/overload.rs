@@ -13,18 +13,18 @@ use pactum_terminal::table::{render, table};
 use pactum_terminal::{Exit, Failure, Output};
 use serde::Serialize;
 
-use super::options::{LogKind, Overload};
-use super::participant::NOTHING;
-use super::place::Place;
-use super::process::Process;
-use super::relay::Wires;
-use super::report::Head;
-use super::run::{System, warm_up};
-use super::sample::Spread;
-use super::usage;
-use super::wire::{
+use crate::harness::place::Place;
+use crate::harness::process::Process;
+use crate::harness::proxy::Wires;
+use crate::harness::run::{System, warm_up};
+use crate::harness::usage;
+use crate::harness::wire::{
     Amount, Flood, FloodMeasured, FloodOrders, Orders, Report as Said, SubmitWork, per_second,
 };
+use crate::options::{LogKind, Overload};
+use crate::participant::NOTHING;
+use crate::report::Head;
+use crate::report::sample::Spread;
 
 /// A rate counts as sustainable from this fraction of the best one.
 const NEARLY: f64 = 0.95;
@@ -32,7 +32,7 @@ const PARTICIPANTS: u16 = 2;
 
 /// The report.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     #[serde(flatten)]
     head: Head,
     factor: f64,
@@ -42,21 +42,21 @@ pub(super) struct Report {
     runs: Vec<Row>,
     sustainable_per_second: Spread,
     offered_per_second: Spread,
-    pub(super) accepted_per_second: Spread,
+    pub(crate) accepted_per_second: Spread,
     shed_per_second: Spread,
     /// The accepted rate under overload, divided by the sustainable rate.
-    pub(super) accepted_ratio: Spread,
+    pub(crate) accepted_ratio: Spread,
     /// The p99 latency of accepted transactions under overload, divided by that at the sustainable rate.
-    pub(super) p99_ratio: Spread,
+    pub(crate) p99_ratio: Spread,
     peak_memory_mib: Spread,
     /// Commits that were answered but are not in the log, and calls without an answer. Must be 0.
-    pub(super) lost: u64,
-    pub(super) errors: u64,
+    pub(crate) lost: u64,
+    pub(crate) errors: u64,
 }
 
 /// Figures of one round.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// In flight at the sustainable rate.
     in_flight: u32,
     sustainable_per_second: f64,
@@ -82,14 +82,14 @@ pub(super) struct Row {
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Overload, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Overload, output: &Output) -> Result<Exit, Failure> {
     let report = measure_all(options, output).await?;
     report.show(output)?;
     Ok(if report.errors == 0 && report.lost == 0 { Exit::Ok } else { Exit::Failed })
 }
 
 /// Measures everything, and returns the report.
-pub(super) async fn measure_all(options: &Overload, output: &Output) -> Result<Report, Failure> {
+pub(crate) async fn measure_all(options: &Overload, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
     let mut runs = Vec::new();
     for round in 1..=options.repeated.rounds {

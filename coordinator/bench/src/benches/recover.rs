@@ -24,13 +24,13 @@ use uuid::Uuid;
 
 use self::prepared::{BANKS, Banks};
 use self::unfinished::{Commit, Voted, branches_text, gids};
-use super::metrics::Metrics;
-use super::options::{LogKind, Recover};
-use super::place::Place;
-use super::process::Process;
-use super::report::Head;
-use super::sample::Spread;
-use super::wire::{CoordinatorOrders, DatabaseOrders, IdleOrders, Orders};
+use crate::harness::metrics::Metrics;
+use crate::harness::place::Place;
+use crate::harness::process::Process;
+use crate::harness::wire::{CoordinatorOrders, DatabaseOrders, IdleOrders, Orders};
+use crate::options::{LogKind, Recover};
+use crate::report::Head;
+use crate::report::sample::Spread;
 
 /// The time limit for a recovery.
 const FINISH_WITHIN: Duration = Duration::from_mins(5);
@@ -43,26 +43,26 @@ const IDLE: [&str; 2] = ["idle-1", "idle-2"];
 
 /// The report.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     #[serde(flatten)]
     head: Head,
-    pub(super) runs: Vec<Row>,
+    pub(crate) runs: Vec<Row>,
     /// Branches that did not end as decided. Must be 0.
-    pub(super) errors: u64,
+    pub(crate) errors: u64,
 }
 
 /// Figures of one part, over the rounds.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// `log`: commits whose branches do nothing. `prepared`: branches prepared with PREPARE TRANSACTION.
-    pub(super) kind: &'static str,
-    pub(super) participants: usize,
-    pub(super) transactions: u32,
-    pub(super) branches: u32,
+    pub(crate) kind: &'static str,
+    pub(crate) participants: usize,
+    pub(crate) transactions: u32,
+    pub(crate) branches: u32,
     /// From when the coordinator is ready until every branch has ended.
-    pub(super) seconds: Spread,
-    pub(super) transactions_per_second: f64,
-    pub(super) branches_per_second: f64,
+    pub(crate) seconds: Spread,
+    pub(crate) transactions_per_second: f64,
+    pub(crate) branches_per_second: f64,
     /// The same until the log lists no commit as unfinished. End records are written lazily.
     recorded_seconds: Spread,
     /// The time that the coordinator's process takes to be ready.
@@ -72,7 +72,7 @@ pub(super) struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
     bare_loop_seconds: Option<Spread>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ratio_to_bare_loop: Option<Spread>,
+    pub(crate) ratio_to_bare_loop: Option<Spread>,
 }
 
 /// One recovery.
@@ -84,14 +84,14 @@ struct Recovered {
 }
 
 /// Runs the command.
-pub(super) async fn run(options: &Recover, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Recover, output: &Output) -> Result<Exit, Failure> {
     let report = measure_all(options, output).await?;
     report.show(output)?;
     Ok(if report.errors == 0 { Exit::Ok } else { Exit::Failed })
 }
 
 /// Measures everything, and returns the report.
-pub(super) async fn measure_all(options: &Recover, output: &Output) -> Result<Report, Failure> {
+pub(crate) async fn measure_all(options: &Recover, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
     // The first start creates the log's tables and the cluster name, which is part of the names of prepared branches.
     coordinator(&place).await?.stop().await?;

@@ -22,17 +22,17 @@ use pactum_terminal::{Exit, Failure, Output};
 pub(crate) use self::kind::Kind;
 pub(crate) use self::plan::{Case, Plan};
 use self::stand::Stand;
-use super::chart;
-use super::options::{LogKind, Transfer};
-use super::relay::Wires;
-use super::report::{Report, Row};
-use super::sample::{Sample, Spread, ratios};
+use crate::harness::proxy::Wires;
+use crate::options::{LogKind, Transfer};
+use crate::report::chart;
+use crate::report::sample::{Sample, Spread, ratios};
+use crate::report::{Report, Row};
 
 /// Transfers in flight in the run that the ratios at the top of the report refer to.
 const REFERENCE: u32 = 64;
 
 /// Runs the command.
-pub(super) async fn run(options: &Transfer, output: &Output) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: &Transfer, output: &Output) -> Result<Exit, Failure> {
     let plan = Plan::of(options)?;
     chart::check(&options.common)?;
     let Compared { report, .. } = measure_all(&plan, output).await?;
@@ -44,8 +44,8 @@ pub(super) async fn run(options: &Transfer, output: &Output) -> Result<Exit, Fai
 
 /// The report, and the samples that it is made of.
 #[derive(Debug)]
-pub(super) struct Compared {
-    pub(super) report: Report,
+pub(crate) struct Compared {
+    pub(crate) report: Report,
     all: Vec<Taken>,
 }
 
@@ -54,13 +54,13 @@ pub(super) struct Compared {
 struct Taken {
     case: Case,
     timed: Vec<Sample>,
-    /// From a run through relays. Its times are meaningless.
+    /// From a run through forwarders. Its times are meaningless.
     counted: Option<Sample>,
 }
 
 impl Compared {
     /// The ratio of a figure of one kind to that of another, with this many in flight. NaN if that was not measured.
-    pub(super) fn ratio(&self, in_flight: u32, kinds: [Kind; 2], figure: fn(&Sample) -> f64) -> Spread {
+    pub(crate) fn ratio(&self, in_flight: u32, kinds: [Kind; 2], figure: fn(&Sample) -> f64) -> Spread {
         let [own, other] = kinds.map(|kind| {
             let taken =
                 self.all.iter().find(|Taken { case, .. }| (case.in_flight, case.kind) == (in_flight, kind));
@@ -70,7 +70,7 @@ impl Compared {
     }
 
     /// A row in which Pactum makes the transfers.
-    pub(super) fn row(&self, in_flight: u32, kind: Kind) -> Option<&Row> {
+    pub(crate) fn row(&self, in_flight: u32, kind: Kind) -> Option<&Row> {
         self.report.runs.iter().find(|row| row.in_flight == in_flight && row.kind == kind.name())
     }
 
@@ -99,12 +99,12 @@ impl Compared {
 }
 
 /// Transfers per second.
-pub(super) fn rate(sample: &Sample) -> f64 {
+pub(crate) fn rate(sample: &Sample) -> f64 {
     sample.measured.per_second()
 }
 
 /// Measures everything, and returns the report. The money is counted after each measurement.
-pub(super) async fn measure_all(plan: &Plan, output: &Output) -> Result<Compared, Failure> {
+pub(crate) async fn measure_all(plan: &Plan, output: &Output) -> Result<Compared, Failure> {
     let Plan { rounds, time, .. } = *plan;
     let mut stand = Stand::open(plan).await?;
     let mut all: Vec<Taken> =

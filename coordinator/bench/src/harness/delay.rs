@@ -1,7 +1,7 @@
-//! A child process that puts databases at a distance. It is a relay that holds back everything that is sent to a
+//! A child process that puts databases at a distance. It is a forwarder that holds back everything that is sent to a
 //! database for the same time, and passes answers on at once. So each round trip takes that much longer.
 //!
-//! The relay reads on while earlier data waits, so that pipelined statements are delayed once. A thread of its own
+//! The forwarder reads on while earlier data waits, so that pipelined statements are delayed once. A thread of its own
 //! waits, because tokio's timer rounds up to whole milliseconds.
 
 use std::io;
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use pactum_sandbox::{Parent, Relay, host_and_port, report};
+use pactum_sandbox::{Forwarder, Parent, host_and_port, report};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::Connection as _;
 use tokio::io::AsyncReadExt as _;
@@ -18,24 +18,25 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::runtime::Handle;
 
 use super::place::connect;
-use super::sample::Spread;
 use super::wire::{DelayOrders, Report, RoundTrip};
+use crate::report::sample::Spread;
 
-const NO_RELAY: &str = "cannot start a relay";
+const NO_FORWARDER: &str = "cannot start a forwarder";
 /// The size of a read.
 const BUFFER_BYTES: usize = 16 * 1024;
 /// How many round trips are timed.
 const PINGS: usize = 101;
 
 /// Runs until the parent ends.
-pub(super) async fn run(orders: DelayOrders, parent: &mut Parent) -> Result<(), Failure> {
+pub(crate) async fn run(orders: DelayOrders, parent: &mut Parent) -> Result<(), Failure> {
     report(&Report::READY);
     let line = Line::start(orders.delay);
-    let (mut relays, mut databases) = (Vec::new(), Vec::new());
+    let (mut forwarders, mut databases) = (Vec::new(), Vec::new());
     for url in &orders.databases {
-        let relay = line.relay(host_and_port(url).parse().context(NO_RELAY)?).await.context(NO_RELAY)?;
-        databases.push(relay.url(url));
-        relays.push(relay);
+        let forwarder =
+            line.forward(host_and_port(url).parse().context(NO_FORWARDER)?).await.context(NO_FORWARDER)?;
+        databases.push(forwarder.url(url));
+        forwarders.push(forwarder);
     }
     let (Some(direct), Some(delayed)) = (orders.databases.first(), databases.first()) else {
         return Err(Failure::usage("there is no database to delay"));
@@ -90,9 +91,9 @@ impl Line {
         Self { delay, queue }
     }
 
-    async fn relay(&self, target: SocketAddr) -> io::Result<Relay> {
+    async fn forward(&self, target: SocketAddr) -> io::Result<Forwarder> {
         let line = self.clone();
-        Relay::start(move |client| {
+        Forwarder::start(move |client| {
             let line = line.clone();
             async move { drop(line.serve(client, target).await) }
         })
@@ -146,11 +147,11 @@ mod tests {
     use super::*;
 
     /// A client and a server with the line between them.
-    async fn ends(line: &Line) -> (TcpStream, TcpStream, Relay) {
+    async fn ends(line: &Line) -> (TcpStream, TcpStream, Forwarder) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let relay = line.relay(listener.local_addr().unwrap()).await.unwrap();
-        let client = TcpStream::connect(relay.address()).await.unwrap();
-        (client, listener.accept().await.unwrap().0, relay)
+        let forwarder = line.forward(listener.local_addr().unwrap()).await.unwrap();
+        let client = TcpStream::connect(forwarder.address()).await.unwrap();
+        (client, listener.accept().await.unwrap().0, forwarder)
     }
 
     #[tokio::test]

@@ -21,21 +21,21 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(10);
 
 /// The metrics of one coordinator.
 #[derive(Clone, Debug)]
-pub(super) struct Metrics {
+pub(crate) struct Metrics {
     http: Client<HttpConnector, Body>,
     url: http::Uri,
 }
 
 impl Metrics {
     /// Metrics of this coordinator. Connects at the first request.
-    pub(super) fn of(coordinator: &Process) -> Result<Self, Failure> {
+    pub(crate) fn of(coordinator: &Process) -> Result<Self, Failure> {
         let url = format!("{}/metrics", coordinator.admin_url()?);
         let url = url.parse().context(UNREAD)?;
         Ok(Self { http: Client::builder(TokioExecutor::new()).build(HttpConnector::new()), url })
     }
 
     /// The value of a metric, summed over all labels. Zero if it is missing.
-    pub(super) async fn read(&self, name: &str) -> Result<f64, Failure> {
+    pub(crate) async fn read(&self, name: &str) -> Result<f64, Failure> {
         let answer = self.http.get(self.url.clone()).await.context(UNREAD)?;
         let body = axum::body::to_bytes(Body::new(answer.into_body()), PAGE_BYTES_MAX).await;
         let body = body.context(UNREAD)?;
@@ -43,7 +43,7 @@ impl Metrics {
     }
 
     /// Waits until a metric reaches this value.
-    pub(super) async fn reach(&self, name: &str, least: u64, within: Duration) -> Result<(), Failure> {
+    pub(crate) async fn reach(&self, name: &str, least: u64, within: Duration) -> Result<(), Failure> {
         let least = least as f64;
         let until = Instant::now() + within;
         loop {

@@ -7,7 +7,7 @@ use pactum_sandbox::{Child, Signal};
 use pactum_terminal::{Context as _, Failure};
 use serde::Serialize;
 
-use crate::wire::{Orders, Report};
+use super::wire::{Orders, Report};
 
 /// The hidden subcommand that a child runs: [`crate::child`].
 const SUBCOMMAND: &str = "bench-child";
@@ -17,7 +17,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(20);
 
 /// A child process. Dropping it kills it.
 #[derive(Debug)]
-pub(super) struct Process {
+pub(crate) struct Process {
     name: String,
     child: Child,
     public: Option<SocketAddr>,
@@ -26,7 +26,7 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts a child, and waits until it is ready.
-    pub(super) async fn start(name: impl Into<String>, orders: &Orders) -> Result<Self, Failure> {
+    pub(crate) async fn start(name: impl Into<String>, orders: &Orders) -> Result<Self, Failure> {
         let name = name.into();
         let child = Child::again([SUBCOMMAND]).context(format!("cannot start {name}"))?;
         let mut process = Self { name, child, public: None, admin: None };
@@ -38,22 +38,22 @@ impl Process {
     }
 
     /// Its name in messages.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
     /// Its process id.
-    pub(super) fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.pid()
     }
 
     /// The URL at which a coordinator serves applications and participants.
-    pub(super) fn url(&self) -> Result<String, Failure> {
+    pub(crate) fn url(&self) -> Result<String, Failure> {
         self.url_at(self.public)
     }
 
     /// The URL at which a coordinator serves operators.
-    pub(super) fn admin_url(&self) -> Result<String, Failure> {
+    pub(crate) fn admin_url(&self) -> Result<String, Failure> {
         self.url_at(self.admin)
     }
 
@@ -64,12 +64,12 @@ impl Process {
     }
 
     /// Sends an order.
-    pub(super) fn tell(&self, order: &impl Serialize) -> Result<(), Failure> {
+    pub(crate) fn tell(&self, order: &impl Serialize) -> Result<(), Failure> {
         self.child.order(order).context(format!("{} has ended", self.name))
     }
 
     /// Waits for its next report. A report of a failure is returned as an error.
-    pub(super) async fn hear(&mut self) -> Result<Report, Failure> {
+    pub(crate) async fn hear(&mut self) -> Result<Report, Failure> {
         let ended = format!("{} has ended", self.name);
         match self.child.report().await.context(&ended)? {
             Some(Report::Failed { error }) => {
@@ -81,22 +81,22 @@ impl Process {
     }
 
     /// The error for a report that was not expected.
-    pub(super) fn unexpected(&self, report: &Report) -> Failure {
+    pub(crate) fn unexpected(&self, report: &Report) -> Failure {
         Failure::failed(format!("unexpected report from {}: {report:?}", self.name))
     }
 
     /// Stops it cleanly, and waits until it has ended.
-    pub(super) async fn stop(self) -> Result<(), Failure> {
+    pub(crate) async fn stop(self) -> Result<(), Failure> {
         self.child.stop(STOP_WITHIN).await.map(drop).context(format!("{} did not stop", self.name))
     }
 
     /// Pauses or continues it. The process does not notice.
-    pub(super) fn signal(&self, signal: Signal) -> Result<(), Failure> {
+    pub(crate) fn signal(&self, signal: Signal) -> Result<(), Failure> {
         self.child.signal(signal).context(format!("cannot send a signal to {}", self.name))
     }
 
     /// Kills it with SIGKILL.
-    pub(super) async fn kill(mut self) -> Result<(), Failure> {
+    pub(crate) async fn kill(mut self) -> Result<(), Failure> {
         self.child.kill().await.context(format!("cannot kill {}", self.name))
     }
 }

@@ -1,4 +1,4 @@
-//! Counts messages and bytes with relays between two processes. A relay reads all data and changes none. It costs
+//! Counts messages and bytes with forwarders between two processes. A forwarder reads all data and changes none. It costs
 //! processor time, so there are separate runs for counting and for timing.
 
 mod grpc;
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use pactum_sandbox::{Relay, host_and_port};
+use pactum_sandbox::{Forwarder, host_and_port};
 use pactum_terminal::{Context as _, Failure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -20,20 +20,20 @@ const BUFFER_BYTES: usize = 64 * 1024;
 
 /// The traffic of connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Traffic {
+pub(crate) struct Traffic {
     /// How often statements were sent to PostgreSQL and their answer awaited.
-    pub(super) sql_round_trips: u64,
+    pub(crate) sql_round_trips: u64,
     /// Bytes to and from PostgreSQL.
-    pub(super) sql_bytes: u64,
+    pub(crate) sql_bytes: u64,
     /// gRPC messages in both directions. One message of a stream can have many entries.
-    pub(super) messages: u64,
+    pub(crate) messages: u64,
     /// Bytes of those connections in both directions, including the overhead of HTTP/2.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Traffic {
     /// The difference from an earlier count.
-    pub(super) fn since(self, before: Self) -> Self {
+    pub(crate) fn since(self, before: Self) -> Self {
         Self {
             sql_round_trips: self.sql_round_trips - before.sql_round_trips,
             sql_bytes: self.sql_bytes - before.sql_bytes,
@@ -43,53 +43,53 @@ impl Traffic {
     }
 }
 
-/// How processes reach each other: directly, or through relays that count.
+/// How processes reach each other: directly, or through forwarders that count.
 #[derive(Debug, Default)]
-pub(super) struct Wires {
+pub(crate) struct Wires {
     counts: Option<Arc<Counts>>,
-    relays: Vec<Relay>,
+    forwarders: Vec<Forwarder>,
 }
 
 impl Wires {
     /// Direct connections: nothing is counted.
-    pub(super) fn direct() -> Self {
+    pub(crate) fn direct() -> Self {
         Self::default()
     }
 
-    /// Connections through relays, which end when this is dropped.
-    pub(super) fn counting() -> Self {
-        Self { counts: Some(Arc::default()), relays: Vec::new() }
+    /// Connections through forwarders, which end when this is dropped.
+    pub(crate) fn counting() -> Self {
+        Self { counts: Some(Arc::default()), forwarders: Vec::new() }
     }
 
     /// The fewest transactions of a measurement. Counting needs more, because those that are open at its begin or end
     /// are counted in part.
-    pub(super) fn done_min(&self) -> u64 {
+    pub(crate) fn done_min(&self) -> u64 {
         if self.counts.is_some() { 100 } else { 60 }
     }
 
-    /// The URL at which to reach a log or a database. Only PostgreSQL can have a relay.
-    pub(super) async fn sql(&mut self, url: String) -> Result<String, Failure> {
+    /// The URL at which to reach a log or a database. Only PostgreSQL can have a forwarder.
+    pub(crate) async fn sql(&mut self, url: String) -> Result<String, Failure> {
         if !url.starts_with("postgres") {
             return Ok(url);
         }
         // A log on several servers has an address for each.
-        let mut relayed = Vec::new();
+        let mut forwarded = Vec::new();
         for url in url.split(' ') {
-            relayed.push(self.through(url.to_owned(), Kind::Postgres).await?);
+            forwarded.push(self.through(url.to_owned(), Kind::Postgres).await?);
         }
-        Ok(relayed.join(" "))
+        Ok(forwarded.join(" "))
     }
 
     /// The URL at which to reach a coordinator.
-    pub(super) async fn grpc(&mut self, url: String) -> Result<String, Failure> {
+    pub(crate) async fn grpc(&mut self, url: String) -> Result<String, Failure> {
         self.through(url, Kind::Grpc).await
     }
 
-    /// The traffic of all relays so far. `None` if there are none.
+    /// The traffic of all forwarders so far. `None` if there are none.
     ///
     /// # Errors
-    /// A relay has read data that it does not understand.
-    pub(super) fn traffic(&self) -> Result<Option<Traffic>, Failure> {
+    /// A forwarder has read data that it does not understand.
+    pub(crate) fn traffic(&self) -> Result<Option<Traffic>, Failure> {
         let Some(counts) = &self.counts else { return Ok(None) };
         if counts.unclear.load(Ordering::SeqCst) {
             return Err(Failure::failed(
@@ -107,13 +107,14 @@ impl Wires {
     async fn through(&mut self, url: String, kind: Kind) -> Result<String, Failure> {
         let Some(counts) = &self.counts else { return Ok(url) };
         let target: SocketAddr =
-            host_and_port(&url).parse().context("only an address of this machine can have a relay")?;
+            host_and_port(&url).parse().context("only an address of this machine can have a forwarder")?;
         let counts = Arc::clone(counts);
-        let relay = Relay::start(move |client| relay(client, target, kind, Arc::clone(&counts))).await;
-        let relay = relay.context("cannot start a relay")?;
-        let relayed = relay.url(&url);
-        self.relays.push(relay);
-        Ok(relayed)
+        let forwarder =
+            Forwarder::start(move |client| forward(client, target, kind, Arc::clone(&counts))).await;
+        let forwarder = forwarder.context("cannot start a forwarder")?;
+        let new_url = forwarder.url(&url);
+        self.forwarders.push(forwarder);
+        Ok(new_url)
     }
 }
 
@@ -174,10 +175,10 @@ impl Conversation {
     }
 }
 
-async fn relay(client: TcpStream, target: SocketAddr, kind: Kind, counts: Arc<Counts>) {
+async fn forward(client: TcpStream, target: SocketAddr, kind: Kind, counts: Arc<Counts>) {
     if let Err(error) = connect(client, target, kind, counts).await {
         // Both processes see that their connection has ended.
-        tracing::debug!(%error, %target, "a relayed connection ended");
+        tracing::debug!(%error, %target, "a forwarded connection ended");
     }
 }
 
@@ -228,9 +229,9 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let url = format!("postgres://postgres@{}/postgres", listener.local_addr().unwrap());
         let mut wires = Wires::counting();
-        let relayed = wires.sql(url.clone()).await.unwrap();
-        assert_ne!(relayed, url);
-        let mut client = TcpStream::connect(host_and_port(&relayed)).await.unwrap();
+        let forwarded = wires.sql(url.clone()).await.unwrap();
+        assert_ne!(forwarded, url);
+        let mut client = TcpStream::connect(host_and_port(&forwarded)).await.unwrap();
         let (mut server, _) = listener.accept().await.unwrap();
 
         let start_up = [0, 0, 0, 9, 0, 3, 0, 0, 0];

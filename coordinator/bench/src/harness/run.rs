@@ -7,31 +7,31 @@ use std::time::{Duration, Instant};
 use pactum_terminal::Failure;
 
 use super::identity::Identity;
-use super::participant::NOTHING;
 use super::place::Place;
 use super::process::Process;
-use super::relay::Wires;
-use super::sample::Sample;
+use super::proxy::Wires;
 use super::usage;
 use super::wire::{CoordinatorOrders, IdleOrders, Orders, Report, Run, SubmitWork, Work};
+use crate::participant::NOTHING;
+use crate::report::sample::Sample;
 
 /// A coordinator and participants that do nothing.
 #[derive(Debug)]
-pub(super) struct System {
-    pub(super) coordinator: Process,
-    /// The coordinator's URL, through a relay if traffic is counted.
-    pub(super) url: String,
-    pub(super) participants: Vec<Process>,
+pub(crate) struct System {
+    pub(crate) coordinator: Process,
+    /// The coordinator's URL, through a forwarder if traffic is counted.
+    pub(crate) url: String,
+    pub(crate) participants: Vec<Process>,
 }
 
 impl System {
     /// Starts them, and waits until all are attached.
-    pub(super) async fn start(place: &Place, participants: u16, wires: &mut Wires) -> Result<Self, Failure> {
+    pub(crate) async fn start(place: &Place, participants: u16, wires: &mut Wires) -> Result<Self, Failure> {
         Self::start_with(place, participants, wires, None).await
     }
 
     /// The same with certificates from this directory: `server.pem`, and one for each resource.
-    pub(super) async fn start_with(
+    pub(crate) async fn start_with(
         place: &Place,
         participants: u16,
         wires: &mut Wires,
@@ -59,12 +59,12 @@ impl System {
     }
 
     /// The names of the resources.
-    pub(super) fn resources(&self) -> Vec<String> {
+    pub(crate) fn resources(&self) -> Vec<String> {
         self.participants.iter().map(|participant| participant.name().to_owned()).collect()
     }
 
     /// Stops them cleanly.
-    pub(super) async fn stop(self) -> Result<(), Failure> {
+    pub(crate) async fn stop(self) -> Result<(), Failure> {
         for participant in self.participants {
             participant.stop().await?;
         }
@@ -74,7 +74,7 @@ impl System {
 
 /// The processes whose cost is measured, with a name for their role.
 #[derive(Debug, Default)]
-pub(super) struct Watched {
+pub(crate) struct Watched {
     /// The role, the process id, and whether its children count.
     all: Vec<(&'static str, u32, bool)>,
     over_time: bool,
@@ -85,24 +85,24 @@ const STEPS: u32 = 20;
 
 impl Watched {
     /// Whether the resident memory is read while the load runs.
-    pub(super) fn over_time(self, over_time: bool) -> Self {
+    pub(crate) fn over_time(self, over_time: bool) -> Self {
         Self { over_time, ..self }
     }
 
     /// Adds a process.
-    pub(super) fn process(mut self, role: &'static str, pid: u32) -> Self {
+    pub(crate) fn process(mut self, role: &'static str, pid: u32) -> Self {
         self.all.push((role, pid, false));
         self
     }
 
     /// Adds processes with their children.
-    pub(super) fn family(mut self, role: &'static str, pids: impl IntoIterator<Item = u32>) -> Self {
+    pub(crate) fn family(mut self, role: &'static str, pids: impl IntoIterator<Item = u32>) -> Self {
         self.all.extend(pids.into_iter().map(|pid| (role, pid, true)));
         self
     }
 
     /// Adds all processes of a system, and the log's server.
-    pub(super) fn system(mut self, system: &System, place: &Place) -> Self {
+    pub(crate) fn system(mut self, system: &System, place: &Place) -> Self {
         self = self.process("coordinator", system.coordinator.pid()).family("log_postgres", place.pids());
         for participant in &system.participants {
             self = self.process("participants", participant.pid());
@@ -149,7 +149,7 @@ impl Watched {
 }
 
 /// Runs the load, and measures its cost and its traffic.
-pub(super) async fn measure(
+pub(crate) async fn measure(
     load: &mut Process,
     run: &Run,
     watched: &Watched,
@@ -186,20 +186,20 @@ pub(super) async fn measure(
 
 /// The size of one measurement.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Size {
+pub(crate) struct Size {
     /// Participants that do nothing.
-    pub(super) participants: u16,
+    pub(crate) participants: u16,
     /// Transactions, calls or writers at the same time.
-    pub(super) in_flight: u32,
+    pub(crate) in_flight: u32,
     /// The duration, after a warm-up.
-    pub(super) measure: Duration,
+    pub(crate) measure: Duration,
     /// The measurement goes on until this much is done.
-    pub(super) done_min: u64,
+    pub(crate) done_min: u64,
 }
 
 /// Measures with a coordinator of its own. The log's forced writes are counted from its start to its end. `work` is
 /// derived from that for branches that do nothing.
-pub(super) async fn measure_life(
+pub(crate) async fn measure_life(
     place: &Place,
     load: &mut Process,
     size: Size,
@@ -232,6 +232,6 @@ pub(super) async fn measure_life(
 }
 
 /// The duration of the warm-up before a measurement.
-pub(super) fn warm_up(measure: Duration) -> Duration {
+pub(crate) fn warm_up(measure: Duration) -> Duration {
     measure / 4
 }

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::conflicts::Conflicts;
 use super::identity::Identity;
+use crate::report::conflicts::Conflicts;
 
 /// The error for an order that cannot be read.
-pub(super) const UNCLEAR: &str = "this is not a valid order of `pactum bench`";
+pub(crate) const UNCLEAR: &str = "this is not a valid order of `pactum bench`";
 
 /// The role of a child; its first line.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Orders {
+pub(crate) enum Orders {
     /// A coordinator as `pactum serve` runs it, except for these settings.
     Coordinator(CoordinatorOrders),
     /// A participant that votes at once and does nothing.
@@ -39,115 +39,115 @@ pub(super) enum Orders {
 
 /// Orders for the process that delays.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct DelayOrders {
+pub(crate) struct DelayOrders {
     /// The URLs of the databases.
-    pub(super) databases: Vec<String>,
+    pub(crate) databases: Vec<String>,
     /// What is added to each round trip.
-    pub(super) delay: Duration,
+    pub(crate) delay: Duration,
 }
 
 /// The round trip to a delayed database while nothing else runs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[allow(clippy::struct_field_names, reason = "a field of a report names its unit")]
-pub(super) struct RoundTrip {
+pub(crate) struct RoundTrip {
     /// The delay that was asked for.
-    pub(super) delay_ms: f64,
+    pub(crate) delay_ms: f64,
     /// The median with the delay.
-    pub(super) measured_ms: f64,
-    /// The median without the relay.
-    pub(super) direct_ms: f64,
+    pub(crate) measured_ms: f64,
+    /// The median without the forwarder.
+    pub(crate) direct_ms: f64,
 }
 
 /// Orders for a coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct CoordinatorOrders {
+pub(crate) struct CoordinatorOrders {
     /// The URL of its log.
-    pub(super) log: String,
+    pub(crate) log: String,
     /// The age at which undecided transactions are recorded for operators, if not the default.
-    pub(super) prepare_record_after: Option<Duration>,
+    pub(crate) prepare_record_after: Option<Duration>,
     /// Its certificate, if it has one.
-    pub(super) identity: Option<Identity>,
+    pub(crate) identity: Option<Identity>,
 }
 
 /// Orders for a participant that does nothing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct IdleOrders {
+pub(crate) struct IdleOrders {
     /// Its resource.
-    pub(super) resource: String,
+    pub(crate) resource: String,
     /// Its certificate, if it has one.
-    pub(super) identity: Option<Identity>,
+    pub(crate) identity: Option<Identity>,
     /// The coordinator's URL.
-    pub(super) coordinator: String,
+    pub(crate) coordinator: String,
 }
 
 /// Orders for a participant with a PostgreSQL database.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct DatabaseOrders {
+pub(crate) struct DatabaseOrders {
     /// Its resource.
-    pub(super) resource: String,
+    pub(crate) resource: String,
     /// The coordinator's URL.
-    pub(super) coordinator: String,
+    pub(crate) coordinator: String,
     /// The URL of its database.
-    pub(super) database: String,
+    pub(crate) database: String,
     /// The number of connections: for a bank's work, or for ending branches.
-    pub(super) connections: u32,
+    pub(crate) connections: u32,
 }
 
 /// The next command for a child that generates load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Run {
+pub(crate) struct Run {
     /// The work, which is repeated.
-    pub(super) work: Work,
+    pub(crate) work: Work,
     /// How many do it at the same time.
-    pub(super) in_flight: usize,
+    pub(crate) in_flight: usize,
     /// The time before anything is measured.
-    pub(super) warm_up: Duration,
+    pub(crate) warm_up: Duration,
     /// The measured time.
-    pub(super) measure: Duration,
+    pub(crate) measure: Duration,
     /// The measurement goes on after its time until this much is done. With 0, the warm-up is not prolonged either.
-    pub(super) done_min: u64,
+    pub(crate) done_min: u64,
 }
 
 /// Orders for a process that opens transactions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct OpenerOrders {
+pub(crate) struct OpenerOrders {
     /// The coordinator.
-    pub(super) coordinator: String,
+    pub(crate) coordinator: String,
     /// For each of these there is a participant, with a branch in every transaction.
-    pub(super) resources: Vec<String>,
+    pub(crate) resources: Vec<String>,
 }
 
 /// The command to open more transactions.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Open {
+pub(crate) struct Open {
     /// How many.
-    pub(super) transactions: u32,
+    pub(crate) transactions: u32,
 }
 
 /// Orders for a given load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct FloodOrders {
+pub(crate) struct FloodOrders {
     /// The transactions.
-    pub(super) work: SubmitWork,
+    pub(crate) work: SubmitWork,
     /// The number of streams, each on its own connection.
-    pub(super) applications: usize,
+    pub(crate) applications: usize,
 }
 
 /// The command for one run of a given load.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Flood {
+pub(crate) struct Flood {
     /// How much.
-    pub(super) amount: Amount,
+    pub(crate) amount: Amount,
     /// The time before anything is measured.
-    pub(super) warm_up: Duration,
+    pub(crate) warm_up: Duration,
     /// The measured time.
-    pub(super) measure: Duration,
+    pub(crate) measure: Duration,
 }
 
 /// When the next transaction begins.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Amount {
+pub(crate) enum Amount {
     /// After an answer, so that this many are always in flight.
     InFlight(usize),
     /// At this fixed rate per second, whatever the answers are.
@@ -156,17 +156,17 @@ pub(super) enum Amount {
 
 /// Orders for load in phases.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct PhasedOrders {
+pub(crate) struct PhasedOrders {
     /// The transactions.
-    pub(super) work: SubmitWork,
+    pub(crate) work: SubmitWork,
     /// The number in flight.
-    pub(super) in_flight: usize,
+    pub(crate) in_flight: usize,
 }
 
 /// Commands for load in phases.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Turn {
+pub(crate) enum Turn {
     /// Transactions that begin from now on belong to this phase. The first is [`Phase::WarmUp`].
     Phase(Phase),
     /// No more transactions begin. The results are reported when nothing is in flight.
@@ -176,7 +176,7 @@ pub(super) enum Turn {
 /// The phases of such a run. A transaction belongs to the one in which it began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// Not measured.
     WarmUp,
     /// Before the absence.
@@ -189,13 +189,13 @@ pub(super) enum Phase {
 
 impl Phase {
     /// All phases, in order.
-    pub(super) const ALL: [Self; 4] = [Self::WarmUp, Self::Before, Self::During, Self::After];
+    pub(crate) const ALL: [Self; 4] = [Self::WarmUp, Self::Before, Self::During, Self::After];
 }
 
 /// The work of a load, which is repeated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Work {
+pub(crate) enum Work {
     /// Transactions with a branch at each resource, with the SDK.
     Submit(SubmitWork),
     /// The same with unary calls.
@@ -213,6 +213,8 @@ pub(super) enum Work {
     HandWritten(HandWrittenWork),
     /// The same by a service with an embedded coordinator.
     OneProcess(OneProcessWork),
+    /// Transfers in two nested local transactions.
+    Nested(NestedWork),
     /// The same two updates in one local transaction.
     OneDatabase(OneDatabaseWork),
     /// Transactions with one branch, which are decided in the branch's own database.
@@ -221,61 +223,61 @@ pub(super) enum Work {
 
 /// Transactions of branches that do nothing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct SubmitWork {
+pub(crate) struct SubmitWork {
     /// The coordinator.
-    pub(super) coordinator: String,
+    pub(crate) coordinator: String,
     /// The application's certificate, if it has one.
-    pub(super) identity: Option<Identity>,
+    pub(crate) identity: Option<Identity>,
     /// The resources that have a branch in each.
-    pub(super) resources: Vec<String>,
+    pub(crate) resources: Vec<String>,
     /// The operation of the branches.
-    pub(super) operation: String,
+    pub(crate) operation: String,
 }
 
 /// Rows like one that a coordinator has written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct RowsWork {
+pub(crate) struct RowsWork {
     /// The database.
-    pub(super) url: String,
+    pub(crate) url: String,
     /// Rows in one statement.
-    pub(super) batch: usize,
+    pub(crate) batch: usize,
     /// The text of the column `branches`.
-    pub(super) branches: String,
+    pub(crate) branches: String,
     /// The text of the column `details`.
-    pub(super) details: String,
+    pub(crate) details: String,
 }
 
 /// Transfers with a branch at each of two banks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct TransferWork {
+pub(crate) struct TransferWork {
     /// The coordinator.
-    pub(super) coordinator: String,
+    pub(crate) coordinator: String,
     /// The banks' resources.
-    pub(super) banks: [String; 2],
+    pub(crate) banks: [String; 2],
 }
 
 /// Transfers by a service that has both databases.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct OneProcessWork {
+pub(crate) struct OneProcessWork {
     /// The banks' databases.
-    pub(super) banks: [String; 2],
+    pub(crate) banks: [String; 2],
     /// The database for the decisions.
-    pub(super) log: String,
+    pub(crate) log: String,
     /// Connections to each bank for the work.
-    pub(super) connections: u32,
+    pub(crate) connections: u32,
     /// How the service does it.
-    pub(super) way: Way,
+    pub(crate) way: Way,
     /// Whether both banks commit at once.
     #[serde(default)]
-    pub(super) is_unordered: bool,
+    pub(crate) is_unordered: bool,
     /// Hot rows: all transfers share this many accounts of each bank.
-    pub(super) accounts: Option<u32>,
+    pub(crate) accounts: Option<u32>,
 }
 
 /// How a service changes a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Way {
+pub(crate) enum Way {
     /// With statements that run at the commit.
     Statements,
     /// On sqlx connections, both databases at once.
@@ -286,47 +288,58 @@ pub(super) enum Way {
 
 /// Transfers between two databases without a coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct HandWrittenWork {
+pub(crate) struct HandWrittenWork {
     /// The banks' databases.
-    pub(super) banks: [String; 2],
+    pub(crate) banks: [String; 2],
     /// The database for the decisions. `None`: they are not written.
-    pub(super) decisions: Option<String>,
+    pub(crate) decisions: Option<String>,
     /// Whether decisions that wait are written together.
     #[serde(default)]
-    pub(super) grouped: bool,
+    pub(crate) grouped: bool,
     /// Whether the first bank is changed before the second, instead of both at once.
     #[serde(default)]
-    pub(super) in_turn: bool,
+    pub(crate) in_turn: bool,
     /// Hot rows: all transfers share this many accounts of each bank.
-    pub(super) accounts: Option<u32>,
+    pub(crate) accounts: Option<u32>,
     /// Connections to each database.
-    pub(super) connections: u32,
+    pub(crate) connections: u32,
+}
+
+/// Transfers in two nested local transactions. `tests/peers/run` orders them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NestedWork {
+    /// The databases.
+    pub(crate) banks: [String; 2],
+    /// Connections to each.
+    pub(crate) connections: u32,
+    /// Whether these addresses are those of a gateway. Otherwise the two commits are not atomic.
+    pub(crate) through_gateway: bool,
 }
 
 /// Transfers within one database.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct OneDatabaseWork {
+pub(crate) struct OneDatabaseWork {
     /// The database.
-    pub(super) bank: String,
+    pub(crate) bank: String,
     /// Connections to it.
-    pub(super) connections: u32,
+    pub(crate) connections: u32,
 }
 
 /// Transactions with one branch, at a bank that has a marker table.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct OneBranchWork {
+pub(crate) struct OneBranchWork {
     /// The coordinator.
-    pub(super) coordinator: String,
+    pub(crate) coordinator: String,
     /// The bank's database.
-    pub(super) bank: String,
+    pub(crate) bank: String,
     /// Connections to it.
-    pub(super) connections: u32,
+    pub(crate) connections: u32,
 }
 
 /// Reports of a child.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Report {
+pub(crate) enum Report {
     /// The child is ready.
     Ready {
         /// The address at which a coordinator serves applications and participants.
@@ -365,94 +378,94 @@ pub(super) enum Report {
 
 impl Report {
     /// Ready, without an address.
-    pub(super) const READY: Self = Self::Ready { public: None, admin: None };
+    pub(crate) const READY: Self = Self::Ready { public: None, admin: None };
 }
 
 /// Results between the warm-up and the end.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Measured {
+pub(crate) struct Measured {
     /// The measured time.
-    pub(super) seconds: f64,
+    pub(crate) seconds: f64,
     /// Transactions that committed in that time, or rows or calls.
-    pub(super) done: u64,
+    pub(crate) done: u64,
     /// The same over the whole run, warm-up and end included.
-    pub(super) done_in_all: u64,
+    pub(crate) done_in_all: u64,
     /// Everything except commits.
-    pub(super) errors: u64,
+    pub(crate) errors: u64,
     /// The text of the first error.
-    pub(super) first_error: Option<String>,
+    pub(crate) first_error: Option<String>,
     /// The median latency in milliseconds. For rows: of a statement.
-    pub(super) p50_ms: f64,
+    pub(crate) p50_ms: f64,
     /// The 99th percentile.
-    pub(super) p99_ms: f64,
+    pub(crate) p99_ms: f64,
     /// The 99.9th percentile.
-    pub(super) p999_ms: f64,
+    pub(crate) p999_ms: f64,
     /// Repeated and failed transfers, and the longest wait.
-    pub(super) conflicts: Conflicts,
+    pub(crate) conflicts: Conflicts,
 }
 
 /// A rate per second.
-pub(super) fn per_second(count: u64, seconds: f64) -> f64 {
+pub(crate) fn per_second(count: u64, seconds: f64) -> f64 {
     count as f64 / seconds.max(f64::MIN_POSITIVE)
 }
 
 impl Measured {
     /// `done` per second.
-    pub(super) fn per_second(&self) -> f64 {
+    pub(crate) fn per_second(&self) -> f64 {
         per_second(self.done, self.seconds)
     }
 }
 
 /// Results of the transactions that began in one phase.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct PhaseMeasured {
+pub(crate) struct PhaseMeasured {
     /// The length of the phase.
-    pub(super) seconds: f64,
+    pub(crate) seconds: f64,
     /// Transactions that committed.
-    pub(super) committed: u64,
+    pub(crate) committed: u64,
     /// Aborted transactions, by the kind of reason.
-    pub(super) aborted: BTreeMap<String, u64>,
+    pub(crate) aborted: BTreeMap<String, u64>,
     /// Transactions without an outcome.
-    pub(super) errors: u64,
+    pub(crate) errors: u64,
     /// The text of the first error.
-    pub(super) first_error: Option<String>,
+    pub(crate) first_error: Option<String>,
     /// The median latency in milliseconds, of commits and aborts together.
-    pub(super) p50_ms: f64,
+    pub(crate) p50_ms: f64,
     /// The 99th percentile.
-    pub(super) p99_ms: f64,
+    pub(crate) p99_ms: f64,
     /// The latency of the slowest commit.
-    pub(super) longest_commit_ms: f64,
+    pub(crate) longest_commit_ms: f64,
     /// The latency of the slowest abort.
-    pub(super) longest_abort_ms: f64,
+    pub(crate) longest_abort_ms: f64,
 }
 
 /// Results of a given load.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct FloodMeasured {
+pub(crate) struct FloodMeasured {
     /// The measured time.
-    pub(super) seconds: f64,
+    pub(crate) seconds: f64,
     /// Calls that were due in that time.
-    pub(super) offered: u64,
+    pub(crate) offered: u64,
     /// Commits that were answered in that time.
-    pub(super) committed: u64,
+    pub(crate) committed: u64,
     /// Calls that were shed in that time: refused with a time to wait, and nothing happened.
-    pub(super) shed: u64,
+    pub(crate) shed: u64,
     /// Calls of the whole run, warm-up and end included.
-    pub(super) offered_in_all: u64,
+    pub(crate) offered_in_all: u64,
     /// Commits of the whole run.
-    pub(super) committed_in_all: u64,
+    pub(crate) committed_in_all: u64,
     /// Calls that were shed in the whole run.
-    pub(super) shed_in_all: u64,
+    pub(crate) shed_in_all: u64,
     /// Calls of the whole run with another answer.
-    pub(super) errors: u64,
+    pub(crate) errors: u64,
     /// The text of the first error.
-    pub(super) first_error: Option<String>,
+    pub(crate) first_error: Option<String>,
     /// Calls without an answer.
-    pub(super) unanswered: u64,
+    pub(crate) unanswered: u64,
     /// The median latency of commits in milliseconds, from when the call was due.
-    pub(super) p50_ms: f64,
+    pub(crate) p50_ms: f64,
     /// The 99th percentile.
-    pub(super) p99_ms: f64,
+    pub(crate) p99_ms: f64,
     /// The 99th percentile for shed calls.
-    pub(super) shed_p99_ms: f64,
+    pub(crate) shed_p99_ms: f64,
 }

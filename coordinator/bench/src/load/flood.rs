@@ -9,9 +9,9 @@ use pactum_terminal::{Context as _, Failure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-use super::latencies::Latencies;
 use super::pipeline::{Answered, Pipeline};
-use super::wire::{Amount, Flood, FloodMeasured, FloodOrders, Report, UNCLEAR};
+use crate::harness::wire::{Amount, Flood, FloodMeasured, FloodOrders, Report, UNCLEAR};
+use crate::report::latencies::Latencies;
 
 /// The interval at which due calls are sent.
 const TICK: Duration = Duration::from_millis(1);
@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(1);
 const ANSWER_WITHIN: Duration = Duration::from_secs(40);
 
 /// Connects, and carries out commands until stdin ends.
-pub(super) async fn run(orders: FloodOrders, parent: &mut Parent) -> Result<(), Failure> {
+pub(crate) async fn run(orders: FloodOrders, parent: &mut Parent) -> Result<(), Failure> {
     let mut streams = Vec::new();
     for _ in 0..orders.applications {
         streams.push(Pipeline::open(&orders.work).await?);

@@ -9,14 +9,14 @@ use sqlx::{AssertSqlSafe, PgPool, Postgres};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-use super::bank::{Change, Transfers, UPDATE, pool};
-use super::wire::{HandWrittenWork, OneDatabaseWork};
 use super::worker::Worker;
+use crate::harness::wire::{HandWrittenWork, OneDatabaseWork};
+use crate::participant::bank::{Change, Transfers, UPDATE, pool};
 
 /// The table in which the safe variant writes its decisions: one row for each committed transaction.
-pub(super) const DECISIONS: &str = "CREATE TABLE hand_written_decisions (gid uuid PRIMARY KEY)";
+pub(crate) const DECISIONS: &str = "CREATE TABLE hand_written_decisions (gid uuid PRIMARY KEY)";
 /// Empties the table.
-pub(super) const FORGET: &str = "TRUNCATE hand_written_decisions";
+pub(crate) const FORGET: &str = "TRUNCATE hand_written_decisions";
 /// The decision is durable when this returns.
 const DECIDE: &str = "INSERT INTO hand_written_decisions (gid) VALUES ($1)";
 /// The same for several decisions.
@@ -27,7 +27,7 @@ const GROUP_MAX: usize = 1024;
 const DECIDING_MAX: u32 = 16;
 
 /// The pools of a service that does two-phase commit by itself.
-pub(super) struct Pools {
+pub(crate) struct Pools {
     banks: [PgPool; 2],
     decisions: Decisions,
     in_turn: bool,
@@ -83,7 +83,7 @@ async fn write_groups(pool: PgPool, mut waiting: mpsc::Receiver<Waiting>) {
 
 impl Pools {
     /// Connects.
-    pub(super) async fn open(work: &HandWrittenWork) -> Result<Self, Failure> {
+    pub(crate) async fn open(work: &HandWrittenWork) -> Result<Self, Failure> {
         let banks =
             [pool(&work.banks[0], work.connections).await?, pool(&work.banks[1], work.connections).await?];
         let decisions = match &work.decisions {
@@ -102,7 +102,7 @@ impl Pools {
     }
 
     /// The concurrent tasks of the service.
-    pub(super) fn workers(&self, in_flight: usize) -> Vec<HandWritten> {
+    pub(crate) fn workers(&self, in_flight: usize) -> Vec<HandWritten> {
         let worker = |place| HandWritten {
             banks: self.banks.clone(),
             decisions: self.decisions.clone(),
@@ -113,7 +113,7 @@ impl Pools {
     }
 
     /// Closes all connections. The servers' statistics are read after that.
-    pub(super) async fn close(self) {
+    pub(crate) async fn close(self) {
         for pool in self.banks {
             pool.close().await;
         }
@@ -124,7 +124,7 @@ impl Pools {
 }
 
 /// One task of the service.
-pub(super) struct HandWritten {
+pub(crate) struct HandWritten {
     banks: [PgPool; 2],
     decisions: Decisions,
     in_turn: bool,
@@ -200,7 +200,7 @@ impl Branch {
 }
 
 /// Tasks of a service whose accounts are all in one database.
-pub(super) async fn in_one_database(
+pub(crate) async fn in_one_database(
     work: &OneDatabaseWork,
     in_flight: usize,
 ) -> Result<Vec<OneDatabase>, Failure> {
@@ -210,7 +210,7 @@ pub(super) async fn in_one_database(
 }
 
 /// One task of that service.
-pub(super) struct OneDatabase {
+pub(crate) struct OneDatabase {
     bank: PgPool,
     transfers: Transfers,
 }

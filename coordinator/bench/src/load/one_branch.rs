@@ -6,18 +6,18 @@ use pactum::resource::PostgresResource;
 use pactum::{Outcome, Pactum, Participant};
 use pactum_terminal::{Context as _, Failure};
 
-use super::bank::{Transfers, UPDATE, pool};
-use super::participant::NOT_STARTED;
 use super::submit::connect;
-use super::wire::OneBranchWork;
 use super::worker::Worker;
+use crate::harness::wire::OneBranchWork;
+use crate::participant::NOT_STARTED;
+use crate::participant::bank::{Transfers, UPDATE, pool};
 
 /// The resource.
 const RESOURCE: &str = "bank-1";
 
 /// Installs the marker table, attaches the participant, and creates the application's tasks. The participant must not
 /// be dropped before them.
-pub(super) async fn start(
+pub(crate) async fn start(
     work: &OneBranchWork,
     in_flight: usize,
 ) -> Result<(Participant, Vec<OneBranch>), Failure> {
@@ -37,7 +37,7 @@ pub(super) async fn start(
 }
 
 /// One task of the application.
-pub(super) struct OneBranch {
+pub(crate) struct OneBranch {
     pactum: Pactum,
     resource: PostgresResource,
     transfers: Transfers,

@@ -6,14 +6,14 @@ use pactum::resource::{PostgresResource, Statement};
 use pactum::{BoxError, Certainty, CommitOrder, Context, Pactum};
 use pactum_terminal::{Context as _, Failure};
 
-use super::bank::{Change, Transfers, UPDATE, pool};
-use super::conflicts::Conflicts;
-use super::participant::NOT_STARTED;
-use super::wire::{OneProcessWork, Way};
 use super::worker::Worker;
+use crate::harness::wire::{OneProcessWork, Way};
+use crate::participant::NOT_STARTED;
+use crate::participant::bank::{Change, Transfers, UPDATE, pool};
+use crate::report::conflicts::Conflicts;
 
 /// The service.
-pub(super) struct Service {
+pub(crate) struct Service {
     pactum: Pactum,
     banks: [PostgresResource; 2],
     way: Way,
@@ -22,7 +22,7 @@ pub(super) struct Service {
 
 impl Service {
     /// Starts the coordinator, and connects to the banks.
-    pub(super) async fn open(work: &OneProcessWork) -> Result<Self, Failure> {
+    pub(crate) async fn open(work: &OneProcessWork) -> Result<Self, Failure> {
         let order = if work.is_unordered { CommitOrder::None } else { CommitOrder::Bounded };
         let pactum = Pactum::embedded_with(work.log.as_str())
             .strict()
@@ -41,7 +41,7 @@ impl Service {
     }
 
     /// The concurrent tasks of the service.
-    pub(super) fn workers(&self, in_flight: usize) -> Vec<Transferring> {
+    pub(crate) fn workers(&self, in_flight: usize) -> Vec<Transferring> {
         let worker = |place| Transferring {
             pactum: self.pactum.clone(),
             banks: self.banks.clone(),
@@ -53,13 +53,13 @@ impl Service {
     }
 
     /// Stops the coordinator and the participants.
-    pub(super) async fn close(self) {
+    pub(crate) async fn close(self) {
         self.pactum.shutdown().await;
     }
 }
 
 /// One task of the service.
-pub(super) struct Transferring {
+pub(crate) struct Transferring {
     pactum: Pactum,
     banks: [PostgresResource; 2],
     way: Way,
@@ -121,7 +121,7 @@ impl Worker for Transferring {
 
 impl Change {
     /// The change as a statement.
-    pub(super) fn statement(self) -> Statement {
+    pub(crate) fn statement(self) -> Statement {
         Statement::new(UPDATE).bind(self.amount).bind(self.account).rows(1)
     }
 }

@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use uuid::Uuid;
 
 use super::submit::channel;
-use super::wire::{Open, OpenerOrders, Report, UNCLEAR};
+use crate::harness::wire::{Open, OpenerOrders, Report, UNCLEAR};
 
 const BROKE_OFF: &str = "a task that opens transactions failed";
 const GONE: &str = "the connection to the coordinator was lost";
@@ -37,7 +37,7 @@ const CONNECTIONS: usize = 4;
 const TIMEOUT: prost_types::Duration = prost_types::Duration { seconds: 3600, nanos: 0 };
 
 /// Attaches, opens transactions as ordered, and keeps them open until stdin ends.
-pub(super) async fn run(orders: OpenerOrders, parent: &mut Parent) -> Result<(), Failure> {
+pub(crate) async fn run(orders: OpenerOrders, parent: &mut Parent) -> Result<(), Failure> {
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
         clients.push(TransactionsServiceClient::new(channel(&orders.coordinator).await?));

@@ -11,9 +11,9 @@ use pactum_terminal::{Context as _, Failure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::latencies::Latencies;
 use super::submit::connect;
-use super::wire::{Phase, PhaseMeasured, PhasedOrders, Report, SubmitWork, Turn, UNCLEAR};
+use crate::harness::wire::{Phase, PhaseMeasured, PhasedOrders, Report, SubmitWork, Turn, UNCLEAR};
+use crate::report::latencies::Latencies;
 
 /// Instead of a phase: no more transactions begin.
 const ENDING: usize = usize::MAX;
@@ -21,7 +21,7 @@ const ENDING: usize = usize::MAX;
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
 
 /// Starts the load, follows the orders about phases, and reports at the end.
-pub(super) async fn run(orders: PhasedOrders, parent: &mut Parent) -> Result<(), Failure> {
+pub(crate) async fn run(orders: PhasedOrders, parent: &mut Parent) -> Result<(), Failure> {
     let PhasedOrders { work, in_flight } = orders;
     let pactum = connect(&work.coordinator).await?;
     let phases = Phase::ALL.iter().map(|_| Mutex::default()).collect();

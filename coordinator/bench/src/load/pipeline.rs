@@ -13,7 +13,7 @@ use tonic::Streaming;
 use uuid::Uuid;
 
 use super::submit::channel_as;
-use super::wire::SubmitWork;
+use crate::harness::wire::SubmitWork;
 
 /// The protocol's limit for calls in a message.
 const BATCH_MAX: usize = 1024;
@@ -22,7 +22,7 @@ const REFUSED: &str = "cannot open a stream";
 
 /// An application's stream.
 #[derive(Debug)]
-pub(super) struct Pipeline {
+pub(crate) struct Pipeline {
     /// Unbounded, because the time that calls wait here must count in their latency. The queue cannot exceed the rate
     /// times the length of a run.
     requests: mpsc::UnboundedSender<v1::PipelineRequest>,
@@ -34,7 +34,7 @@ pub(super) struct Pipeline {
 
 /// The answer to a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answered {
+pub(crate) enum Answered {
     /// Committed.
     Committed,
     /// Refused because of overload, with a time to wait. Nothing happened.
@@ -45,7 +45,7 @@ pub(super) enum Answered {
 
 impl Pipeline {
     /// Connects, and waits until transactions can begin.
-    pub(super) async fn open(work: &SubmitWork) -> Result<Self, Failure> {
+    pub(crate) async fn open(work: &SubmitWork) -> Result<Self, Failure> {
         let channel = channel_as(work.identity.as_ref(), &work.coordinator).await?;
         let (requests, outgoing) = mpsc::unbounded_channel();
         let mut client = TransactionsServiceClient::new(channel);
@@ -69,7 +69,7 @@ impl Pipeline {
     }
 
     /// Submits this many new transactions. Returns the number of the first call; the others follow it.
-    pub(super) fn submit(&mut self, count: usize) -> Result<u64, Failure> {
+    pub(crate) fn submit(&mut self, count: usize) -> Result<u64, Failure> {
         let first = self.next_call;
         let mut left = count;
         while left > 0 {
@@ -97,7 +97,7 @@ impl Pipeline {
     }
 
     /// Waits for answers. Cancel-safe.
-    pub(super) async fn answers(&mut self) -> Result<Vec<(u64, Answered)>, Failure> {
+    pub(crate) async fn answers(&mut self) -> Result<Vec<(u64, Answered)>, Failure> {
         let response = self.answers.message().await;
         let response = response.context("the coordinator closed the stream")?;
         let response = response.ok_or_else(|| Failure::failed("the coordinator closed the stream"))?;

@@ -8,8 +8,8 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
 use uuid::Uuid;
 
-use super::wire::RowsWork;
 use super::worker::Worker;
+use crate::harness::wire::RowsWork;
 
 const UNREACHABLE: &str = "cannot connect to the log's server";
 
@@ -20,7 +20,7 @@ INSERT INTO pactum.decisions (gid, incarnation, number, decision, branches, deta
 SELECT * FROM unnest($1::uuid[], $2::uuid[], $3::int8[], $4::text[], $5::text[], $6::text[])";
 
 /// Writers, each with a connection.
-pub(super) async fn workers(work: &RowsWork, connections: usize) -> Result<Vec<Rows>, Failure> {
+pub(crate) async fn workers(work: &RowsWork, connections: usize) -> Result<Vec<Rows>, Failure> {
     let options = PgConnectOptions::from_str(&work.url).context(UNREACHABLE)?;
     let mut workers = Vec::with_capacity(connections);
     for _ in 0..connections {
@@ -35,7 +35,7 @@ pub(super) async fn workers(work: &RowsWork, connections: usize) -> Result<Vec<R
 }
 
 /// A writer with its connection.
-pub(super) struct Rows {
+pub(crate) struct Rows {
     connection: PgConnection,
     incarnation: Uuid,
     number: i64,

@@ -11,18 +11,18 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use uuid::Uuid;
 
-use super::bank::{MOVE, Transfers};
-use super::identity::Identity;
-use super::participant::{READ, REFUSE};
-use super::wire::{SubmitWork, TransferWork};
 use super::worker::Worker;
+use crate::harness::identity::Identity;
+use crate::harness::wire::{SubmitWork, TransferWork};
+use crate::participant::bank::{MOVE, Transfers};
+use crate::participant::{READ, REFUSE};
 
 const NO_CONNECTION: &str = "cannot connect to the coordinator";
 /// Connections for unary calls. A single one would be served by one core.
 const CONNECTIONS: usize = 2;
 
 /// An application with one handle of the SDK, and many tasks.
-pub(super) async fn workers(work: &SubmitWork, in_flight: usize) -> Result<Vec<Submitter>, Failure> {
+pub(crate) async fn workers(work: &SubmitWork, in_flight: usize) -> Result<Vec<Submitter>, Failure> {
     let pactum = connect(&work.coordinator).await?;
     let worker = || Submitter {
         pactum: pactum.clone(),
@@ -33,7 +33,7 @@ pub(super) async fn workers(work: &SubmitWork, in_flight: usize) -> Result<Vec<S
 }
 
 /// One task of the application.
-pub(super) struct Submitter {
+pub(crate) struct Submitter {
     pactum: Pactum,
     resources: Vec<String>,
     operation: String,
@@ -56,7 +56,7 @@ impl Worker for Submitter {
 }
 
 /// An application that makes transfers.
-pub(super) async fn transfers(work: &TransferWork, in_flight: usize) -> Result<Vec<Transferring>, Failure> {
+pub(crate) async fn transfers(work: &TransferWork, in_flight: usize) -> Result<Vec<Transferring>, Failure> {
     let pactum = connect(&work.coordinator).await?;
     let worker = |place| Transferring {
         pactum: pactum.clone(),
@@ -67,7 +67,7 @@ pub(super) async fn transfers(work: &TransferWork, in_flight: usize) -> Result<V
 }
 
 /// One task of that application.
-pub(super) struct Transferring {
+pub(crate) struct Transferring {
     pactum: Pactum,
     banks: [String; 2],
     transfers: Transfers,
@@ -87,12 +87,12 @@ impl Worker for Transferring {
     }
 }
 
-pub(super) async fn connect(coordinator: &str) -> Result<Pactum, Failure> {
+pub(crate) async fn connect(coordinator: &str) -> Result<Pactum, Failure> {
     Pactum::connect(coordinator.to_owned()).await.context(NO_CONNECTION)
 }
 
 /// Callers without the SDK.
-pub(super) async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<UnarySubmitter>, Failure> {
+pub(crate) async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<UnarySubmitter>, Failure> {
     let channels = channels(&work.coordinator).await?;
     let mut workers = Vec::with_capacity(in_flight);
     let begun = TransactionsServiceClient::new(channels[0].clone()).begin(v1::BeginRequest::default()).await;
@@ -116,7 +116,7 @@ pub(super) async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<Una
 }
 
 /// One caller without the SDK.
-pub(super) struct UnarySubmitter {
+pub(crate) struct UnarySubmitter {
     client: TransactionsServiceClient<Channel>,
     incarnation: Vec<u8>,
     operations: Vec<v1::Operation>,
@@ -140,14 +140,14 @@ impl Worker for UnarySubmitter {
 }
 
 /// Callers whose calls do nothing, with the same server and the same library.
-pub(super) async fn nothing(coordinator: &str, in_flight: usize) -> Result<Vec<Asker>, Failure> {
+pub(crate) async fn nothing(coordinator: &str, in_flight: usize) -> Result<Vec<Asker>, Failure> {
     let channels = channels(coordinator).await?;
     let asker = |place: usize| Asker { client: HealthClient::new(channels[place % CONNECTIONS].clone()) };
     Ok((0..in_flight).map(asker).collect())
 }
 
 /// One of these callers.
-pub(super) struct Asker {
+pub(crate) struct Asker {
     client: HealthClient<Channel>,
 }
 
@@ -167,12 +167,12 @@ async fn channels(coordinator: &str) -> Result<Vec<Channel>, Failure> {
 }
 
 /// A connection to a coordinator, for calls without the SDK.
-pub(super) async fn channel(coordinator: &str) -> Result<Channel, Failure> {
+pub(crate) async fn channel(coordinator: &str) -> Result<Channel, Failure> {
     channel_as(None, coordinator).await
 }
 
 /// The same with a certificate.
-pub(super) async fn channel_as(identity: Option<&Identity>, coordinator: &str) -> Result<Channel, Failure> {
+pub(crate) async fn channel_as(identity: Option<&Identity>, coordinator: &str) -> Result<Channel, Failure> {
     let mut endpoint = Endpoint::from_shared(coordinator.to_owned()).context(NO_CONNECTION)?;
     if let Some(identity) = identity {
         endpoint = endpoint.tls_config(identity.client_tls()?).context(NO_CONNECTION)?;

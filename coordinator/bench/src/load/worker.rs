@@ -10,9 +10,9 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::conflicts::Conflicts;
-use super::latencies::Latencies;
-use super::wire::{Measured, Report};
+use crate::harness::wire::{Measured, Report};
+use crate::report::conflicts::Conflicts;
+use crate::report::latencies::Latencies;
 
 /// The number of histograms that workers share: enough to avoid contention, and few enough to save memory.
 const PARTS: usize = 16;
@@ -23,7 +23,7 @@ const FIRST_MAX: Duration = Duration::from_secs(30);
 const STANDSTILL_MAX: Duration = Duration::from_secs(30);
 
 /// A piece of work that is repeated.
-pub(super) trait Worker: Send + 'static {
+pub(crate) trait Worker: Send + 'static {
     /// Does the work once. Returns the number of units done: transactions, calls or rows.
     fn once(&mut self) -> impl Future<Output = Result<u64, String>> + Send;
 
@@ -50,12 +50,12 @@ const WARMING: u8 = 0;
 const MEASURING: u8 = 1;
 const ENDING: u8 = 2;
 
-/// How long a run lasts. The fields are those of [`Run`](super::wire::Run).
+/// How long a run lasts. The fields are those of [`Run`](crate::harness::wire::Run).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Length {
-    pub(super) warm_up: Duration,
-    pub(super) measure: Duration,
-    pub(super) done_min: u64,
+pub(crate) struct Length {
+    pub(crate) warm_up: Duration,
+    pub(crate) measure: Duration,
+    pub(crate) done_min: u64,
 }
 
 impl Tally {
@@ -73,7 +73,7 @@ impl Tally {
 }
 
 /// Runs the workers until the time is over and enough is done. Reports the begin and the end of the measured time.
-pub(super) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measured {
+pub(crate) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measured {
     let Length { warm_up, measure, done_min } = length;
     let tally = Arc::new(Tally {
         phase: AtomicU8::new(WARMING),

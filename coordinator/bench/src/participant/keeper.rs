@@ -7,14 +7,14 @@ use pactum_sandbox::Parent;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
-use super::participant::{NOT_STARTED, participate};
-use super::wire::DatabaseOrders;
+use super::{NOT_STARTED, participate};
+use crate::harness::wire::DatabaseOrders;
 
 /// Size of the service's own pool, which does no work here.
 const SERVICE_CONNECTIONS: u32 = 2;
 
 /// Attaches, reports that it is ready, and serves until stdin ends.
-pub(super) async fn run(orders: DatabaseOrders, parent: &mut Parent) -> Result<(), Failure> {
+pub(crate) async fn run(orders: DatabaseOrders, parent: &mut Parent) -> Result<(), Failure> {
     let options = PgConnectOptions::from_str(&orders.database).context(NOT_STARTED)?;
     let pool = PgPoolOptions::new().max_connections(SERVICE_CONNECTIONS).connect_lazy_with(options);
     let resource = PostgresResource::new(&orders.resource, pool).context(NOT_STARTED)?;

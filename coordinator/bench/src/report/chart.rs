@@ -15,8 +15,8 @@ use pactum_terminal::Failure;
 use self::bars::{Bar, Bars};
 use self::lines::{Lines, Point, Series};
 use self::svg::{Anchor, Svg, Text, figure};
-use super::options::Common;
-use super::report::{Report, Row};
+use super::{Report, Row};
+use crate::options::Common;
 
 /// The width of the picture, its margin, and the height of its header.
 const WIDTH: f64 = 960.0;
@@ -28,7 +28,7 @@ const HEADER: f64 = 96.0;
 ///
 /// # Errors
 /// The file cannot be written.
-pub(super) fn check(common: &Common) -> Result<(), Failure> {
+pub(crate) fn check(common: &Common) -> Result<(), Failure> {
     let Some(path) = &common.chart else { return Ok(()) };
     let there = path.exists();
     OpenOptions::new().create(true).append(true).open(path).map_err(|error| unwritable(path, &error))?;
@@ -42,7 +42,7 @@ pub(super) fn check(common: &Common) -> Result<(), Failure> {
 ///
 /// # Errors
 /// The file cannot be written any more.
-pub(super) fn save(report: &Report, common: &Common) -> Result<(), Failure> {
+pub(crate) fn save(report: &Report, common: &Common) -> Result<(), Failure> {
     let Some(path) = &common.chart else { return Ok(()) };
     std::fs::write(path, draw(report)).map_err(|error| unwritable(path, &error))
 }

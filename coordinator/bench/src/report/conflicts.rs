@@ -6,22 +6,22 @@ use serde::{Deserialize, Serialize};
 
 /// Counts of a whole run, with its warm-up and the transfers that ended after the measured time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Conflicts {
+pub(crate) struct Conflicts {
     /// Transfers that committed.
-    pub(super) committed: u64,
+    pub(crate) committed: u64,
     /// Runs of a closure after its first.
-    pub(super) repeated_runs: u64,
+    pub(crate) repeated_runs: u64,
     /// Transfers that Pactum gave up.
-    pub(super) failed: u64,
+    pub(crate) failed: u64,
     /// The error of the first of those.
-    pub(super) first_failure: Option<String>,
+    pub(crate) first_failure: Option<String>,
     /// The longest time from the begin of a transfer to its answer.
-    pub(super) longest_ms: f64,
+    pub(crate) longest_ms: f64,
 }
 
 impl Conflicts {
     /// Adds those of another worker or round.
-    pub(super) fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.committed += other.committed;
         self.repeated_runs += other.repeated_runs;
         self.failed += other.failed;

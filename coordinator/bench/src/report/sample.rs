@@ -5,31 +5,31 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::relay::Traffic;
-use super::wire::Measured;
+use crate::harness::proxy::Traffic;
+use crate::harness::wire::Measured;
 
 /// The result of one run.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     /// The results of the load.
-    pub(super) measured: Measured,
+    pub(crate) measured: Measured,
     /// How long the load ran, with its start and warm-up.
-    pub(super) lasted: Duration,
+    pub(crate) lasted: Duration,
     /// Forced writes of the log per transaction.
-    pub(super) log_syncs_per_tx: Option<f64>,
+    pub(crate) log_syncs_per_tx: Option<f64>,
     /// The traffic during the measurement, if it was counted.
-    pub(super) traffic: Option<Traffic>,
+    pub(crate) traffic: Option<Traffic>,
     /// Processor time during the measurement, in seconds, by process.
-    pub(super) cpu: BTreeMap<String, f64>,
+    pub(crate) cpu: BTreeMap<String, f64>,
     /// Peak memory in bytes, by process.
-    pub(super) memory: BTreeMap<String, u64>,
+    pub(crate) memory: BTreeMap<String, u64>,
     /// Resident memory in MiB at equal steps of the measured time, by process. Empty unless it was asked for.
-    pub(super) resident: BTreeMap<String, Vec<f64>>,
+    pub(crate) resident: BTreeMap<String, Vec<f64>>,
 }
 
 impl Sample {
     /// Divides the log's forced writes of the whole run by its transactions.
-    pub(super) fn set_log_syncs(&mut self, forces: i64) {
+    pub(crate) fn set_log_syncs(&mut self, forces: i64) {
         let done = self.measured.done_in_all;
         self.log_syncs_per_tx = (done > 0).then(|| forces as f64 / done as f64);
     }
@@ -37,15 +37,15 @@ impl Sample {
 
 /// The median of several values, with the minimum and maximum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(super) struct Spread {
-    pub(super) median: f64,
-    pub(super) min: f64,
-    pub(super) max: f64,
+pub(crate) struct Spread {
+    pub(crate) median: f64,
+    pub(crate) min: f64,
+    pub(crate) max: f64,
 }
 
 impl Spread {
     /// Of these values. All zero if there are none.
-    pub(super) fn of(values: impl IntoIterator<Item = f64>) -> Self {
+    pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
         let (Some(&min), Some(&max)) = (values.first(), values.last()) else { return Self::default() };
@@ -57,7 +57,7 @@ impl Spread {
 
 /// The ratio of a figure of one kind to that of another, round by round, because a disturbance of the machine affects
 /// both runs of a round. NaN without rounds.
-pub(super) fn ratios(own: &[Sample], other: &[Sample], figure: fn(&Sample) -> f64) -> Spread {
+pub(crate) fn ratios(own: &[Sample], other: &[Sample], figure: fn(&Sample) -> f64) -> Spread {
     let pairs = own.iter().zip(other).map(|(own, other)| figure(own) / figure(other));
     let pairs: Vec<f64> = pairs.collect();
     if pairs.is_empty() { Spread::of([f64::NAN]) } else { Spread::of(pairs) }

@@ -4,7 +4,7 @@ use pactum_terminal::table::{aligned, render, table};
 use pactum_terminal::{Failure, Output};
 
 use super::{Ratio, Report};
-use crate::wire::RoundTrip;
+use crate::harness::wire::RoundTrip;
 
 impl Report {
     /// Prints the report.

@@ -1,4 +1,4 @@
-//! A relay between the two ends of connections. It can count, change or drop the data.
+//! A forwarder between the two ends of connections. It can count, change or drop the data.
 
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,13 +10,13 @@ use tokio::task::JoinSet;
 
 /// Listens on a free port of this machine. Dropping it closes the port and all connections.
 #[derive(Debug)]
-pub struct Relay {
+pub struct Forwarder {
     address: SocketAddr,
     _tasks: JoinSet<()>,
 }
 
-impl Relay {
-    /// Starts a relay. Each connection is served by `serve` in its own task, as soon as it is accepted.
+impl Forwarder {
+    /// Starts a forwarder. Each connection is served by `serve` in its own task, as soon as it is accepted.
     ///
     /// # Errors
     /// No port is available.
@@ -61,11 +61,11 @@ impl Relay {
         self.address
     }
 
-    /// The URL with its host and port replaced by those of this relay.
+    /// The URL with its host and port replaced by those of this forwarder.
     pub fn url(&self, url: &str) -> String {
-        let mut relayed = url.to_owned();
-        relayed.replace_range(authority(url), &self.address.to_string());
-        relayed
+        let mut forwarded = url.to_owned();
+        forwarded.replace_range(authority(url), &self.address.to_string());
+        forwarded
     }
 }
 
@@ -89,10 +89,10 @@ mod tests {
 
     #[tokio::test]
     async fn connections_end_with_their_relay() {
-        let relay = Relay::start(|_client| std::future::pending()).await.unwrap();
-        assert_eq!(relay.url("http://u@127.0.0.1:1/x"), format!("http://u@{}/x", relay.address()));
-        let mut client = TcpStream::connect(relay.address()).await.unwrap();
-        drop(relay);
+        let forwarder = Forwarder::start(|_client| std::future::pending()).await.unwrap();
+        assert_eq!(forwarder.url("http://u@127.0.0.1:1/x"), format!("http://u@{}/x", forwarder.address()));
+        let mut client = TcpStream::connect(forwarder.address()).await.unwrap();
+        drop(forwarder);
         assert!(matches!(client.read(&mut [0]).await, Ok(0) | Err(_)));
     }
 

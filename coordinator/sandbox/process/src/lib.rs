@@ -1,4 +1,4 @@
-//! Child processes for the demo, the benchmarks, the examples and the tests, and relays between processes.
+//! Child processes for the demo, the benchmarks, the examples and the tests, and forwarders between processes.
 //!
 //! Most children run the same program as the parent, in another role. [`Child`] is the parent's side of the connection,
 //! and [`Parent`] is the child's side:
@@ -11,19 +11,21 @@
 //! A child ends when its standard input is closed, so it never outlives its parent. Orders are not passed as arguments,
 //! because they may contain passwords. [`halt`] lets a process kill or stop itself at an exact step.
 //!
-//! A [`Relay`] forwards connections between two processes. [`free_port`] reserves a port for a server. Tests
+//! A [`Forwarder`] passes on connections between two processes. [`free_port`] reserves a port for a server. Tests
 //! [`wait`] for conditions. Unix only.
 
 mod child;
+mod forwarder;
 mod halt;
 mod parent;
 mod port;
-mod relay;
 pub mod wait;
 
 pub use child::{Child, send};
+#[doc(hidden)]
+pub use forwarder::Forwarder as Relay;
+pub use forwarder::{Forwarder, host_and_port};
 pub use halt::{go_on, halt};
 pub use parent::{Parent, report};
 pub use port::{Port, free_address, free_port};
-pub use relay::{Relay, host_and_port};
 pub use rustix::process::Signal;

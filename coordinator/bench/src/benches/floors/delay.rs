@@ -7,15 +7,15 @@ use pactum_terminal::{Failure, Output};
 
 use super::floor::{Bound, Floor};
 use super::{Judged, sound};
-use crate::commit::REFERENCE;
+use crate::benches::commit::REFERENCE;
+use crate::harness::place::Place;
+use crate::harness::process::Process;
+use crate::harness::proxy::Wires;
+use crate::harness::run::{Size, measure_life};
+use crate::harness::wire::{Orders, Work};
 use crate::options::{Floors, LogKind};
-use crate::place::Place;
-use crate::process::Process;
-use crate::relay::Wires;
+use crate::report::sample::{Sample, ratios};
 use crate::report::{Report, Row};
-use crate::run::{Size, measure_life};
-use crate::sample::{Sample, ratios};
-use crate::wire::{Orders, Work};
 
 const DELAY: Duration = Duration::from_millis(1);
 const ROUNDS: u32 = 5;

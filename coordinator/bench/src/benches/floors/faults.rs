@@ -6,9 +6,9 @@ use pactum_terminal::{Failure, Output};
 
 use super::floor::{Bound, Floor};
 use super::{Judged, unsound};
+use crate::benches::{blip, open, overload, recover};
 use crate::options::{Absence, Blip, Floors, Open, Overload, Records, Recover, Repeated, typed};
-use crate::sample::Spread;
-use crate::{blip, open, overload, recover};
+use crate::report::sample::Spread;
 
 const ROUNDS: u32 = 3;
 const MEASURE: Duration = Duration::from_secs(2);

@@ -2,7 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::sample::Spread;
+use crate::report::sample::Spread;
 
 /// The required value of a figure.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -4,10 +4,10 @@ use pactum_terminal::{Failure, Output};
 
 use super::floor::{Bound, Floor};
 use super::{Judged, sound};
-use crate::commit::{Kind, REFERENCE, SINGLE_ROW, measure_sizes};
+use crate::benches::commit::{Kind, REFERENCE, SINGLE_ROW, measure_sizes};
+use crate::benches::transfer::rate;
 use crate::options::{Common, Floors, LogKind};
-use crate::sample::{Sample, Spread, ratios};
-use crate::transfer::rate;
+use crate::report::sample::{Sample, Spread, ratios};
 
 /// The participants of the reference run, and larger numbers.
 const PARTICIPANTS: [u16; 3] = [REFERENCE.0, 4, 8];

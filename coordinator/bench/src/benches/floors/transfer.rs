@@ -6,9 +6,9 @@ use pactum_terminal::{Failure, Output};
 
 use super::floor::{Bound, Floor, plain};
 use super::{Judged, sound, without_errors};
+use crate::benches::transfer::{self, Case, Kind, Plan, rate};
 use crate::options::Floors;
-use crate::sample::Spread;
-use crate::transfer::{self, Case, Kind, Plan, rate};
+use crate::report::sample::Spread;
 
 /// Transfers in flight.
 const ALONE: u32 = 1;

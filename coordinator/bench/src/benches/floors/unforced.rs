@@ -13,16 +13,16 @@ use tokio::time::sleep;
 
 use super::floor::{Bound, Floor};
 use super::{Judged, sound};
-use crate::bank::Bank;
+use crate::harness::place::Place;
+use crate::harness::process::Process;
+use crate::harness::proxy::Wires;
+use crate::harness::run::{Size, System, measure_life};
+use crate::harness::wire::{OneBranchWork, Orders, SubmitWork, Work};
 use crate::options::{Floors, LogKind};
+use crate::participant::bank::Bank;
 use crate::participant::{READ, REFUSE};
-use crate::place::Place;
-use crate::process::Process;
-use crate::relay::Wires;
+use crate::report::sample::{Sample, Spread};
 use crate::report::{Report, Row};
-use crate::run::{Size, System, measure_life};
-use crate::sample::{Sample, Spread};
-use crate::wire::{OneBranchWork, Orders, SubmitWork, Work};
 
 const ROUNDS: u32 = 3;
 const MEASURE: Duration = Duration::from_secs(2);
@@ -148,7 +148,7 @@ async fn idle(place: &Place, time: Duration) -> Result<i64, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Measured;
+    use crate::harness::wire::Measured;
 
     #[test]
     fn what_an_idle_coordinator_forces_is_taken_off_and_what_was_not_counted_is_no_number() {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::unfinished::{Commit, Voted, branches_text, gids};
-use crate::place::{ask, connect, execute, settings, start_server};
+use crate::harness::place::{ask, connect, execute, settings, start_server};
 
 const REFUSED: &str = "unexpected answer from the databases";
 

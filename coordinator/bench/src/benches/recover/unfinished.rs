@@ -6,7 +6,7 @@ use serde::Serialize;
 use sqlx::Connection as _;
 use uuid::Uuid;
 
-use crate::place::{ask, connect};
+use crate::harness::place::{ask, connect};
 
 const NO_ANSWER: &str = "the log does not answer";
 const NOT_LEFT: &str = "cannot write the commits to the log";

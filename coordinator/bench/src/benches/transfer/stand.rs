@@ -6,18 +6,18 @@ use pactum_terminal::Failure;
 
 use super::kind::Kind;
 use super::plan::{Case, Plan};
-use crate::bank::{Bank, audit, pool_size};
-use crate::hand_written::{DECISIONS, FORGET};
-use crate::options::LogKind;
-use crate::place::{Place, execute, forget};
-use crate::process::Process;
-use crate::relay::Wires;
-use crate::run::{System, Watched, measure, warm_up};
-use crate::sample::Sample;
-use crate::wire::{
+use crate::harness::place::{Place, execute, forget};
+use crate::harness::process::Process;
+use crate::harness::proxy::Wires;
+use crate::harness::run::{System, Watched, measure, warm_up};
+use crate::harness::wire::{
     CoordinatorOrders, DatabaseOrders, DelayOrders, HandWrittenWork, OneDatabaseWork, OneProcessWork, Orders,
     Report, RoundTrip, Run, TransferWork, Way, Work,
 };
+use crate::load::hand_written::{DECISIONS, FORGET};
+use crate::options::LogKind;
+use crate::participant::bank::{Bank, audit, pool_size};
+use crate::report::sample::Sample;
 
 /// The names of the resources.
 const BANKS: [&str; 2] = ["bank-1", "bank-2"];

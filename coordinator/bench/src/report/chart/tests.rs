@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use roxmltree::Document;
 
 use super::*;
+use crate::harness::wire::Measured;
 use crate::options::LogKind;
-use crate::sample::Sample;
-use crate::wire::Measured;
+use crate::report::sample::Sample;
 
 /// This rate, in three rounds that differ by a tenth.
 fn samples(rate: u32, p99_ms: f64) -> Vec<Sample> {
