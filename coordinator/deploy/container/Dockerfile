@@ -1,6 +1,6 @@
 # The image of the command. Build it in the repository's top directory:
 #
-#     docker build -t pactum:0.1.0 -f coordinator/deploy/container/Dockerfile .
+#     docker build -t pactum:0.2.0 -f coordinator/deploy/container/Dockerfile .
 #
 # The image has no shell. The program runs as an unprivileged user and writes no files if the log is in PostgreSQL.
 FROM rust:1.94-bookworm AS build
@@ -14,6 +14,7 @@ COPY --from=build /pactum /usr/bin/pactum
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/pactum/
 USER 65532:65532
 EXPOSE 7600 7601
+# For a gateway or a relay, set PACTUM_SERVER to the URL of its --monitor-listen.
 HEALTHCHECK --interval=10s --start-period=30s CMD ["/usr/bin/pactum", "check", "--ready"]
 ENTRYPOINT ["/usr/bin/pactum"]
 CMD ["serve"]

@@ -26,7 +26,8 @@ spec:
       # A sidecar starts before the service, and stops after it.
       initContainers:
         - name: gateway
-          image: pactum
+          # Where your cluster finds the image.
+          image: pactum:0.2.0
           restartPolicy: Always
           args:
             - gateway

@@ -1,0 +1,34 @@
+"""Prints the version of all crates and Python packages. Fails if they differ. Run it at the top of the repository."""
+
+import json
+import re
+import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+
+
+def packages() -> Iterator[tuple[str, str]]:
+    """Each package with its version."""
+    metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version", "1"])
+    for crate in json.loads(metadata)["packages"]:
+        yield crate["name"], crate["version"]
+    for project in [*Path().glob("participant-sdk/*/pyproject.toml"), Path("coordinator/deploy/wheel/pyproject.toml")]:
+        # Python 3.10 has no parser for TOML.
+        found = re.search(r'^version = "(.+)"$', project.read_text(encoding="utf-8"), re.MULTILINE)
+        yield str(project), found[1] if found else "no version"
+
+
+def main() -> None:
+    versions = defaultdict(list)
+    for name, version in packages():
+        versions[version].append(name)
+    if len(versions) > 1:
+        lines = [f"  {version}: {', '.join(names)}" for version, names in versions.items()]
+        sys.exit("\n".join(["The packages have different versions:", *lines]))
+    print(*versions)
+
+
+if __name__ == "__main__":
+    main()
