@@ -31,7 +31,7 @@ impl Needed {
 }
 
 /// The table. Planning changes nothing, so viewers may do it.
-const CALLS: [(&str, &str, Needed); 34] = {
+const CALLS: [(&str, &str, Needed); 36] = {
     use Needed::{Application, Identity, Nothing, Participant, Role as Of};
     const ADMIN: &str = "pactum.v1.AdminService";
     const TRANSACTIONS: &str = "pactum.v1.TransactionsService";
@@ -52,6 +52,9 @@ const CALLS: [(&str, &str, Needed); 34] = {
         (HTTP, "ask", Application),
         ("pactum.v1.ParticipantsService", "Attach", Participant),
         ("pactum.v1.RelaysService", "GetUnfinished", Application),
+        ("pactum.v1.ReportsService", "Report", Participant),
+        // It also needs `Identity::takes_snapshots`.
+        ("pactum.v1.SnapshotsService", "TakeSnapshot", Application),
         (ADMIN, "GetServerInfo", Of(Role::Viewer)),
         (ADMIN, "GetConfig", Of(Role::Viewer)),
         (ADMIN, "GetWaiting", Of(Role::Viewer)),

@@ -5,6 +5,7 @@
 //! name = "shop"
 //! certificate = "spiffe://example.org/shop" # the SPIFFE id, or else a DNS name, of its certificate
 //! application = true                        # may begin, commit and abort transactions of its own
+//! snapshots = true                          # may also hold all commits back, for a snapshot
 //! resources = ["orders", "stock"]           # may answer for these as a participant
 //!
 //! [[identity]]
@@ -72,6 +73,7 @@ pub struct Identity {
     /// The last bytes of the gids of its transactions, derived from its name. So every coordinator knows whose a
     /// transaction is, also after all that worked on it have ended.
     pub mark: [u8; 3],
+    takes_snapshots: bool,
     /// The name in its client certificate, if it has one.
     certificate: Option<String>,
     /// Its tokens. It has several while one replaces another.
@@ -79,6 +81,11 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Whether it may hold the commits of all applications back, for a snapshot.
+    pub fn takes_snapshots(&self) -> bool {
+        self.takes_snapshots
+    }
+
     /// Whether it may answer for this resource.
     pub fn speaks_for(&self, resource: &str) -> bool {
         self.resources.iter().any(|own| own == resource)

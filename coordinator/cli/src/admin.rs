@@ -151,11 +151,18 @@ impl Admin {
         }
     }
 
-    /// Whether the coordinator accepts new transactions, and if not, the reasons. Needs no token.
+    /// Whether the coordinator, gateway or relay is ready, and if not, the reasons. Needs no token.
     pub(crate) async fn health(&self) -> Result<Health, Failure> {
         const READY: &str = "/health/ready";
-        let (_, text) = self.page(READY).await?;
-        serde_json::from_str(&text).map_err(|error| self.unreadable(READY, error.to_string()))
+        let (status, text) = self.page(READY).await?;
+        // Gateways and relays answer in plain text.
+        serde_json::from_str(&text).or_else(|error| match status {
+            StatusCode::OK if text == "ready\n" => Ok(Health { status: "ready".into(), reasons: Vec::new() }),
+            StatusCode::SERVICE_UNAVAILABLE => {
+                Ok(Health { status: "not ready".into(), reasons: text.lines().map(Into::into).collect() })
+            }
+            _ => Err(self.unreadable(READY, error.to_string())),
+        })
     }
 
     async fn page(&self, path: &str) -> Result<(StatusCode, String), Failure> {

@@ -75,6 +75,9 @@ pub(crate) enum Command {
     /// Set up and manage a decision log
     #[command(subcommand)]
     Log(command::log::Log),
+    /// Back up several databases at one moment, and restore them
+    #[command(subcommand)]
+    Backup(command::backup::Backup),
     /// List and end prepared branches directly in a database, without a coordinator
     #[command(subcommand)]
     Branch(command::branch::Branch),
@@ -147,6 +150,7 @@ impl Cli {
             Command::Token(token) => token.run(output),
             Command::Ca(ca) => ca.run(output),
             Command::Status(status) => interruptible(output, status.run(global, output)).await,
+            Command::Backup(backup) => backup.run(output).await,
             Command::Log(log) => interruptible(output, log.run(output)).await,
             Command::Branch(branch) => interruptible(output, branch.run(global, output)).await,
             Command::Check(check) => interruptible(output, check.run(global, output)).await,

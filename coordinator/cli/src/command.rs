@@ -1,6 +1,7 @@
 //! The subcommands, one per file.
 
 pub(crate) mod audit;
+pub(crate) mod backup;
 pub(crate) mod branch;
 pub(crate) mod ca;
 pub(crate) mod check;

@@ -98,7 +98,7 @@ impl Sources {
         }
         let mut of_gateway = gateway::Settings::default();
         for given in given.extract_if(.., |given| given.key.starts_with(gateway::TABLE)) {
-            of_gateway.set(&given.key, &given.value, &given.place)?;
+            of_gateway.set(&given.key, &given.value, &given.place, &given.origin)?;
         }
         let mut settings = Map::new();
         let mut origins = BTreeMap::new();

@@ -27,6 +27,9 @@ pub(crate) struct Rights {
     /// May begin, commit and abort transactions
     #[arg(long)]
     pub(crate) application: bool,
+    /// May also take snapshots, which hold all commits back for a moment
+    #[arg(long, requires = "application")]
+    pub(crate) snapshots: bool,
     /// May answer for this resource as a participant; can be given several times
     #[arg(long = "resource", value_name = "RESOURCE", value_delimiter = ',', value_parser = resource)]
     pub(crate) resources: Vec<String>,
@@ -189,6 +192,9 @@ impl Identities {
         table["name"] = value(name);
         if let Some(role) = rights.role {
             table["role"] = value(role.word());
+        }
+        if rights.snapshots {
+            table["snapshots"] = value(true);
         }
         if rights.application {
             table["application"] = value(true);

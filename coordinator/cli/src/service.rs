@@ -39,6 +39,14 @@ impl Signals {
         self.next(status).await;
     }
 
+    /// Waits for a signal, in a command that is no service.
+    pub(crate) async fn any(&mut self) {
+        tokio::select! {
+            _ = self.0.recv() => {}
+            _ = self.1.recv() => {}
+        }
+    }
+
     /// Waits for an orderly stop, or for another signal.
     pub(crate) async fn stop(
         mut self,
@@ -50,7 +58,7 @@ impl Signals {
         let status = async || {
             // A task of its own shows that the runtime still works.
             drop(tokio::spawn(async {}).await);
-            "stopping: finishing open transactions".to_owned()
+            "stopping: finishing open work".to_owned()
         };
         tokio::select! {
             stopped = stopping => stopped.map(|()| Exit::Ok),
@@ -61,8 +69,7 @@ impl Signals {
     async fn next(&mut self, status: impl AsyncFn() -> String) {
         tokio::select! {
             never = systemd::keep_reporting(status) => match never {},
-            _ = self.0.recv() => {}
-            _ = self.1.recv() => {}
+            () = self.any() => {}
         }
     }
 }

@@ -8,6 +8,8 @@ mod installed;
 mod kubernetes;
 mod manual;
 mod package;
+#[cfg(feature = "relay")]
+mod relay;
 mod service;
 
 use std::path::{Path, PathBuf};

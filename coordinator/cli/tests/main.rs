@@ -13,6 +13,7 @@ mod certificates;
 mod common;
 mod conformance;
 mod database_tls;
+mod database_urls;
 mod demo;
 mod deployment;
 mod django;
@@ -34,6 +35,8 @@ mod records;
 #[cfg(feature = "relay")]
 mod relay;
 mod released_logs;
+#[cfg(feature = "relay")]
+mod runbooks;
 mod serving;
 mod settings;
 mod several_hosts;

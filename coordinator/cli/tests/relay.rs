@@ -116,6 +116,43 @@ fn mistakes_are_refused_at_the_start_and_show_no_secret() {
     }
 }
 
+#[test]
+fn new_passwords_and_secrets_in_its_files_are_followed() {
+    let (server, home) = (PostgresServer::start().unwrap(), tempfile::tempdir().unwrap());
+    let sql = |sql: &str| server.psql("postgres", sql).unwrap();
+    let write = |name: &str, text: &str| {
+        std::fs::write(home.path().join(name), text).unwrap();
+        home.path().join(name).to_str().unwrap().to_owned()
+    };
+    let url = |password: &str| format!("postgres://relay:{password}@127.0.0.1:{}/postgres", server.port());
+    let [old, new] = ["YWFh", "YmJi"].map(|key| format!("whsec_{}\r\n", key.repeat(8)));
+    sql("CREATE ROLE relay SUPERUSER LOGIN PASSWORD 'old'");
+    assert_exit(&outbox(&url("old"), &["install"]), 0);
+    assert_exit(&run(&["log", "migrate", "--log", &url("old")]), 0);
+    let (login, secrets, hook) =
+        (write("login", &url("old")), write("secrets", &old), TcpListener::bind("127.0.0.1:0").unwrap());
+    let to = format!("http://{}/", hook.local_addr().unwrap());
+    let files = ["--database-file", &login, "--log-file", &login, "--credentials", &secrets];
+    let relay = Running::start(
+        &[&["relay", "--destination=events", "--monitor-listen=127.0.0.1:0", "--to", &to], &files[..]]
+            .concat(),
+    );
+
+    sql("ALTER ROLE relay PASSWORD 'new'");
+    sql("SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = 'relay'");
+    write("login", &url("new"));
+    write("secrets", &(old + &new));
+    sql("SELECT pactum_participant.publish('events', 't', '')");
+    hook.set_nonblocking(true).unwrap();
+    until("a request with two signatures", || {
+        let head = BufReader::new(hook.accept().ok()?.0).lines().map_while(Result::ok);
+        head.take_while(|line| !line.is_empty()).find(|line| line.matches(" v1,").count() == 2)
+    });
+    let ready = format!("{}/health/ready", relay.1["monitor"].as_str().unwrap());
+    let asked = || Command::new("curl").args(["-sf", "--noproxy", "*", &ready]).output().unwrap();
+    until("it reads the log", || asked().status.success().then_some(()));
+}
+
 /// A message for a topic that the broker lacks must wait there. One for a topic that it has must leave the outbox.
 fn relays_to(to: &str, credentials: &[&str]) {
     let server = PostgresServer::start().unwrap();

@@ -1,22 +1,26 @@
 //! Follows docs/tutorial.md: writes its files, runs its commands in one shell, and compares all output. The addresses are
-//! replaced, and the clone's command `pactum` is the one under test.
+//! replaced, and `PACTUM_GIT` is this repository.
 
-use std::fs::{create_dir_all, read_to_string};
-use std::os::unix::fs::symlink;
+use std::fs::read_to_string;
 use std::path::Path;
 
 use pactum_postgres_server::PostgresServer;
 
 use crate::support::page::{Ran, all_blocks, blocks, run_script, with_addresses};
 
-/// Stands in for `cargo build` in the project. The workspace has built the same files, as the program `tutorial`.
+/// Stands in for `git clone`, `cargo install` and `cargo build`. The workspace has built the command, and the page's
+/// files as the program `tutorial`.
 const BUILT_ALREADY: &str = r#"
-    mkdir -p target/debug
+git() { ln -s "$REPOSITORY" target/clone; }
+cargo() {
+    mkdir -p bin target/debug
+    [ "$1" != install ] || ln -s "$PROGRAMS/pactum" bin/pactum
     for file in src/bin/*.rs; do
         name=$(basename "$file" .rs)
-        diff "$file" "../pactum/examples/src/tutorial/$name.rs" >&2
-        ln -sf "$PWD/../pactum/target/debug/tutorial" "target/debug/$name"
-    done"#;
+        diff "$file" "$REPOSITORY/examples/src/tutorial/$name.rs" >&2
+        ln -sf "$PROGRAMS/tutorial" "target/debug/$name"
+    done
+}"#;
 
 /// Ends the page's loop if its condition never comes true.
 const SLEEP: &str = r#"slept=0; sleep() { slept=$((slept + $1)); [ $slept -le 120 ]; command sleep "$1"; }"#;
@@ -28,27 +32,20 @@ fn its_commands_print_what_it_shows() {
     follow(BUILT_ALREADY);
 }
 
-/// Cargo takes the newest versions that the page's manifest allows, as it does for a reader.
+/// Cargo takes the last commit, and the newest versions that the page's manifest allows, as it does for a reader.
 #[test]
 #[ignore = "tests/full tutorial"]
 fn its_project_builds_outside_the_workspace() {
-    follow(r#"unset CARGO_TARGET_DIR; command cargo "$@""#);
+    follow("unset CARGO_TARGET_DIR");
 }
 
-/// `build` is what `cargo` does in the project.
-fn follow(build: &str) {
+/// `setup` runs in the shell before the page.
+fn follow(setup: &str) {
     let server = PostgresServer::start().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap();
     let page = read_to_string(repository.join("docs/tutorial.md")).unwrap();
-    let clone = directory.path().join("pactum");
-    create_dir_all(clone.join("target")).unwrap();
-    symlink(Path::new(env!("CARGO_BIN_EXE_pactum")).parent().unwrap(), clone.join("target/debug")).unwrap();
-    for entry in repository.read_dir().unwrap().map(Result::unwrap) {
-        if entry.file_name() != "target" {
-            symlink(entry.path(), clone.join(entry.file_name())).unwrap();
-        }
-    }
+    let programs = Path::new(env!("CARGO_BIN_EXE_pactum")).parent().unwrap();
 
     let url = server.superuser_url();
     let [public, admin, stock] = [(); 3].map(|()| pactum_process::free_address().to_string());
@@ -58,17 +55,16 @@ fn follow(build: &str) {
         ("127.0.0.1:8001", &stock),
     ];
     let commands = with_addresses(&script(&page), &replaced);
-    let cargo = format!(
-        "cargo() {{\n[ \"$*\" != 'build --manifest-path pactum/Cargo.toml' ] || return 0\n{build}\n}}"
-    );
+    let commands = format!("PACTUM_GIT=file://$REPOSITORY\n{setup}\n{SLEEP}\n{commands}");
     let variables = [
+        ("REPOSITORY", repository.display().to_string()),
+        ("PROGRAMS", programs.display().to_string()),
         ("PATH", format!("{}:{}", server.bin().display(), std::env::var("PATH").unwrap())),
         ("PACTUM_LISTEN", public),
         ("PACTUM_SERVER", format!("http://{admin}")),
         ("PACTUM_ADMIN_LISTEN", admin),
     ];
-    let Ran { printed, errors, ended } =
-        run_script(&format!("{cargo}\n{SLEEP}\n{commands}"), directory.path(), &variables);
+    let Ran { printed, errors, ended } = run_script(&commands, directory.path(), &variables);
 
     let log = read_to_string(directory.path().join("shop/coordinator.log")).unwrap_or_default();
     assert_eq!(printed, blocks(&page, "text"), "{errors}\n{log}");
@@ -79,7 +75,7 @@ fn follow(build: &str) {
 fn script(page: &str) -> String {
     let steps = all_blocks(page).map(|(kind, content)| match kind {
         "sh" => content.to_owned(),
-        "rust" | "toml" => {
+        "rust" => {
             let (_comment, file) = content.lines().next().unwrap().split_once(' ').unwrap();
             format!("cat > {file} <<'END'\n{content}END\n")
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use pactum_sandbox::Relay;
+use pactum_sandbox::Forwarder;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ const QUIET: Duration = Duration::from_secs(3);
 /// A port with a coordinator behind it.
 #[derive(Debug)]
 pub(crate) struct Port {
-    relay: Relay,
+    forwarder: Forwarder,
     is_open: watch::Sender<bool>,
     pings: Arc<AtomicU64>,
 }
@@ -41,11 +41,11 @@ impl Port {
                 }
             }
         };
-        Ok(Self { relay: Relay::start_at(address, serve).await?, is_open, pings })
+        Ok(Self { forwarder: Forwarder::start_at(address, serve).await?, is_open, pings })
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        self.relay.address()
+        self.forwarder.address()
     }
 
     /// Closes all connections, and new ones at once, until it is opened again. The port itself stays bound, or another

@@ -96,6 +96,8 @@ pub(super) struct Waits {
 
 pub(super) fn waits(one: &v1::Waiting) -> Waits {
     let kind = match one.kind() {
+        _ if one.kind == v1::ReportKind::Database as i32 => "database",
+        _ if one.kind == v1::ReportKind::Messages as i32 => "messages",
         v1::WaitingKind::Unspecified => "unknown",
         v1::WaitingKind::NotReady => "not ready",
         v1::WaitingKind::LogHistory => "log history",

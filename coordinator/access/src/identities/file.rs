@@ -69,6 +69,8 @@ struct Entry {
     #[serde(default)]
     application: bool,
     #[serde(default)]
+    snapshots: bool,
+    #[serde(default)]
     resources: Vec<String>,
     #[serde(default)]
     certificate: Option<String>,
@@ -146,6 +148,9 @@ fn identity(entry: Entry) -> Result<Identity, String> {
     if tokens.is_empty() && certificate.is_none() {
         return Err(format!("{name:?} has neither a certificate nor a token (sha256)"));
     }
+    if entry.snapshots && !entry.application {
+        return Err(format!("{name:?}: snapshots = true needs application = true"));
+    }
     if entry.role.is_none() && !entry.application && entry.resources.is_empty() {
         return Err(format!("{name:?} may do nothing: it needs a role, application = true, or resources"));
     }
@@ -156,7 +161,16 @@ fn identity(entry: Entry) -> Result<Identity, String> {
     let (is_application, resources) = (entry.application, entry.resources);
     let [first, second, third, ..] = <[u8; 32]>::from(Sha256::digest(name.as_bytes()));
     let mark = [first, second, third];
-    Ok(Identity { name, role, is_application, resources, mark, certificate, tokens })
+    Ok(Identity {
+        name,
+        role,
+        is_application,
+        resources,
+        mark,
+        takes_snapshots: entry.snapshots,
+        certificate,
+        tokens,
+    })
 }
 
 /// Why two identities cannot be in one file.

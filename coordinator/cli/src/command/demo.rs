@@ -30,7 +30,7 @@ impl pactum_demo::Host for Host {
         for party in parties {
             let (name, rights) = match *party {
                 Party::Application(name) => {
-                    (name, Rights { role: Some(Role::Viewer), application: true, resources: Vec::new() })
+                    (name, Rights { role: Some(Role::Viewer), application: true, ..Rights::default() })
                 }
                 Party::Participant(name) => {
                     (name, Rights { resources: vec![name.to_owned()], ..Rights::default() })

@@ -11,6 +11,7 @@ use clap::Args;
 use futures::future::OptionFuture;
 use pactum::embedded::{Credentials, EmbeddedError};
 use pactum::{Pactum, Tls};
+use pactum_coordinator::config::{DEFAULT_ORIGIN, Setting};
 use pactum_coordinator::{Config, Coordinator};
 use pactum_gateway::{ClientTls, Database, Gateway, Listener, Options};
 use pactum_proto::error::ErrorCode;
@@ -21,7 +22,7 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use super::serve::key_value;
 use crate::address;
 use crate::config::Sources;
-use crate::config::gateway::{Named, Settings, read_databases};
+use crate::config::gateway::{Named, Settings, read_databases, shown};
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 use crate::global::Global;
@@ -88,6 +89,9 @@ pub(crate) struct GatewayCommand {
     /// Role as which all branches are prepared, if clients have other logins than the gateway
     #[arg(long, value_name = "ROLE")]
     branch_owner: Option<String>,
+    /// A server that is gone for good, by its system identifier. Its unfinished branches end as hazard. May be repeated
+    #[arg(long, value_name = "NUMBER")]
+    replaces: Vec<String>,
     /// Allow connections without TLS at an address other than loopback, or beside --listen-cert
     #[arg(long)]
     unsafe_plaintext: bool,
@@ -129,6 +133,7 @@ impl GatewayCommand {
         let tls = client_tls(&config, &settings)?;
         let (mut addresses, listeners, monitor) = bind(&config, &settings).await?;
         allow_many_files();
+        show_to_operators(&mut config, &settings, &named, &addresses);
         let mut served = None;
         let pactum = if let Some(listen) = settings.peer_listen {
             let (coordinator, url) = serve(Config { listen, ..config.clone() }, credentials).await?;
@@ -191,6 +196,7 @@ impl GatewayCommand {
             ("gateway.socket", "socket", self.socket),
             ("gateway.monitor_listen", "monitor-listen", self.monitor_listen),
             ("gateway.branch_owner", "branch-owner", self.branch_owner),
+            ("gateway.replaces", "replaces", address::one_text(&self.replaces)),
             ("gateway.unsafe_trust", "unsafe-trust", set(self.unsafe_trust)),
             ("log", "log", address::one_text(&self.log)),
             ("listen", "listen", self.listen),
@@ -230,7 +236,28 @@ fn all_databases(settings: &Settings) -> Result<Vec<Named>, Failure> {
 fn database((name, url): &Named, settings: &Settings) -> Result<Database, Failure> {
     let database = Database::new(name, url.reveal())
         .map_err(|error| Failure::usage(format!("database {name} cannot be used")).because(&error))?;
+    let database = settings.replaces.iter().copied().fold(database, Database::replaces);
     Ok(settings.branch_owner.iter().fold(database, |database, role| database.branch_owner(role)))
+}
+
+/// Lets `config show --running` and `doctor` see the gateway around the coordinator.
+fn show_to_operators(config: &mut Config, settings: &Settings, named: &[Named], addresses: &Addresses) {
+    let mut all = settings.shown.clone();
+    for (key, value, origin) in [
+        (
+            "listen",
+            addresses.clients.map(|it| it.to_string()).unwrap_or_default(),
+            config.origins.get("listen").map_or(DEFAULT_ORIGIN, String::as_str),
+        ),
+        ("gateway.databases", shown(named), "gateway.database_file"),
+        ("gateway.monitor_listen", addresses.monitor.replace("http://", ""), DEFAULT_ORIGIN),
+    ] {
+        let origin = all.get(key).map_or(origin, |given| &given.origin).to_owned();
+        all.insert(key.to_owned(), Setting { key: key.to_owned(), value, origin });
+    }
+    for setting in all.into_values() {
+        config.show(setting);
+    }
 }
 
 fn check_coordinator(config: &Config, settings: &Settings) -> Result<(), Failure> {

@@ -81,7 +81,7 @@ pub(crate) const URLS: &str = "URLs: postgres://user@host/database, postgres://u
      (the one that is the primary), sqlite:path/to/log.db\nTo keep a password out of the command line, use --log-file.";
 
 impl Which {
-    fn url(self) -> Result<LogUrl, Failure> {
+    pub(super) fn url(self) -> Result<LogUrl, Failure> {
         address::of_log(&self.log, self.log_file.as_deref())?
             .ok_or_else(|| Failure::usage("no log is given: use --log URL"))
     }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use pactum::{idempotency, outbox};
+use pactum_guards::address::{AddressError, explain};
 use pactum_proto::error::ErrorCode;
 use pactum_relay::{Backlog, Outbox, OutboxError, Waiting};
 use pactum_terminal::table::{age, cut, render, table};
@@ -86,7 +87,7 @@ pub(crate) struct Database {
     database: Option<String>,
     /// File that contains this URL
     #[arg(long, env = "PACTUM_DATABASE_FILE", value_name = "FILE", conflicts_with = "database")]
-    database_file: Option<PathBuf>,
+    pub(super) database_file: Option<PathBuf>,
 }
 
 impl Database {
@@ -108,10 +109,11 @@ impl Database {
         let unreachable = || Failure::new(Exit::CannotConnect, format!("cannot connect to {url}"));
         match tokio::time::timeout(global.connect_timeout, connecting).await {
             Ok(Ok(pool)) => Ok(pool),
-            Ok(Err(sqlx::Error::Configuration(error))) => {
+            Ok(Err(sqlx::Error::Configuration(error))) if error.is::<AddressError>() => {
                 Err(Failure::usage(format!("{url} cannot be used")).because(&*error))
             }
-            Ok(Err(error)) => Err(unreachable().because(&error)),
+            Ok(Err(error)) => Err(explain(&error.to_string())
+                .map_or_else(|| unreachable().because(&error), |why| unreachable().cause(why))),
             Err(_) => Err(unreachable().cause("it did not answer within --connect-timeout")),
         }
     }

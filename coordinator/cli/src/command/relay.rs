@@ -1,5 +1,7 @@
 //! `pactum relay`: runs the crate `pactum-relay` for one destination of one database.
 
+mod files;
+mod monitor;
 mod sink;
 
 use std::collections::BTreeSet;
@@ -7,15 +9,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use axum::Router;
-use axum::routing::get;
 use clap::{ArgGroup, Args};
 use futures::future::BoxFuture;
-use http::StatusCode;
-use http::header::CONTENT_TYPE;
 use pactum::{BoxError, Cluster, TransactionId};
+use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::causes::chain;
 use pactum_coordinator::decision_log::{Access, DecisionLog, unfinished_of};
+use pactum_coordinator::read_log_with_credentials;
 use pactum_relay::{Outbox, Progress, Relay};
 use serde_json::json;
 
@@ -24,10 +24,12 @@ use super::gateway::{bind_tcp, connect};
 use super::log::Opened;
 use super::outbox::{Database, not_usable};
 use crate::address;
+use crate::config::Sources;
 use crate::exit::Exit;
-use crate::failure::{Context as _, Failure};
+use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::Output;
+use crate::server::open_failure;
 use crate::service::{Signals, write_ready_file};
 
 /// Arguments of `pactum relay`.
@@ -37,7 +39,8 @@ use crate::service::{Signals, write_ready_file};
     after_help = "A message is sent when all branches of its transaction have ended. The relay learns this from \
                   --coordinator or --log.\n\
                   Several relays may run for one destination: one sends, and another takes over when it ends.\n\
-                  The first interrupt finishes the batch that is being sent; the second one stops at once."
+                  Files with passwords and secrets are read again when they change.\n\
+                  The first interrupt waits for the messages in flight; the second one stops at once."
 )]
 pub(crate) struct RelayCommand {
     #[command(flatten)]
@@ -72,24 +75,38 @@ impl RelayCommand {
     pub(crate) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
         let mut signals = Signals::listen()?;
         let (sink, destination) = (self.target.open().await?, &self.destination);
+        let login = self.database.database_file.clone().map(|file| (files::follow(vec![file.clone()]), file));
         let pool = self.database.connect(global).await?;
+        if let Some((changes, file)) = login {
+            let pool = pool.clone();
+            changes.spawn(move || std::future::ready(files::set_login(&pool, &file)));
+        }
         let monitor = match self.monitor_listen {
-            Some(address) => Some(serve(address, Outbox::new(pool.clone())).await?),
+            Some(address) => Some(bind_tcp("--monitor-listen", address).await?),
             None => None,
         };
-        let relay = match address::of_log(&self.log, self.log_file.as_deref())? {
+        let (relay, progress): (_, Option<Arc<dyn Progress>>) = match address::of_log(
+            &self.log,
+            self.log_file.as_deref(),
+        )? {
             Some(url) if url.reveal().starts_with("sqlite:") => {
                 return Err(Failure::usage("only one process can use a log in SQLite")
-                    .next("give --coordinator, or run the relay inside the service"));
+                        .next("give --coordinator; a gateway needs --peer-listen 127.0.0.1:7600 for that. Or give --at-once, or run \
+                         the relay inside a Rust service"));
             }
             Some(url) => {
-                let log = Log(Opened::at(url, Access::Read).await?.log);
-                Relay::start(&log, &pool, destination, sink).await
+                let log = Log::open(url, self.log_file).await?;
+                (Relay::start(&log, &pool, destination, sink).await, Some(Arc::new(log)))
             }
-            None if self.at_once => Relay::start_at_once(&pool, destination, sink).await,
-            None => Relay::start(&connect(global, &self.coordinator)?, &pool, destination, sink).await,
+            None if self.at_once => (Relay::start_at_once(&pool, destination, sink).await, None),
+            None => {
+                let pactum = connect(global, &self.coordinator)?;
+                (Relay::start(&pactum, &pool, destination, sink).await, Some(Arc::new(pactum)))
+            }
         };
         let relay = relay.map_err(|error| not_usable(&error))?;
+        let monitor =
+            monitor.map(|listener| monitor::serve(listener, Outbox::new(pool), progress)).transpose()?;
         let addresses = json!({ "monitor": monitor });
         if output.for_people() {
             output.text(format_args!("relaying the destination {destination}"))?;
@@ -107,21 +124,20 @@ impl RelayCommand {
     }
 }
 
-/// Serves health checks and metrics, and returns their URL.
-async fn serve(address: SocketAddr, outbox: Outbox) -> Result<String, Failure> {
-    let listener = bind_tcp("--monitor-listen", address).await?;
-    let url = format!("http://{}", listener.local_addr().context("the address for metrics is not known")?);
-    let metrics = async move || match outbox.metrics().await {
-        Ok(page) => Ok(([(CONTENT_TYPE, Outbox::METRICS_FORMAT)], page)),
-        Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))),
-    };
-    let routes = Router::new().route("/health/live", get(async || "live\n")).route("/metrics", get(metrics));
-    tokio::spawn(axum::serve(listener, routes).into_future());
-    Ok(url)
-}
-
 #[derive(Clone)]
 struct Log(Arc<dyn DecisionLog>);
+
+impl Log {
+    async fn open(url: LogUrl, log_file: Option<PathBuf>) -> Result<Self, Failure> {
+        let credentials = Sources { log_file, ..Sources::default() }.log_credentials();
+        Ok(Self(match credentials.filter(|_| url.reveal().starts_with("postgres")) {
+            Some(it) => read_log_with_credentials(url.reveal(), it)
+                .await
+                .map_err(|error| open_failure(&url, &error))?,
+            None => Opened::at(url, Access::Read).await?.log,
+        }))
+    }
+}
 
 impl Progress for Log {
     fn cluster(&self) -> Option<Cluster> {

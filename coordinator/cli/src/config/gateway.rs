@@ -1,9 +1,10 @@
 //! The settings of `pactum gateway` that a coordinator does not have: the table `gateway`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use pactum_coordinator::config::{LogUrl, read_text};
+use pactum_coordinator::config::{LogUrl, Setting, read_text};
 use serde_json::Value;
 
 use super::value;
@@ -15,7 +16,7 @@ use crate::typed::{at_home, unquoted};
 pub(crate) const TABLE: &str = "gateway.";
 
 const KEYS: &str = "databases, database_file, coordinators, socket, listen_cert, listen_key, \
-    monitor_listen, peer_listen, branch_owner, unsafe_trust";
+    monitor_listen, peer_listen, branch_owner, replaces, unsafe_trust";
 
 /// The name that clients use, and the URL.
 pub(crate) type Named = (String, LogUrl);
@@ -32,20 +33,25 @@ pub(crate) struct Settings {
     pub(crate) peer_listen: Option<SocketAddr>,
     pub(crate) monitor_listen: Option<SocketAddr>,
     pub(crate) branch_owner: Option<String>,
+    pub(crate) replaces: Vec<u64>,
     pub(crate) unsafe_trust: bool,
+    /// Those that were given, by key and without passwords.
+    pub(crate) shown: BTreeMap<String, Setting>,
 }
 
 impl Settings {
     /// A list may also be a text, with blanks or line ends between its items. No error repeats a value.
-    pub(super) fn set(&mut self, key: &str, given: &Value, place: &str) -> Result<(), Failure> {
+    pub(super) fn set(&mut self, key: &str, given: &Value, place: &str, origin: &str) -> Result<(), Failure> {
         let wrong = |needed: &str| Failure::usage(format!("{place}: {key} is not {needed}"));
-        let text = match given {
+        let one = |value: &Value| match value {
             Value::String(text) => Some(text.trim().to_owned()),
-            Value::Bool(flag) => Some(flag.to_string()),
-            Value::Array(items) => {
-                items.iter().map(Value::as_str).collect::<Option<Vec<_>>>().map(|all| all.join("\n"))
-            }
-            Value::Null | Value::Number(_) | Value::Object(_) => None,
+            Value::Bool(_) => Some(value.to_string()),
+            Value::Number(_) if key.ends_with(".replaces") => Some(value.to_string()),
+            Value::Null | Value::Number(_) | Value::Array(_) | Value::Object(_) => None,
+        };
+        let text = match given.as_array() {
+            Some(items) => items.iter().map(one).collect::<Option<Vec<_>>>().map(|all| all.join("\n")),
+            None => one(given),
         };
         let text = text.filter(|text| !text.is_empty()).ok_or_else(|| wrong("text, or is empty"))?;
         let address = || {
@@ -53,44 +59,57 @@ impl Settings {
                 Failure::usage(format!("{place}: {key} is {}", problem.found)).next(problem.form)
             })
         };
+        let items = || text.split(|c: char| c == ',' || c.is_whitespace()).filter(|item| !item.is_empty());
+        let mut value = text.replace('\n', ", ");
         match key.strip_prefix(TABLE).unwrap_or(key) {
             "databases" => {
                 self.databases =
                     text.split_whitespace().map(|it| named(it, place)).collect::<Result<_, _>>()?;
+                value = shown(&self.databases);
             }
             "database_file" => self.database_file = Some(at_home(&text).into()),
-            "coordinators" => {
-                let all = text.split(|c: char| c == ',' || c.is_whitespace());
-                self.coordinators = all.filter(|url| !url.is_empty()).map(str::to_owned).collect();
+            "coordinators" => self.coordinators = items().map(str::to_owned).collect(),
+            "replaces" => {
+                let numbers = items().map(|item| item.parse().ok()).collect::<Option<_>>();
+                self.replaces =
+                    numbers.ok_or_else(|| wrong("a system identifier, as `pactum tx show` names it"))?;
             }
             "socket" => self.socket = Some(at_home(&text).into()),
             "listen_cert" => self.listen_cert = Some(at_home(&text).into()),
             "listen_key" => self.listen_key = Some(at_home(&text).into()),
             "monitor_listen" => self.monitor_listen = Some(address()?),
             "peer_listen" => self.peer_listen = Some(address()?),
-            "branch_owner" => self.branch_owner = Some(text),
+            "branch_owner" => self.branch_owner = Some(text.clone()),
             "unsafe_trust" => self.unsafe_trust = value::flag(&text).ok_or_else(|| wrong("true or false"))?,
             _ => {
                 return Err(Failure::usage(format!("{place}: the table gateway has no such setting"))
                     .next(format!("its settings are: {KEYS}")));
             }
         }
+        self.shown.insert(key.to_owned(), Setting { key: key.to_owned(), value, origin: origin.to_owned() });
         Ok(())
     }
 }
 
-/// Reads a file with a line `NAME=URL` for each database. Empty lines and those that begin with `#` do not count.
+/// Without passwords.
+pub(crate) fn shown(databases: &[Named]) -> String {
+    databases.iter().map(|(name, url)| format!("{name}={url}")).collect::<Vec<_>>().join(", ")
+}
+
+/// Reads a file with a line `NAME=URL` for each database. A `#` at the start of a line or after a blank begins a comment.
 pub(crate) fn read_databases(path: &Path) -> Result<Vec<Named>, Failure> {
     let text = read_text(path).map_err(|error| {
         Failure::usage(format!("the file {} with the databases cannot be read", path.display()))
             .because(&error)
     })?;
+    let text = text.replace("\r\n", "\n").replace('\t', " ");
     let lines =
-        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        text.split(['\n', '\r']).map(|line| line.split_once(" #").map_or(line, |(line, _)| line).trim());
+    let lines = (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     lines.map(|(number, line)| named(line, &format!("{}, line {number}", path.display()))).collect()
 }
 
-fn named(text: &str, place: &str) -> Result<Named, Failure> {
+pub(crate) fn named(text: &str, place: &str) -> Result<Named, Failure> {
     let form = "write it like orders=postgres://user:password@host/database";
     // Without a name, the first = may be in the URL.
     let parts = unquoted(text).split_once('=').map(|(name, url)| (name.trim(), LogUrl::new(unquoted(url))));

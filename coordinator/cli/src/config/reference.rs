@@ -25,7 +25,11 @@ const OTHER_LIMITS: &[(&str, &str, &str)] = &[
         "IDENTITY_BYTES_MAX",
         "Longest identity that a resource of your own registers",
     ),
-    ("participant-sdk/src/resource/postgres/lock.rs", "NAME_BYTES_MAX", "Longest name of a named lock"),
+    (
+        "participant-sdk/src/resource/postgres/tables/lock.rs",
+        "NAME_BYTES_MAX",
+        "Longest name of a named lock",
+    ),
     (
         "coordinator/src/log_clock.rs",
         "NEW_WITHIN",

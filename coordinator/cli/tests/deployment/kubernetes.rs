@@ -203,3 +203,12 @@ fn the_sidecar_is_valid_and_the_gateway_accepts_its_arguments() {
     let told = crate::support::stderr(&run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()));
     assert!(told.contains("/etc/pactum/gateway/databases with the databases cannot be read"), "{told}");
 }
+
+#[test]
+fn manifests_without_a_kustomization_are_valid_and_name_the_version() {
+    for file in ["gateway/sidecar.yaml", "relay/relay.yaml"] {
+        let text = read(&format!("{FOLDER}/{file}"));
+        typed::<Deployment>(&serde_saphyr::from_str(&text).unwrap());
+        assert!(text.contains(concat!("image: pactum:", env!("CARGO_PKG_VERSION"), "\n")), "{file}");
+    }
+}

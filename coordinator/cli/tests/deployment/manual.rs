@@ -76,10 +76,6 @@ fn the_debian_package_leads_to_the_first_commit() {
     let mut service: Option<Service> = None;
     for line in commands("debian") {
         match line.as_str() {
-            // `Root::installed` has done this, with the program under test.
-            "cargo install --locked cargo-deb"
-            | "coordinator/deploy/debian/build"
-            | "sudo apt install ./target/debian/pactum_*.deb" => {}
             "sudo systemctl restart postgresql" => system.server.restart().unwrap(),
             "sudo systemctl enable --now pactum" => {
                 service = Some(Service::start(&root, &system.variables()));
@@ -103,7 +99,6 @@ fn the_plain_program_leads_to_the_first_commit() {
     let mut coordinator = None;
     for line in commands("plain") {
         match line.as_str() {
-            "cargo install --locked --path coordinator/cli" => {}
             "pactum serve --log \"$LOG\" &" => {
                 let log = system.server.superuser_url();
                 coordinator = Some(Coordinator::start(crate::support::serve(&log, &[])));

@@ -20,6 +20,7 @@ fn the_package_installs_everything_and_starts_nothing() {
     for file in [
         "/usr/lib/systemd/system/pactum.service",
         "/usr/lib/systemd/system/pactum-gateway.service",
+        "/usr/lib/systemd/system/pactum-relay@.service",
         "/usr/share/bash-completion/completions/pactum",
         "/usr/share/zsh/vendor-completions/_pactum",
         "/usr/share/fish/vendor_completions.d/pactum.fish",

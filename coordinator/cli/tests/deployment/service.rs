@@ -8,7 +8,7 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use crate::deployment::installed::Root;
-use crate::deployment::{hand_over, open_directory, succeed, unprivileged};
+use crate::deployment::{hand_over, open_directory, read, succeed, unprivileged};
 use crate::support::{Coordinator, LONG};
 
 const UNIT: &str = "/usr/lib/systemd/system/pactum.service";
@@ -87,7 +87,7 @@ fn the_unit_is_valid() {
     let root = Root::installed();
     // The check also looks for the program.
     let program = root.path("/usr/bin/pactum");
-    for name in ["pactum.service", "pactum-gateway.service"] {
+    for name in ["pactum.service", "pactum-gateway.service", "pactum-relay@.service"] {
         let unit = root
             .read(&UNIT.replace("pactum.service", name))
             .replace("=/usr/bin/pactum", &format!("={}", program.display()));
@@ -150,4 +150,13 @@ fn the_installed_settings_are_valid() {
     let output = Command::new(&program).args(check).env_clear().output().unwrap();
     let told = crate::support::stderr(&output);
     assert!(told.contains("/etc/pactum/") && !told.contains("no setting"), "{told}");
+}
+
+#[test]
+fn the_gateway_may_write_a_log_and_reach_its_neighbours() {
+    let unit = read("coordinator/deploy/debian/pactum-gateway.service");
+    for needed in ["\nStateDirectory=pactum-gateway\n", "\nUser=pactum\n", " AF_UNIX\n"] {
+        assert!(unit.contains(needed), "{needed}");
+    }
+    assert!(!unit.contains("\nPrivateNetwork="), "an abstract socket belongs to one network namespace");
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI32, AtomicIsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use pactum_process::Relay;
+use pactum_process::Forwarder;
 use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -107,9 +107,11 @@ fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
         (Shop::open(), Arc::<Trap>::default(), tokio::runtime::Runtime::new().unwrap());
     let (forwarding, port) = (Arc::clone(&trap), shop.0.port());
     let forward = move |client| futures::FutureExt::map(Arc::clone(&forwarding).forward(client, port), drop);
-    let relay = runtime.block_on(Relay::start(forward)).unwrap();
+    let forwarder = runtime.block_on(Forwarder::start(forward)).unwrap();
     let start = || {
-        Gateway::start(shop.command(relay.address().port()).args(["--set=lease=2s", "--set=heartbeat=250ms"]))
+        Gateway::start(
+            shop.command(forwarder.address().port()).args(["--set=lease=2s", "--set=heartbeat=250ms"]),
+        )
     };
     let stride = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 1 } else { 5 };
     let (mut gateway, mut sold) = (start(), 0);

@@ -56,7 +56,9 @@ fn trouble(error: &sqlx::Error) -> Trouble {
         {
             Trouble::Refused { code: String::new(), text: error.to_string() }
         }
-        Some(_) | None => Trouble::Lost(error.to_string()),
+        Some(_) | None => Trouble::Lost(
+            pactum_guards::address::explain(&error.to_string()).unwrap_or_else(|| error.to_string()),
+        ),
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pactum_proto::v1;
 use serde::Serialize;
-use v1::{Concern, WaitingKind};
+use v1::{Concern, ReportKind, WaitingKind};
 
 use super::Thresholds;
 use super::facts::Facts;
@@ -98,6 +98,11 @@ pub(super) fn judge(facts: &Facts, limits: &Thresholds) -> Vec<Item> {
             items.extend(log_servers(facts, waiting));
             items.extend([in_doubt(waiting, limits), heuristics(waiting, limits)]);
             items.extend(OTHERS.map(|other| of_kind(other, waiting, limits)));
+            // Older coordinators have no totals of these.
+            let is_known = |kind: ReportKind| waiting.totals.iter().any(|total| total.kind == kind as i32);
+            items.extend(
+                REPORTED.into_iter().filter(|it| is_known(it.0)).map(|it| of_kind(it, waiting, limits)),
+            );
         }
         Err(why) => items.push(item("transactions", Level::Unknown, why.clone())),
     }
@@ -125,31 +130,43 @@ const OTHERS: [(WaitingKind, &str, &str, &str); 5] = [
     ),
 ];
 
+/// The same for what participants report.
+const REPORTED: [(ReportKind, &str, &str, &str); 2] = [
+    (ReportKind::Database, "databases", "databases_with_problems", "no problem is reported"),
+    (ReportKind::Messages, "messages", "messages_waiting", "none is reported to wait"),
+];
+
 /// Uses the coordinator's own assessment. The exception is a resource without a participant: it is judged by the same
 /// age limits as its transactions.
 fn of_kind(
-    (kind, name, gauge, none): (WaitingKind, &'static str, &'static str, &str),
+    (kind, name, gauge, none): (impl Into<i32>, &'static str, &'static str, &str),
     waiting: &v1::GetWaitingResponse,
     limits: &Thresholds,
 ) -> Item {
+    let kind = kind.into();
     let total = total(waiting, kind);
     let level = match total.concern() {
-        _ if kind == WaitingKind::Resource => by_age(length(total.oldest), limits),
+        _ if kind == WaitingKind::Resource as i32 => by_age(length(total.oldest), limits),
         Concern::Critical => Level::Critical,
         Concern::Warning => Level::Warning,
         Concern::None | Concern::Unspecified => Level::Ok,
+    };
+    let level = if kind == ReportKind::Messages as i32 {
+        level.max(by_age(length(total.oldest), limits))
+    } else {
+        level
     };
     let text = if total.count == 0 { none.to_owned() } else { told(waiting, kind) };
     item(name, level, text).count(gauge, total.count)
 }
 
-fn total(waiting: &v1::GetWaitingResponse, kind: WaitingKind) -> v1::WaitingTotal {
-    waiting.totals.iter().find(|total| total.kind() == kind).copied().unwrap_or_default()
+fn total(waiting: &v1::GetWaitingResponse, kind: impl Into<i32> + Copy) -> v1::WaitingTotal {
+    waiting.totals.iter().find(|total| total.kind == kind.into()).copied().unwrap_or_default()
 }
 
 /// Describes the worst item of a kind, and says how many more there are.
-fn told(waiting: &v1::GetWaitingResponse, kind: WaitingKind) -> String {
-    let mut all = waiting.waiting.iter().filter(|one| one.kind() == kind);
+fn told(waiting: &v1::GetWaitingResponse, kind: impl Into<i32> + Copy) -> String {
+    let mut all = waiting.waiting.iter().filter(|one| one.kind == kind.into());
     let first = all.next().map(|one| one_line(&one.text)).unwrap_or_default();
     match all.count() {
         0 => first,

@@ -17,7 +17,11 @@ pub(crate) struct Check {
 
 impl Check {
     pub(super) fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
-        let (config, gateway) = self.from.sources(global)?.read_all()?;
+        let (mut config, gateway) = self.from.sources(global)?.read_all()?;
+        // Then `listen` is the address for clients, which have TLS of their own.
+        if gateway.listen_cert.is_some() {
+            config.listen = gateway.peer_listen.unwrap_or(pactum_coordinator::Config::default().listen);
+        }
         // A gateway whose coordinators run elsewhere has no log.
         let needs_log = config.log.is_some() || gateway.coordinators.is_empty();
         let log = needs_log.then(|| server::check(&config)).transpose()?;

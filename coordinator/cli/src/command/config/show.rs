@@ -54,7 +54,8 @@ impl Show {
             running(&Admin::connect(global).await?).await?
         } else {
             // Invalid combinations are shown too, because they may be what the user is looking for.
-            let config = self.from.sources(global)?.read()?;
+            let (mut config, gateway) = self.from.sources(global)?.read_all()?;
+            gateway.shown.into_values().for_each(|setting| config.show(setting));
             config.settings().into_iter().map(SettingView::from).collect()
         };
         if self.origin {

@@ -22,6 +22,19 @@ pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
         }
     };
     let mut findings = of_info(&info);
+    let settings = crate::command::config::running_settings(admin).await.unwrap_or_default();
+    let setting = |key: &str| settings.iter().find(|setting| setting.key == key);
+    if let Some(databases) = setting("gateway.databases") {
+        findings.push(Finding::ok("gateway", "databases", &*databases.value));
+        if setting("gateway.peer_listen").is_none() {
+            findings.retain(|finding| finding.what != "addresses");
+            findings.push(Finding::ok(
+                "gateway",
+                "peers",
+                "only on this machine, since --peer-listen is not given",
+            ));
+        }
+    }
     match admin.failed_reloads().await {
         Ok(failed) => findings.extend(failed.into_iter().map(|found| {
             Finding::bad(ABOUT, "files", found).next(
@@ -76,7 +89,7 @@ fn of_info(info: &v1::GetServerInfoResponse) -> Vec<Finding> {
     if info.log == "postgres" {
         findings.push(
             Finding::warn(ABOUT, "others alive", format!("{living} coordinators on this log"))
-                .next("run a second coordinator, which can take over transactions at once")
+                .next("run a second coordinator or gateway, which can take over transactions at once")
                 .unless(living > 1),
         );
         let unnamed = info.coordinators.iter().filter(|one| one.address.is_empty()).count();
@@ -86,7 +99,7 @@ fn of_info(info: &v1::GetServerInfoResponse) -> Vec<Finding> {
                 "addresses",
                 format!("{unnamed} of {living} coordinators advertise no address"),
             )
-            .next("set advertise = \"host:port\" where a coordinator listens on 0.0.0.0")
+            .next("set advertise = \"host:port\" where a coordinator listens on 0.0.0.0. Gateways need --peer-listen only on several machines")
             .unless(unnamed == 0),
         );
     } else {

@@ -11,6 +11,7 @@ use pactum_coordinator::decision_log::{
     schema_version, schema_version_of_several, sqlite, standbys_required,
 };
 use pactum_core::majority::majority;
+use pactum_guards::address::{AddressError, explain};
 use pactum_guards::pooler::{postgres_session, shares_sessions};
 use pactum_guards::{is_declared_durable, rights};
 use sqlx::postgres::PgConnectOptions;
@@ -98,16 +99,23 @@ async fn of_one(url: &LogUrl, limit: Duration, is_member: bool) -> Vec<Finding> 
         return file(path.strip_prefix("//").unwrap_or(path)).await;
     }
     let asking = async {
-        let primary = pactum_guards::primary::locate(url.reveal()).await?;
-        ask(&primary.application_name("pactum doctor").disable_statement_logging(), is_member).await
+        let (primary, rivals) = pactum_guards::primary::locate_with_rivals(url.reveal()).await?;
+        let mut findings =
+            ask(&primary.application_name("pactum doctor").disable_statement_logging(), is_member).await?;
+        findings.extend(
+            rivals.map(|rivals| {
+                Finding::bad(ABOUT, "primary", rivals).next(pactum_guards::survey::RIVALS_CURE)
+            }),
+        );
+        Ok::<_, sqlx::Error>(findings)
     };
     match tokio::time::timeout(limit, asking).await {
         Ok(Ok(findings)) => findings,
-        Ok(Err(sqlx::Error::Configuration(_))) => vec![
+        Ok(Err(sqlx::Error::Configuration(error))) if error.is::<AddressError>() => vec![
             Finding::bad(ABOUT, "URL", format!("{url} is not the URL of a server"))
                 .next("write it like postgres://user:password@host:5432/database"),
         ],
-        Ok(Err(error)) => vec![unanswered(&error.to_string())],
+        Ok(Err(error)) => vec![unanswered(&explain(&error.to_string()).unwrap_or_else(|| error.to_string()))],
         Err(_elapsed) => vec![unanswered(&format!("no answer within {}", humantime::format_duration(limit)))],
     }
 }

@@ -28,7 +28,7 @@ fn of_participants(participants: &[ParticipantView]) -> Vec<Finding> {
     let versions: BTreeSet<&str> = participants.iter().map(|one| one.version.as_str()).collect();
     let listed = versions.iter().copied().collect::<Vec<_>>().join(", ");
     let mut findings = vec![
-        Finding::warn("participants", "attached", format!("{} processes", participants.len()))
+        Finding::warn("participants", "attached", format!("{} participants", participants.len()))
             .next("start one: without participants no transaction can be prepared")
             .unless(!participants.is_empty()),
         Finding::warn("participants", "SDK versions", listed)
@@ -98,6 +98,11 @@ fn of_settings(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding>
     if let Some(withheld) = text("withheld") {
         findings.push(Finding::warn(about, "withheld", withheld).next(
             "grant these to its role, as its log output says: without them, deadlocks last until a time limit passes",
+        ));
+    }
+    if let Some(outbox) = text("outbox") {
+        findings.push(Finding::warn(about, "outbox", outbox).next(
+            "grant its login SELECT on pactum_participant.outbox and lease: otherwise waiting messages are not reported",
         ));
     }
     if let Some(commit) = text("synchronous_commit") {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pactum_proto::v1;
-use v1::{Concern, WaitingKind};
+use v1::{Concern, ReportKind, WaitingKind};
 
 use super::finding::Finding;
 use crate::admin::{Admin, Effect};
@@ -39,12 +39,26 @@ const KINDS: [(WaitingKind, &str, &str, &str); 8] = [
     ),
 ];
 
+/// The same for what participants report.
+const REPORTED: [(ReportKind, &str, &str, &str); 2] = [
+    (ReportKind::Database, "participants", "databases", "no problem is reported"),
+    (
+        ReportKind::Messages,
+        "participants",
+        "outboxes",
+        "no message is reported as rejected, or as older than a minute",
+    ),
+];
+
 /// Asks the coordinator, and returns the findings.
 pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
     let mut client = admin.client.clone();
     let request = v1::GetWaitingRequest { try_commit: true, ..Default::default() };
     match admin.call(Effect::None, client.get_waiting(request)).await {
-        Ok(waiting) => KINDS.iter().flat_map(|kind| of_kind(*kind, &waiting)).collect(),
+        Ok(waiting) => {
+            let reported = REPORTED.iter().flat_map(|kind| of_kind(*kind, &waiting));
+            KINDS.iter().flat_map(|kind| of_kind(*kind, &waiting)).chain(reported).collect()
+        }
         Err(failure) => vec![
             Finding::warn("coordinator", "in doubt", format!("not known: {}", failure.sentence()))
                 .next("use the command of the coordinator's version"),
@@ -53,16 +67,16 @@ pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
 }
 
 fn of_kind(
-    (kind, about, what, none): (WaitingKind, &str, &str, &str),
+    (kind, about, what, none): (impl Into<i32> + Copy, &str, &str, &str),
     waiting: &v1::GetWaitingResponse,
 ) -> Vec<Finding> {
-    let of_kind = waiting.waiting.iter().filter(|one| one.kind() == kind);
+    let of_kind = waiting.waiting.iter().filter(|one| one.kind == kind.into());
     let old: Vec<&v1::Waiting> = of_kind.filter(|one| one.concern() > Concern::None).collect();
     if old.is_empty() {
         return vec![Finding::ok(about, what, none)];
     }
     let mut findings: Vec<Finding> =
-        old.iter().take(SHOWN).map(|one| finding(kind, about, what, one)).collect();
+        old.iter().take(SHOWN).map(|one| finding(one.kind(), about, what, one)).collect();
     if let (more @ 1.., Some(last)) = (old.len().saturating_sub(SHOWN), findings.last_mut()) {
         last.found = format!("{}; and {more} more (pactum status)", last.found);
     }

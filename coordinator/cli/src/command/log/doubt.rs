@@ -25,7 +25,7 @@ impl Doubt {
         opened.log.doubt_all(&self.reason).await.map_err(|error| opened.not_known(&error))?;
         let doubts = opened.log.doubts().await.map_err(|error| opened.not_read(&error))?;
         if output.for_people() {
-            output.text(format_args!("{} incarnations are in doubt", doubts.len()))?;
+            output.text(format_args!("incarnations in doubt: {}", doubts.len()))?;
             output.hint("Next: pactum log status --log URL");
         } else {
             let doubted: Vec<String> = doubts.iter().map(|doubt| doubt.incarnation.to_string()).collect();

@@ -43,6 +43,10 @@ impl Fork {
             output.hint(format_args!(
                 "Next, in each copied database: pactum branch list --database URL --cluster {before}"
             ));
+            output.hint(
+                "Messages that wait in a copied outbox belong to the original, and hold their keys. Drop them with `pactum \
+                 outbox drop`, or send them to a test broker with `pactum relay --at-once`",
+            );
         } else {
             let (cluster, before) = (cluster.as_str(), before.as_str());
             output

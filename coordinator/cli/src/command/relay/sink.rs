@@ -1,13 +1,17 @@
 //! The sink of `pactum relay`, from its URL. That may contain a secret, so no message repeats it.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use pactum_coordinator::config::read_text;
 use pactum_relay::async_nats::{ConnectOptions, ServerAddr};
-use pactum_relay::{Delivery, Nats, Outgoing, Sink, Webhook};
+use pactum_relay::{Delivery, Limits, Nats, Outgoing, Sink, Webhook};
 use percent_encoding::percent_decode_str;
+use tokio::sync::watch;
 
+use super::files::follow;
 use crate::failure::Failure;
 use crate::typed::unquoted;
 
@@ -22,22 +26,65 @@ pub(super) struct Target {
     /// File that contains this URL
     #[arg(long, value_name = "FILE", conflicts_with = "to")]
     to_file: Option<PathBuf>,
-    /// File with a webhook's secret, NATS credentials (`.creds`), or settings of librdkafka as lines of NAME=VALUE
+    /// File with a webhook's secrets, NATS credentials (`.creds`), or settings of librdkafka as lines of NAME=VALUE
     #[arg(long, value_name = "FILE")]
     credentials: Option<PathBuf>,
+    /// How long an answer may take. By default 15s for a webhook, 5s for NATS and 10s for Kafka
+    #[arg(long, value_name = "DURATION", value_parser = send_timeout)]
+    send_timeout: Option<Duration>,
+    /// The most messages that wait for an answer. By default 64 for a webhook, and 2000 for a broker
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=4000))]
+    in_flight_max: Option<u16>,
 }
 
-pub(super) enum AnySink {
+fn send_timeout(text: &str) -> Result<Duration, &'static str> {
+    let time = humantime::parse_duration(text).ok();
+    time.filter(|time| Limits::new(*time, 1).timeout() == *time)
+        .ok_or("write a time from 10ms to 1h, such as 30s")
+}
+
+/// The sink that the files describe now. Messages in flight stay with the one that has sent them.
+pub(super) struct Current(watch::Receiver<Arc<AnySink>>);
+
+enum AnySink {
     #[cfg(feature = "kafka")]
     Kafka(pactum_relay::Kafka),
-    Nats(Nats),
+    Nats(Box<Nats>),
     Webhook(Box<Webhook>),
 }
 
 impl Target {
     /// Does not wait for a broker.
-    pub(super) async fn open(self) -> Result<AnySink, Failure> {
-        let url = self.to_file.as_deref().map(read).transpose()?.or(self.to).unwrap_or_default();
+    pub(super) async fn open(self) -> Result<Current, Failure> {
+        let files = self.to_file.iter().chain(&self.credentials).cloned().collect();
+        let (changes, target) = (follow(files), Arc::new(self));
+        let (sink, current) = watch::channel(Arc::new(target.limited().await?));
+        changes.spawn(move || {
+            let (target, sink) = (Arc::clone(&target), sink.clone());
+            async move { target.limited().await.map(|new| drop(sink.send_replace(Arc::new(new)))) }
+        });
+        Ok(Current(current))
+    }
+
+    async fn limited(&self) -> Result<AnySink, Failure> {
+        let sink = self.sink().await?;
+        let usual = sink.limits();
+        let limits = Limits::new(
+            self.send_timeout.unwrap_or(usual.timeout()),
+            self.in_flight_max.map_or(usual.in_flight(), usize::from),
+        );
+        Ok(match sink {
+            #[cfg(feature = "kafka")]
+            AnySink::Kafka(sink) => {
+                AnySink::Kafka(sink.with_limits(limits).map_err(|error| refused(&error))?)
+            }
+            AnySink::Nats(sink) => AnySink::Nats(Box::new(sink.with_limits(limits))),
+            AnySink::Webhook(sink) => AnySink::Webhook(Box::new(sink.with_limits(limits))),
+        })
+    }
+
+    async fn sink(&self) -> Result<AnySink, Failure> {
+        let url = self.to_file.as_deref().map(read).transpose()?.or(self.to.clone()).unwrap_or_default();
         let (url, credentials) = (unquoted(&url), self.credentials.as_deref().map(read).transpose()?);
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
         match scheme.to_ascii_lowercase().as_str() {
@@ -45,7 +92,9 @@ impl Target {
             "kafka" => kafka(rest, credentials.as_deref()),
             "http" | "https" => {
                 let sign = |webhook: Webhook| {
-                    credentials.iter().try_fold(webhook, |it, secret| it.signed(unquoted(secret)))
+                    credentials
+                        .iter()
+                        .try_fold(webhook, |it, secret| it.signed(&secret.replace(['"', '\'', ','], " ")))
                 };
                 let webhook = Webhook::new(url).and_then(sign).map_err(|error| refused(&error))?;
                 Ok(AnySink::Webhook(Box::new(webhook)))
@@ -94,7 +143,7 @@ async fn nats(urls: &str, credentials: Option<&str>) -> Result<AnySink, Failure>
     let servers = servers.into_iter().map(without_login).collect::<Result<Vec<_>, _>>();
     let servers = servers.map_err(|error| refused(&error))?;
     let client = options.connect(servers).await.map_err(|error| refused(&error))?;
-    Ok(AnySink::Nats(Nats::new(client)))
+    Ok(AnySink::Nats(Box::new(Nats::new(client))))
 }
 
 #[cfg(feature = "kafka")]
@@ -107,11 +156,13 @@ fn kafka(brokers: &str, settings: Option<&str>) -> Result<AnySink, Failure> {
         );
     }
     config.set("bootstrap.servers", brokers.trim_end_matches('/'));
-    let lines = (1..).zip(settings.unwrap_or_default().lines().map(str::trim));
+    let lines =
+        (1..).zip(settings.unwrap_or_default().lines().flat_map(|line| line.split('\r')).map(str::trim));
     for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
         let malformed = || unusable().cause(format!("line {number} of its settings is not NAME=VALUE"));
         let (name, value) = line.split_once('=').ok_or_else(malformed)?;
-        config.set(name.trim(), value.trim());
+        // Of two names for one setting, either could win.
+        config.set(name.trim().replace("metadata.broker.list", "bootstrap.servers"), value.trim());
     }
     pactum_relay::Kafka::new(config).map(AnySink::Kafka).map_err(|error| {
         // This error would show the value.
@@ -128,22 +179,33 @@ fn kafka(_: &str, _: Option<&str>) -> Result<AnySink, Failure> {
     Err(Failure::usage("this program was built without Kafka").next("build it with --features kafka"))
 }
 
-impl Sink for AnySink {
-    async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
+impl AnySink {
+    fn limits(&self) -> Limits {
         match self {
             #[cfg(feature = "kafka")]
-            Self::Kafka(sink) => sink.send(batch).await,
-            Self::Nats(sink) => sink.send(batch).await,
-            Self::Webhook(sink) => sink.send(batch).await,
+            Self::Kafka(sink) => sink.limits(),
+            Self::Nats(sink) => sink.limits(),
+            Self::Webhook(sink) => sink.limits(),
+        }
+    }
+}
+
+impl Sink for Current {
+    async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
+        let sink = Arc::clone(&self.0.borrow());
+        match &*sink {
+            #[cfg(feature = "kafka")]
+            AnySink::Kafka(sink) => sink.send(batch).await,
+            AnySink::Nats(sink) => sink.send(batch).await,
+            AnySink::Webhook(sink) => sink.send(batch).await,
         }
     }
 
     fn batch_max(&self) -> usize {
-        match self {
-            #[cfg(feature = "kafka")]
-            Self::Kafka(sink) => sink.batch_max(),
-            Self::Nats(sink) => sink.batch_max(),
-            Self::Webhook(sink) => sink.batch_max(),
-        }
+        1
+    }
+
+    fn limits(&self) -> Limits {
+        self.0.borrow().limits()
     }
 }

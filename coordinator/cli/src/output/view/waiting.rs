@@ -59,7 +59,9 @@ fn concern(concern: i32) -> String {
 }
 
 fn kind(kind: i32) -> String {
-    v1::WaitingKind::try_from(kind).map_or_else(unknown, |kind| plain(kind.as_str_name(), "WAITING_KIND_"))
+    let own = v1::WaitingKind::try_from(kind).map(|kind| plain(kind.as_str_name(), "WAITING_KIND_"));
+    own.or_else(|_| v1::ReportKind::try_from(kind).map(|kind| plain(kind.as_str_name(), "REPORT_KIND_")))
+        .unwrap_or_else(unknown)
 }
 
 impl From<v1::GetWaitingResponse> for WaitingView {

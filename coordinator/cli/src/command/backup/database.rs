@@ -1,0 +1,89 @@
+//! One database of a backup, with a session on its primary.
+
+use std::time::Duration;
+
+use pactum::ResourceName;
+use pactum_coordinator::config::LogUrl;
+use pactum_coordinator::decision_log::snapshots::SnapshotError;
+use pactum_guards::address::{Address, explain};
+use pactum_guards::primary::locate_with_rivals;
+use sqlx::postgres::{PgConnectOptions, PgRow};
+use sqlx::{ConnectOptions as _, PgConnection, Row as _};
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(15);
+
+/// The session waits while `pg_dump` or `pg_restore` works.
+const SET_UP: &str = "\
+SET search_path = pg_catalog; SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0;
+SELECT system_identifier || '/' || extract(epoch FROM pg_postmaster_start_time()), current_database()::text, pg_is_in_recovery()
+FROM pg_control_system()";
+
+pub(super) struct Database {
+    pub(super) name: ResourceName,
+    pub(super) session: PgConnection,
+    pub(super) options: PgConnectOptions,
+    /// For programs of libpq.
+    pub(super) variables: Vec<(String, String)>,
+    /// Names its running server, at whatever address.
+    pub(super) server: String,
+    name_at_server: String,
+}
+
+impl Database {
+    pub(super) async fn connect(name: &str, url: &LogUrl) -> Result<Self, Failure> {
+        let invalid = |error: &(dyn std::error::Error + 'static)| {
+            Failure::usage(format!("{name} is invalid")).because(error)
+        };
+        let address = Address::parse(url.reveal()).map_err(|error| invalid(&error))?;
+        let name = ResourceName::new(name).map_err(|error| invalid(&error))?;
+        let connecting = async {
+            let (options, rivals) = locate_with_rivals(url.reveal()).await?;
+            let mut session = options.clone().disable_statement_logging().connect().await?;
+            let row = sqlx::raw_sql(SET_UP).fetch_one(&mut session).await?;
+            let host =
+                address.hosts().iter().find(|host| host.is_in(&options)).unwrap_or(&address.hosts()[0]);
+            let (variables, server, name_at_server) =
+                (address.variables(host), row.try_get(0)?, row.try_get(1)?);
+            let standby =
+                row.try_get::<bool, _>(2)?.then(|| String::from("it is a standby, which may lack commits"));
+            Ok((
+                Self { name: name.clone(), session, options, variables, server, name_at_server },
+                standby.or(rivals),
+            ))
+        };
+        let connected = tokio::time::timeout(CONNECT_WITHIN, connecting).await;
+        match connected.unwrap_or_else(|elapsed| Err(sqlx::Error::Io(elapsed.into()))) {
+            Ok((database, None)) => Ok(database),
+            Ok((_, Some(problem))) => {
+                Err(Failure::new(Exit::Refused, format!("{name} at {url} cannot be used"))
+                    .cause(problem)
+                    .next("give the URL of its primary"))
+            }
+            Err(error) => {
+                let error = error.to_string();
+                Err(Failure::new(Exit::CannotConnect, format!("cannot connect to {name} at {url}"))
+                    .cause(explain(&error).unwrap_or(error)))
+            }
+        }
+    }
+
+    pub(super) fn is(&self, other: &Self) -> bool {
+        (&self.server, &self.name_at_server) == (&other.server, &other.name_at_server)
+    }
+
+    /// Runs statements, and returns the text with which their last row begins.
+    pub(super) async fn text(&mut self, sql: &'static str) -> Result<Option<String>, Failure> {
+        let rows = sqlx::raw_sql(sql).fetch_all(&mut self.session).await;
+        let text = rows.and_then(|rows| rows.last().map_or(Ok(None), |row: &PgRow| row.try_get(0)));
+        text.map_err(|error| {
+            Failure::failed(format!("a statement in {} has failed", self.name)).because(&error)
+        })
+    }
+
+    pub(super) fn failed(&self, error: impl std::fmt::Display) -> SnapshotError {
+        SnapshotError::Reader(format!("{}: {error}", self.name))
+    }
+}

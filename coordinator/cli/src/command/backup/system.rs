@@ -1,0 +1,149 @@
+//! The log and the databases that a command names.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use futures::future::try_join_all;
+use pactum::resource::postgres::list_prepared;
+use pactum_coordinator::config::LogUrl;
+use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError, Snapshots};
+use pactum_coordinator::decision_log::{Access, DecisionLog, ListPage, StoredState};
+
+use super::database::Database;
+use crate::command::log::{Opened, Which};
+use crate::config::gateway::{named, read_databases};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::{server, typed};
+
+/// The name of the log among the databases.
+pub(super) const LOG: &str = "decision-log";
+
+pub(super) const HELP: &str =
+    "To keep passwords out of the command line, use --log-file and --database-file.";
+
+#[derive(Debug, Args)]
+pub(super) struct Places {
+    #[command(flatten)]
+    log: Which,
+    /// A database, by the name of its resource; give this once for each
+    #[arg(long, value_name = "NAME=URL", required_unless_present = "database_file")]
+    database: Vec<String>,
+    /// File with a line NAME=URL for each database, as for the gateway
+    #[arg(long, value_name = "FILE")]
+    database_file: Option<PathBuf>,
+}
+
+pub(super) struct System {
+    pub(super) url: LogUrl,
+    /// One for each server of the log.
+    pub(super) logs: Vec<Database>,
+    pub(super) databases: Vec<Database>,
+}
+
+impl Places {
+    pub(super) async fn connect(self) -> Result<System, Failure> {
+        let url = self.log.url()?;
+        if !url.reveal().starts_with("postgres") {
+            return Err(Failure::new(Exit::Usage, "this command needs a log in PostgreSQL")
+                .next("`pactum log move` moves it there"));
+        }
+        let mut given =
+            self.database.iter().map(|text| named(text, "--database")).collect::<Result<Vec<_>, _>>()?;
+        if let Some(path) = &self.database_file {
+            given.extend(read_databases(&typed::meant(path))?);
+        }
+        let mut names = BTreeSet::from([LOG]);
+        if let Some((name, _)) = given.iter().find(|(name, _)| !names.insert(name)) {
+            return Err(Failure::new(Exit::Usage, format!("the name {name} is used twice")));
+        }
+        if given.is_empty() {
+            return Err(Failure::new(Exit::Usage, "no database is given: use --database NAME=URL"));
+        }
+        let servers = url.servers().unwrap_or_else(|| vec![url.clone()]);
+        let (logs, databases) = tokio::try_join!(
+            try_join_all(servers.iter().map(|url| Database::connect(LOG, url))),
+            try_join_all(given.iter().map(|(name, url)| Database::connect(name, url)))
+        )?;
+        for (place, one) in databases.iter().enumerate() {
+            if let Some(other) = databases[..place].iter().find(|other| other.is(one)) {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    format!("{} and {} are the same database", other.name, one.name),
+                ));
+            }
+        }
+        Ok(System { url, logs, databases })
+    }
+}
+
+impl System {
+    /// Opens the log, and compares it with the databases.
+    pub(super) async fn open_log(
+        &mut self,
+        access: Access,
+        output: &Output,
+    ) -> Result<Arc<dyn DecisionLog>, Failure> {
+        let log = Opened::at(self.url.clone(), access).await?.log;
+        // Only a prepared branch tells which log a database uses, and it lasts for milliseconds.
+        for _ in 0..40 {
+            let prepared = self.prepared().await.map_err(|error| refused(&error))?;
+            if let Some((resource, name)) =
+                prepared.into_iter().find(|(_, name)| name.cluster != *log.cluster())
+            {
+                return Err(refused(&SnapshotError::OtherLog(name.cluster, resource)));
+            }
+            tokio::time::sleep(Duration::from_millis(3)).await;
+        }
+        let newest = log.list(&ListPage { limit: 1000, ..ListPage::default() }).await;
+        let mut missing = BTreeSet::new();
+        let newest = newest.map_err(|error| server::log_failure(&self.url, &error))?;
+        if newest.is_empty() {
+            output.note("warning: the log has no transactions. If the services use another log, these databases may not agree");
+        }
+        for stored in newest {
+            let StoredState::Decided { record, .. } = stored.state else { continue };
+            let branches =
+                record.branches.iter().map(|it| &it.branch).filter(|branch| !branch.id.is_remote());
+            missing.extend(branches.map(|branch| branch.resource.clone()));
+        }
+        for resource in
+            missing.iter().filter(|resource| self.databases.iter().all(|it| it.name != **resource))
+        {
+            output.note(format_args!(
+                "warning: transactions of this log also change {resource}, which no --database names"
+            ));
+        }
+        Ok(log)
+    }
+
+    pub(super) async fn prepared(&mut self) -> Result<Prepared, SnapshotError> {
+        let mut prepared = Prepared::new();
+        for database in &mut self.databases {
+            let names = list_prepared(&mut database.session).await.map_err(|error| database.failed(error))?;
+            prepared
+                .extend(names.iter().filter_map(|name| Some((database.name.clone(), name.parse().ok()?))));
+        }
+        Ok(prepared)
+    }
+}
+
+/// Takes the reader's snapshots, and returns for how many milliseconds commits were held.
+pub(super) async fn at_one_moment(
+    log: &Arc<dyn DecisionLog>,
+    reader: &mut dyn Reader,
+) -> Result<u128, Failure> {
+    let (measure, lengths) = std::sync::mpsc::channel();
+    let snapshots = Snapshots::new(Arc::clone(log), move |length| measure.send(length).unwrap_or_default());
+    snapshots.take(reader).await.map_err(|error| refused(&error))?;
+    snapshots.rested().await;
+    Ok(lengths.try_iter().sum::<Duration>().as_millis())
+}
+
+pub(super) fn refused(error: &SnapshotError) -> Failure {
+    Failure::new(Exit::Refused, "there is no consistent view of the databases").because(error)
+}
