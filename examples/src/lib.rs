@@ -39,3 +39,8 @@ struct Failover;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/locks.md")]
 struct Locks;
+
+/// Compiles the program on the page about snapshots.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/snapshots.md")]
+struct Snapshots;

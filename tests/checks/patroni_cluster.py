@@ -11,6 +11,7 @@ import importlib
 import json
 import os
 import pwd
+import re
 import secrets
 import shutil
 import signal
@@ -85,6 +86,12 @@ def cheap_secret() -> str:
     client, server = (hmac.digest(salted, name, "sha256") for name in (b"Client Key", b"Server Key"))
     parts = (base64.b64encode(part).decode() for part in (salt, hashlib.sha256(client).digest(), server))
     return "SCRAM-SHA-256$1:{}${}:{}".format(*parts)
+
+
+def etcd3_is_safe() -> bool:
+    """Whether the installed Patroni may use etcd's interface v3: see docs/failover.md."""
+    version = subprocess.check_output(["patroni", "--version"], env=ENVIRONMENT, text=True)
+    return [int(part) for part in re.findall(r"\d+", version)] >= [3, 0, 3]
 
 
 class Program:
@@ -164,11 +171,12 @@ class Cluster:
         self.members = [Member(f"etcd{number}", parent, logs) for number in (1, 2, 3)]
         self.nodes = [Node(f"node{number}", parent, logs) for number in (1, 2, 3)]
         self.port, self.is_synchronous = reserve_port(), True
+        is_v3 = etcd3_is_safe()
+        hosts = "PATRONI_ETCD3_HOSTS" if is_v3 else "PATRONI_ETCD_HOSTS"
         for member in self.members:
             member.command = ["etcd"]
             member.variables = {
                 "ETCD_NAME": member.name,
-                "ETCD_ENABLE_V2": "true",
                 "ETCD_DATA_DIR": str(member.directory / "data"),
                 "ETCD_LISTEN_CLIENT_URLS": f"http://127.0.0.1:{member.port}",
                 "ETCD_ADVERTISE_CLIENT_URLS": f"http://127.0.0.1:{member.port}",
@@ -176,6 +184,8 @@ class Cluster:
                 "ETCD_INITIAL_ADVERTISE_PEER_URLS": member.peer,
                 "ETCD_INITIAL_CLUSTER": ",".join(f"{each.name}={each.peer}" for each in self.members),
             }
+            if not is_v3:
+                member.variables["ETCD_ENABLE_V2"] = "true"
             member.start()
         self.etcd_leader()
         proxy = Program("haproxy", parent, logs)
@@ -185,8 +195,7 @@ class Cluster:
             node.command = ["patroni", str(parent / "patroni.yml")]
             node.variables = {
                 "PATRONI_NAME": node.name,
-                # Not ETCD3: docs/failover.md says why.
-                "PATRONI_ETCD_HOSTS": ",".join(f"127.0.0.1:{member.port}" for member in self.members),
+                hosts: ",".join(f"127.0.0.1:{member.port}" for member in self.members),
                 "PATRONI_RESTAPI_LISTEN": f"127.0.0.1:{node.api}",
                 "PATRONI_RESTAPI_CONNECT_ADDRESS": f"127.0.0.1:{node.api}",
                 "PATRONI_POSTGRESQL_LISTEN": f"127.0.0.1:{node.port}",

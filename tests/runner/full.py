@@ -60,7 +60,17 @@ LAYERS = {
     "patroni": Layer("transfers while the log and a bank fail over under Patroni", "tests/checks/patroni"),
     "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies"),
     "effects_gauntlet": Layer("the same with payments and messages", f"{SEEDED} {TEST} system effects_gauntlet::"),
+    "keys_gauntlet": Layer("the same with repeated requests and failovers", f"{SEEDED} {TEST} system keys_gauntlet::"),
     "brokers": Layer("the relay with replicated NATS 2.10, and with Kafka", "tests/checks/brokers"),
+    "backups": Layer("twenty dumps under load", f"{LARGE} {TEST} cli runbooks::backup"),
+    "snapshot_speed": Layer(
+        "writers beside one snapshot a second", f"{TEST} system snapshots::speed -- --ignored --nocapture"
+    ),
+    "relay_simulation": Layer(
+        "the relay's scheduler with seeded receivers",
+        f"{FROM_SEED} cargo test --locked --release -p pactum-relay --all-features --lib",
+    ),
+    "relay_receivers": Layer("the relay with a small webhook, and with dead topics", "tests/checks/relay_receivers"),
     "relay_speed": Layer("the relay beside the brokers' bare clients", "tests/checks/relay_speed"),
     "gateway": Layer(
         "the gateway's scanner, pipelines, kills, memory and connections",
@@ -74,7 +84,8 @@ LAYERS = {
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
     "checkout": Layer("a clone with the line ends and links of Windows", "tests/checks/checkout"),
-    "package": Layer("the crates, the Debian package, and the installed command", "tests/checks/package"),
+    "package": Layer("the Debian package's units, and the command from a git address", "tests/checks/package"),
+    "release": Layer("the files of a release, and the Django tutorial from its wheels", "tests/checks/release"),
     "book": Layer("the manual as a book, with all its links", "tests/checks/book"),
     "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
@@ -86,6 +97,7 @@ LAYERS = {
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
     "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),
     "versions": Layer("released programs together with this version", "tests/checks/versions"),
+    "upgrade": Layer("a rolling upgrade of gateways and relay under load, and back", "tests/checks/upgrade"),
     "interface": Layer("breaking changes of the libraries", "tests/checks/interface"),
 }
 

@@ -23,7 +23,7 @@ GROUPS = {
     "console": ["*/console", "console/*", "access/*"],
     "coordinator": ["coordinator/*"],
     "sdk": ["*sdk/*"],
-    "gateway": ["gateway/*", "cli/gateway", "cli/django"],
+    "gateway": ["gateway/*", "cli/gateway", "cli/django", "cli/runbooks"],
     "relay": ["relay/*", "cli/relay"],
     "python": ["system/python_sdk", "system/other_language", "cli/plain_http"],
     "conformance": ["*/conformance", "conformance/*"],
@@ -51,6 +51,7 @@ LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinato
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = [
+    "cli/runbooks",
     "system/python_sdk",
     "cli/branch",
     "cli/demo",
@@ -97,12 +98,15 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_runner", [*mypy, "--exclude", "test_", "."], directory=Path("tests/runner")),
         Job("lints/mypy_checks", [*mypy, *map(str, sorted(Path("tests/checks").glob("gateway_*.py")))]),
         Job("lints/mypy_patroni", [*mypy, *map(str, sorted(Path("tests/checks").glob("patroni_*.py")))]),
+        Job("lints/mypy_runbooks", [*mypy, "tests/runbooks"]),
         Job("lints/mypy_proxies", [*mypy, "tests/checks/proxies_run.py"]),
+        Job("lints/mypy_release", [*mypy, "coordinator/deploy/version.py", "tests/checks/release_tutorial.py"]),
         Job("lints/mypy_django", [*mypy, "--explicit-package-bases", "."], directory=Path("examples/gateway/django")),
         Job("lints/mypy_sqlalchemy", [*mypy, "."], directory=Path("examples/gateway/sqlalchemy")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),
         Job("lints/circles", [*interpreter, "tests/runner/circles.py"]),
         Job("lints/shipped", [*interpreter, "tests/runner/shipped.py"]),
+        Job("lints/version", [*interpreter, "coordinator/deploy/version.py"]),
         Job("lints/clippy", ["cargo", "clippy", *EVERYTHING, "--all-targets", "--", "-D", "warnings"]),
         Job("docs/examples", ["cargo", "test", *EVERYTHING, "--doc", "--no-fail-fast"], tests=1),
         Job("runner/unit", [*interpreter, "-m", "unittest", "--buffer"], directory=Path("tests/runner")),

@@ -11,13 +11,14 @@
 //! answers, the payments and the stream.
 
 mod checker;
+pub mod keys;
 mod provider;
 pub mod roles;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
 use pactum_postgres_server::{Broker, PostgresServer};
 use pactum_process::Child;
@@ -25,6 +26,7 @@ use pactum_relay::async_nats::{self, jetstream};
 use sqlx::PgPool;
 use tempfile::NamedTempFile;
 use tokio::process::Command;
+use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
@@ -64,6 +66,8 @@ struct Stage {
     broker: Broker,
     /// Two shops and the relay.
     children: Vec<Child>,
+    /// What each child has said when it was ready: the address of a shop with keys.
+    ready: watch::Sender<[String; 3]>,
     log: NamedTempFile,
 }
 
@@ -73,7 +77,8 @@ struct Stage {
 /// A guarantee is broken, or a server does not start.
 pub async fn run(transactions: usize, seed: u64) -> anyhow::Result<BTreeMap<&'static str, usize>> {
     let (provider, answers) = (Provider::start(seed).await?, NamedTempFile::new()?);
-    let mut stage = Stage::start(&provider, &answers).await?;
+    let mut stage = Stage::new(&provider, &answers).await?;
+    stage.start().await?;
     let (mut dice, mut counters) = (Dice::new(seed), BTreeMap::new());
     let told = || std::fs::read_to_string(&answers);
     for (turn, victim) in VICTIMS.into_iter().cycle().enumerate() {
@@ -96,7 +101,7 @@ pub async fn run(transactions: usize, seed: u64) -> anyhow::Result<BTreeMap<&'st
 }
 
 impl Stage {
-    async fn start(provider: &Provider, answers: &NamedTempFile) -> anyhow::Result<Self> {
+    async fn new(provider: &Provider, answers: &NamedTempFile) -> anyhow::Result<Self> {
         let (servers, broker) = ([(); 2].map(|()| postgres::own(&[])), Broker::nats()?);
         let databases = [servers[0].create_database("orders")?, servers[1].create_database("stock")?];
         servers[0].psql(
@@ -114,30 +119,46 @@ impl Stage {
             provider: provider.url.clone(),
             broker: broker.address(),
             answers: answers.path().into(),
+            has_keys: false,
         };
-        let mut stage = Self { setup, servers, broker, children: Vec::new(), log: NamedTempFile::new()? };
-        for role in ["shop", "shop", "relay"] {
-            stage.children.push(stage.child(role).await?);
-        }
-        Ok(stage)
+        Ok(Self {
+            setup,
+            servers,
+            broker,
+            children: Vec::new(),
+            ready: watch::Sender::default(),
+            log: NamedTempFile::new()?,
+        })
     }
 
-    async fn child(&self, role: &str) -> anyhow::Result<Child> {
+    async fn start(&mut self) -> anyhow::Result<()> {
+        for place in 0..3 {
+            self.children.push(self.child(place).await?);
+        }
+        Ok(())
+    }
+
+    async fn child(&self, place: usize) -> anyhow::Result<Child> {
+        let role = if place < 2 { "shop" } else { "relay" };
         let mut command = Command::new(process::program());
         command
             .args([role, &serde_json::to_string(&self.setup)?])
             .stderr(File::options().append(true).open(&self.log)?);
         let mut child = Child::start(&mut command)?;
-        ensure!(timeout(SOON, child.hear()).await??.is_some(), "a {role} has not started:\n{}", self.tail());
+        let said = timeout(SOON, child.hear())
+            .await??
+            .with_context(|| format!("a {role} has not started:\n{}", self.tail()))?;
+        let said = serde_json::from_str(&said)?;
+        self.ready.send_modify(|all| all[place] = said);
         Ok(child)
     }
 
     /// Kills a victim, and starts it again after a while. Returns the name of its counter.
     async fn kill(&mut self, victim: Victim, dice: &mut Dice) -> anyhow::Result<&'static str> {
         let away = dice.time(0..1000);
-        let (place, role, counter) = match victim {
-            Victim::Shop(place) => (place, "shop", "service_kills"),
-            Victim::Relay => (2, "relay", "relay_kills"),
+        let (place, counter) = match victim {
+            Victim::Shop(place) => (place, "service_kills"),
+            Victim::Relay => (2, "relay_kills"),
             Victim::Database(place) => {
                 block_in_place(|| self.servers[place].kill())?;
                 sleep(away).await;
@@ -153,13 +174,13 @@ impl Stage {
         };
         self.children[place].kill().await?;
         sleep(away).await;
-        self.children[place] = self.child(role).await?;
+        self.children[place] = self.child(place).await?;
         Ok(counter)
     }
 
     /// Stops the orders, waits until all has ended, and reads what has happened.
     async fn finish(
-        mut self,
+        &mut self,
         provider: &Provider,
         told: impl Fn() -> std::io::Result<String>,
     ) -> anyhow::Result<Facts> {
@@ -167,8 +188,8 @@ impl Stage {
             shop.tell("null")?;
             ensure!(timeout(SOON, shop.hear()).await??.is_some(), "a shop has ended");
         }
-        let [orders, stock] = self.setup.databases.each_ref().map(|url| PgPool::connect_lazy(url));
-        let (orders, stock) = (orders?, stock?);
+        let pool = |place: usize, name| PgPool::connect_lazy(&self.servers[place].url(name));
+        let (orders, stock) = (pool(0, "orders")?, pool(1, "stock")?);
         until_ok("the end of all branches, messages and reservations", async || {
             let left = sqlx::query_as::<_, (i64, i64, i64)>(UNFINISHED).fetch_one(&orders).await.ok();
             let prepared =

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pactum_process::Relay;
+use pactum_process::Forwarder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -82,7 +82,7 @@ impl State {
 /// A running proxy. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct Proxy {
-    relay: Relay,
+    forwarder: Forwarder,
     state: Arc<State>,
 }
 
@@ -100,18 +100,18 @@ impl Proxy {
             port: AtomicU16::new(port),
         });
         let shared = Arc::clone(&state);
-        let relay = Relay::start(move |client| connect(client, Arc::clone(&shared))).await;
-        Self { relay: relay.expect("a loopback port can be had"), state }
+        let forwarder = Forwarder::start(move |client| connect(client, Arc::clone(&shared))).await;
+        Self { forwarder: forwarder.expect("a loopback port can be had"), state }
     }
 
     /// The address on which it listens.
     pub fn address(&self) -> SocketAddr {
-        self.relay.address()
+        self.forwarder.address()
     }
 
     /// Changes this URL so that it goes through the proxy.
     pub fn url(&self, url: &str) -> String {
-        self.relay.url(url)
+        self.forwarder.url(url)
     }
 
     /// Triggers the fault at the next message of a client that contains the pattern.

@@ -28,7 +28,7 @@ pub(crate) fn through(address: SocketAddr, name: &str, url: &str) -> sqlx::Resul
     Ok(url.parse::<PgConnectOptions>()?.host("127.0.0.1").port(address.port()).database(name))
 }
 
-/// Runs one of the four calls.
+/// Runs one of the calls.
 pub(crate) async fn call(
     connection: &mut PgConnection,
     sql: &'static str,

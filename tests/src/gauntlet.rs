@@ -7,7 +7,8 @@
 //!
 //! A run goes on until it has reached its `targets`, so that a slow machine checks as much as a fast one.
 //!
-//! `stage` starts the servers and processes; `attack` injects faults, drawn from a seed; `audit` and `checker` check the
+//! `stage` starts the servers and processes; `attack` injects faults, drawn from a seed; `reader` takes snapshots;
+//! `audit` and `checker` check the
 //! result; `recovery` measures how long the transactions of killed coordinators take. The program starts itself again
 //! for each of its `roles` (`child`). When it ends, the kernel kills its processes, and watchdogs stop the servers.
 //!
@@ -27,6 +28,7 @@ mod outages;
 mod outcome;
 mod pauses;
 mod rate;
+mod reader;
 mod recovery;
 mod register;
 mod report;
@@ -185,9 +187,14 @@ impl Running {
             }
             None => End::At(Targets::read(mode)?),
         };
+        // The caller's failovers may lose commits.
+        let has_readers = hosted.is_none();
         let stage =
             Arc::new(Stage::start(logs, hosted, mode == WITH_GATEWAYS, seed, run.keep.as_deref()).await?);
         let (stop, enough) = watch::channel(false);
+        if has_readers {
+            tokio::spawn(reader::run(Arc::clone(&stage), enough.clone()));
+        }
         let (began, followed) = (Instant::now(), Arc::clone(&stage));
         let progress = tokio::spawn(async move {
             let result = follow(&followed, end).await;

@@ -14,7 +14,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use pactum_process::Relay;
+use pactum_process::Forwarder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -86,7 +86,7 @@ impl State {
 /// A running proxy. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct Rewriter {
-    relay: Relay,
+    forwarder: Forwarder,
     state: Arc<State>,
 }
 
@@ -100,13 +100,13 @@ impl Rewriter {
         let struck = rules.iter().map(|_| AtomicU32::new(0)).collect();
         let state = Arc::new(State { rules: rules.to_vec(), struck });
         let shared = Arc::clone(&state);
-        let relay = Relay::start(move |client| connect(client, port, Arc::clone(&shared))).await;
-        Self { relay: relay.expect("a loopback port can be had"), state }
+        let forwarder = Forwarder::start(move |client| connect(client, port, Arc::clone(&shared))).await;
+        Self { forwarder: forwarder.expect("a loopback port can be had"), state }
     }
 
     /// Changes this URL so that it goes through the proxy.
     pub fn url(&self, url: &str) -> String {
-        self.relay.url(url)
+        self.forwarder.url(url)
     }
 
     /// The rules that have changed nothing so far.

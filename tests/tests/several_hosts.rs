@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pactum::{Pactum, follow_primary};
 use pactum_gateway::{Database, Gateway, Listener, Options};
-use pactum_guards::address::one_each;
+use pactum_guards::address::Address;
 use pactum_guards::hosts::{Searches, first};
 use pactum_guards::parameters::known;
 use pactum_postgres_server::PostgresServer;
@@ -102,19 +102,21 @@ async fn read_write_passes_over_a_read_only_primary_and_no_standby_is_taken() {
     assert_eq!(follow("primary").await.unwrap().connect_options().get_port(), first.port());
     let refused = follow("read-write").await.unwrap_err().to_string();
     assert!(refused.contains("is a primary that takes writes"), "{refused}");
-    second.promote().unwrap();
-    let pool = follow("read-write").await.unwrap();
-    assert_eq!(pool.connect_options().get_port(), second.port());
-
-    // A connection that was in use during a move does not return to the pool.
-    let held = pool.acquire().await.unwrap();
     first.set("default_transaction_read_only", "off").unwrap();
-    second.set("default_transaction_read_only", "on").unwrap();
+    let pool = follow("read-write").await.unwrap();
+
+    // The former primary goes on. A connection that was in use during the move does not return to the pool.
+    let held = pool.acquire().await.unwrap();
+    second.promote().unwrap();
     let moved = || async {
-        anyhow::ensure!(pool.connect_options().get_port() == first.port());
+        anyhow::ensure!(pool.connect_options().get_port() == second.port());
         Ok(())
     };
     until_ok("the move", moved).await;
+    assert_eq!(follow("any").await.unwrap().connect_options().get_port(), second.port());
+    // A full disk of the new primary must not lead anybody back.
+    second.set("default_transaction_read_only", "on").unwrap();
+    follow("read-write").await.unwrap_err();
     drop(held);
     until_ok("an empty pool", || async {
         anyhow::ensure!(pool.size() == 0);
@@ -170,25 +172,16 @@ async fn an_address_with_more_than_sixteen_hosts_is_refused() {
 
 #[test]
 fn a_url_with_several_hosts_is_one_for_each() {
-    let cases = [
-        ("postgres://h/db", vec!["postgres://h/db"]),
-        ("postgres:///db?host=/run", vec!["postgres:///db?host=/run"]),
-        (
-            "postgres://u:a,b@h1:1,h2/db?sslmode=require",
-            vec!["postgres://u:a,b@h1:1/db?sslmode=require", "postgres://u:a,b@h2/db?sslmode=require"],
-        ),
-        ("postgres://[::1]:5,h2?x=1,2", vec!["postgres://[::1]:5?x=1,2", "postgres://h2?x=1,2"]),
-        (
-            "postgres:///db?host=a,b&port=1,2",
-            vec!["postgres:///db?host=a&port=1", "postgres:///db?host=b&port=2"],
-        ),
-        (
-            "postgres:///db?port=1&host=a,b",
-            vec!["postgres:///db?port=1&host=a", "postgres:///db?port=1&host=b"],
-        ),
-    ];
-    for (url, each) in cases {
-        assert_eq!(one_each(url), each, "{url}");
+    for (url, hosts) in [
+        ("postgres://h/db", "h:5432"),
+        ("postgres:///db?host=/run,h", "/run:5432 h:5432"),
+        ("postgres://u:a,b@h1:1,h2/db?sslmode=require", "h1:1 h2:5432"),
+        ("postgres://[::1]:5,h2?x=1,2", "::1:5 h2:5432"),
+        ("postgres:///db?host=a%2Cb&port=1,2", "a:1 b:2"),
+        ("postgres://c/db?port=1&host=a,b", "a:1 b:1"),
+    ] {
+        let found: Vec<_> = Address::parse(url).unwrap().hosts().iter().map(ToString::to_string).collect();
+        assert_eq!(found.join(" "), hosts, "{url}");
     }
 }
 

@@ -13,7 +13,7 @@ async fn main() -> Result<(), BoxError> {
     let stock = PostgresResource::new("stock", PgPool::connect(&var("STOCK")?).await?)?;
     let mut participant = Participant::builder([var("COORDINATOR")?]).strict().resource(stock.clone());
     if var("CRASH").is_ok() {
-        // Only for step 5.
+        // Only for the tutorial: exit in the middle of a commit.
         participant = participant.observer(Observer::new(|step| {
             if matches!(step, Step::DecisionReceived { .. }) {
                 std::process::exit(1);

@@ -4,35 +4,35 @@
 
 #![no_main]
 
-use pactum_gateway::protocol::{BUFFER_MAX, Event, Relay, Report, Role};
+use pactum_gateway::protocol::{BUFFER_MAX, Event, Proxy, Report, Role};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let (mut relay, mut rest) = (Relay::default(), bytes);
-    (relay.is_strict, relay.is_leaving) = (bytes.len() % 2 == 0, bytes.len() % 5 == 0);
+    let (mut proxy, mut rest) = (Proxy::default(), bytes);
+    (proxy.is_strict, proxy.is_leaving) = (bytes.len() % 2 == 0, bytes.len() % 5 == 0);
     while let [head, after @ ..] = rest {
         let (piece, after) = after.split_at(usize::from(head & 0x7f).min(after.len()));
         rest = after;
-        if head & 0x80 == 0 { &mut relay.from_client } else { &mut relay.from_server }.extend_from_slice(piece);
+        if head & 0x80 == 0 { &mut proxy.from_client } else { &mut proxy.from_server }.extend_from_slice(piece);
         loop {
-            match relay.advance() {
+            match proxy.advance() {
                 Err(_) | Ok(Some(Event::Escaped | Event::Ping)) => return,
                 Ok(None) => break,
                 Ok(Some(Event::Call(..))) => {
-                    relay.joined(Role::Root);
-                    relay.answer("x");
+                    proxy.joined(Role::Root);
+                    proxy.answer("x");
                 }
                 Ok(Some(
                     Event::Commit(_) | Event::LocalCommit | Event::Clear | Event::FirstStatement | Event::Unguarded,
-                )) => relay.run(["ROLLBACK"].into_iter()),
-                Ok(Some(Event::Replied(_))) => relay.refuse(Report::error("40000", "x")),
+                )) => proxy.run(["ROLLBACK"].into_iter()),
+                Ok(Some(Event::Replied(_))) => proxy.refuse(Report::error("40000", "x")),
                 Ok(Some(Event::RolledBack)) => {}
             }
         }
         if piece.is_empty() {
-            relay.doom(Report::error("40001", "x"));
+            proxy.doom(Report::error("40001", "x"));
         }
-        assert!(relay.to_client.len() < 3 * BUFFER_MAX && relay.to_server.len() < 3 * BUFFER_MAX);
-        relay.to_client.clear();
-        relay.to_server.clear();
+        assert!(proxy.to_client.len() < 3 * BUFFER_MAX && proxy.to_server.len() < 3 * BUFFER_MAX);
+        proxy.to_client.clear();
+        proxy.to_server.clear();
     }
 });

@@ -16,7 +16,7 @@
 
 mod model;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,6 +30,7 @@ use pactum_coordinator::decision_log::{
 };
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_core::proof::History;
 use tokio::time::sleep;
 
 pub use self::model::LogCounts;
@@ -328,6 +329,13 @@ impl DecisionLog for SimulatedLog {
 
     async fn doubt_all(&self, reason: &str) -> Result<(), DecisionLogError> {
         self.forced(async |log| log.doubt_all(reason).await).await
+    }
+
+    async fn histories(
+        &self,
+        incarnations: &[Incarnation],
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        self.read(async |log| log.histories(incarnations).await).await
     }
 
     async fn doubted_of(

@@ -125,6 +125,7 @@ fn flaws_are_noticed() {
                 "the log says Abort",
                 "the log has no record of it",
                 "the answer was committed, but it has aborted",
+                "heuristic: Some(Aborted) }); Known { took_effect: false",
                 LEGS,
             ],
         ),

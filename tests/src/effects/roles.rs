@@ -3,13 +3,19 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::routing::post;
+use pactum::idempotency::{self, Key};
 use pactum::journal::{self, Call, Confirmation, Journaled, Reservation};
-use pactum::outbox::{self, Message};
+use pactum::outbox::Message;
 use pactum::{BoxError, Certainty, Context, Pactum, PostgresResource, Statement, TransactionError};
 use pactum_process::{Parent, report};
+use pactum_proto::headers::{EnlistedHeader, format_enlisted};
 use pactum_relay::{Delivery, Nats, Outgoing, Relay, Sink, async_nats};
 use reqwest::{Client, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -30,6 +36,8 @@ pub(super) struct Setup {
     pub(super) broker: String,
     /// The file that gets a line for each answer, and for each message that is sent too early.
     pub(super) answers: PathBuf,
+    /// Shops take requests with idempotency keys over HTTP, and make no orders of their own.
+    pub(super) has_keys: bool,
 }
 
 /// Runs the role `shop` or `relay`.
@@ -43,9 +51,13 @@ pub fn run(role: &str, setup: &str) -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let (mut parent, answers) =
             (Parent::listen(Duration::ZERO), File::options().append(true).open(&setup.answers)?);
-        let pool =
-            |url: &String| PgPoolOptions::new().acquire_timeout(Duration::from_secs(2)).connect_lazy(url);
-        let (orders, stock) = (pool(&setup.databases[0])?, pool(&setup.databases[1])?);
+        let pool = |place: usize| {
+            pactum::follow_primary(
+                PgPoolOptions::new().acquire_timeout(Duration::from_secs(2)),
+                &setup.databases[place],
+            )
+        };
+        let (orders, stock) = (pool(0).await?, pool(1).await?);
         let pactum = Pactum::embedded(&setup.databases[0]).await?;
         if role == "relay" {
             let sink =
@@ -55,9 +67,14 @@ pub fn run(role: &str, setup: &str) -> anyhow::Result<()> {
             parent.gone().await;
             return Ok(());
         }
-        let (shop, is_open) =
-            (Shop::open(pactum, orders, stock, &setup.provider).await?, AtomicBool::new(true));
-        report(&"ready");
+        let (shop, is_open) = (
+            Arc::new(Shop::open(pactum, orders, stock, &setup.provider).await?),
+            AtomicBool::new(!setup.has_keys),
+        );
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        report(&listener.local_addr()?);
+        let routes = Router::new().route("/{key}", post(once)).with_state(Arc::clone(&shop));
+        tokio::spawn(axum::serve(listener, routes).into_future());
         let clerk = async |_| {
             while is_open.load(Ordering::Relaxed) {
                 (&answers).write_all(shop.order().await.as_bytes()).ok();
@@ -74,6 +91,28 @@ pub fn run(role: &str, setup: &str) -> anyhow::Result<()> {
     })
 }
 
+/// Makes an order, unless there is one with this key. The answer is the context and the branches of its transaction.
+async fn once(
+    State(shop): State<Arc<Shop>>,
+    Path(key): Path<String>,
+) -> Result<String, (StatusCode, String)> {
+    let ordered = async {
+        let (shop, id) = (&shop, key.parse()?);
+        let work = move |tx: Context| async move {
+            shop.work(&tx, id).await?;
+            let branches =
+                format_enlisted(&EnlistedHeader { branches: tx.enlisted(), ..EnlistedHeader::default() });
+            Ok::<_, BoxError>(format!("{}/{}", tx.header_value(), branches.unwrap_or_default()))
+        };
+        shop.pactum
+            .begin()
+            .timeout(Duration::from_secs(3))
+            .idempotent(&shop.orders, &Key::new("all", id, "order")?, work)
+            .await
+    };
+    ordered.await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+}
+
 struct Shop {
     pactum: Pactum,
     orders: PostgresResource,
@@ -83,7 +122,7 @@ struct Shop {
 
 impl Shop {
     async fn open(pactum: Pactum, orders: PgPool, stock: PgPool, provider: &str) -> anyhow::Result<Self> {
-        outbox::install(&orders).await?;
+        idempotency::install(&orders).await?;
         journal::install(&orders).await?;
         let (http, provider) = (Client::builder().no_proxy().build()?, provider.to_owned());
         // Tells whether the answer is yes.
@@ -148,7 +187,8 @@ impl Shop {
     }
 
     async fn work(&self, tx: &Context, id: Uuid) -> Result<(), BoxError> {
-        let (customer, fate, id) = (id.as_fields().0 % CUSTOMERS, id.as_fields().1 % 100, id.to_string());
+        let (customer, fate, id) =
+            (id.as_fields().0 % CUSTOMERS, Uuid::new_v4().as_fields().1 % 100, id.to_string());
         self.payments.reserve(tx, id.clone()).await?;
         let mut order = self.orders.begin(tx).await?;
         // Before the customer's row is locked, so that only the key's lock puts the messages in order.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use pactum_process::Relay;
+use pactum_process::Forwarder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -60,7 +60,7 @@ struct Sky {
 pub(crate) struct Link {
     /// For messages.
     pub(crate) name: String,
-    relay: Relay,
+    forwarder: Forwarder,
     state: Arc<State>,
 }
 
@@ -81,12 +81,12 @@ impl Link {
             connections: AtomicU64::new(0),
         });
         let shared = Arc::clone(&state);
-        let relay = Relay::start(move |client| connect(client, &shared)).await?;
-        Ok(Self { name: name.into(), relay, state })
+        let forwarder = Forwarder::start(move |client| connect(client, &shared)).await?;
+        Ok(Self { name: name.into(), forwarder, state })
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        self.relay.address()
+        self.forwarder.address()
     }
 
     /// Its URL for clients of coordinators.
@@ -96,7 +96,7 @@ impl Link {
 
     /// Changes a PostgreSQL URL so that it goes through this link.
     pub(crate) fn lead(&self, url: &str) -> String {
-        self.relay.url(url)
+        self.forwarder.url(url)
     }
 
     /// Sets the address behind the link. Existing connections stay as they are.

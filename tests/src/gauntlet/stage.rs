@@ -318,6 +318,10 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
+    pub(crate) fn coordinator_urls(&self) -> Vec<String> {
+        self.coordinators.iter().zip(&self.fronts).map(|(_, front)| front.url()).collect()
+    }
+
     /// Starts everything. The applications start when all others serve.
     pub(crate) async fn start(
         logs: &[&'static str],

@@ -40,6 +40,9 @@ pub(crate) struct Counts {
     pub(crate) last_branches: u64,
     /// Transfers that were refused for their flaw, by the sort of application, the way and the flaw.
     pub(crate) refusals: BTreeMap<String, u64>,
+    /// Sums over all banks, in a snapshot.
+    pub(crate) right_sums: u64,
+    pub(crate) refused_sums: u64,
     /// SIGKILLs of coordinators, banks and applications.
     pub(crate) kills: u64,
     /// The same by crash point. `random`: at no crash point.
@@ -79,6 +82,8 @@ impl Counts {
             ("last_branches", self.last_branches),
             ("refusals", self.refusals.values().sum()),
             ("refusal_kinds", self.refusals.len() as u64),
+            ("right_sums", self.right_sums),
+            ("refused_sums", self.refused_sums),
             ("kills", self.kills),
             ("kills_mid_commit", self.kills_mid_commit.values().sum()),
             ("crash_points", self.kills_mid_commit.values().filter(|met| **met > 0).count() as u64),

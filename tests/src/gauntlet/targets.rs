@@ -17,6 +17,10 @@ pub(super) fn layer(mode: &str) -> String {
     mode.replace('-', "_")
 }
 
+pub(super) fn is_full_scale() -> bool {
+    std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full")
+}
+
 #[derive(Debug)]
 pub(super) struct Targets {
     minimums: Vec<(String, u64)>,
@@ -29,7 +33,7 @@ impl Targets {
     /// Reads the ordinary minimums, or those of the full run if `PACTUM_SCALE` is `full`.
     pub(super) fn read(mode: &str) -> anyhow::Result<Self> {
         let gate = std::fs::read_to_string(GATE).with_context(|| format!("cannot read {GATE}"))?;
-        Self::parse(&gate, &layer(mode), std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full"))
+        Self::parse(&gate, &layer(mode), is_full_scale())
     }
 
     fn parse(gate: &str, layer: &str, is_full: bool) -> anyhow::Result<Self> {

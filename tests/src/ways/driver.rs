@@ -113,7 +113,7 @@ impl Driven {
             let embedded = Pactum::embedded_with(&setup.coordinator);
             if setup.is_strict { embedded.strict() } else { embedded }.start().await?
         } else {
-            // It would find a way around the relay.
+            // It would find a way around the forwarder.
             let builder = Pactum::builder([&setup.coordinator]).discovery(false);
             if setup.is_strict { builder.strict() } else { builder }.connect().await?
         };

@@ -1,6 +1,6 @@
-//! Relays that number the messages of a transaction, and cut at chosen numbers.
+//! Forwarders that number the messages of a transaction, and cut at chosen numbers.
 //!
-//! A message is what one read returns. The numbers run through all relays of a tap. Messages that overlap in time may
+//! A message is what one read returns. The numbers run through all forwarders of a tap. Messages that overlap in time may
 //! get their numbers in another order in the next run. A cut that is aimed at a [`Command`] does not depend on that.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use pactum_process::{Relay, host_and_port};
+use pactum_process::{Forwarder, host_and_port};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -55,7 +55,7 @@ impl Cut {
         [Self::Lose, Self::LoseAnswer, Self::Away, Self::Silence, Self::Kill, Self::Drop];
 }
 
-/// Where a relay leads.
+/// Where a forwarder leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
     Database,
@@ -64,16 +64,20 @@ pub(super) enum Link {
     Coordinator,
 }
 
-/// The first two keywords of a statement, and the place of its relay among those of the tap.
+/// The first two keywords of a statement, and the place of its forwarder among those of the tap.
 pub(super) type Command = (usize, String);
 
 /// The commands in a message to a database. Its text follows a head of five bytes.
-fn commands(relay: usize, message: &[u8]) -> Vec<Command> {
+fn commands(forwarder: usize, message: &[u8]) -> Vec<Command> {
     let text = String::from_utf8_lossy(message.get(5..).unwrap_or_default());
     let statements = text.split(';').filter_map(|statement| {
         let mut words = statement.rsplit("*/").next()?.split_whitespace();
         let keywords = [words.next()?, words.next()?];
-        keywords.concat().bytes().all(|byte| byte.is_ascii_uppercase()).then(|| (relay, keywords.join(" ")))
+        keywords
+            .concat()
+            .bytes()
+            .all(|byte| byte.is_ascii_uppercase())
+            .then(|| (forwarder, keywords.join(" ")))
     });
     statements.collect()
 }
@@ -88,7 +92,7 @@ pub(super) struct Strike {
     _waiting: oneshot::Sender<()>,
 }
 
-/// The numbers and the plan that several relays share.
+/// The numbers and the plan that several forwarders share.
 #[derive(Clone, Debug)]
 pub(super) struct Tap {
     state: Arc<Mutex<State>>,
@@ -175,8 +179,8 @@ impl Tap {
         routes.into_iter().filter_map(|route| route.upgrade()).filter(move |route| route.link == link)
     }
 
-    /// Starts a relay to the server of this URL.
-    pub(super) async fn relay(&self, link: Link, url: &str) -> Relay {
+    /// Starts a forwarder to the server of this URL.
+    pub(super) async fn forwarder(&self, link: Link, url: &str) -> Forwarder {
         let route = Arc::new(Route {
             tap: self.clone(),
             place: self.routes.lock().unwrap_or_else(PoisonError::into_inner).len(),
@@ -188,7 +192,7 @@ impl Tap {
             connections: AtomicUsize::new(0),
         });
         self.routes.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&route));
-        Relay::start(move |client| Arc::clone(&route).serve(client))
+        Forwarder::start(move |client| Arc::clone(&route).serve(client))
             .await
             .expect("a loopback port can be had")
     }
@@ -223,7 +227,7 @@ impl Tap {
     }
 }
 
-/// What the connections of one relay share.
+/// What the connections of one forwarder share.
 #[derive(Debug)]
 struct Route {
     tap: Tap,

@@ -1,11 +1,11 @@
-//! The processes, servers and relays of one way.
+//! The processes, servers and forwarders of one way.
 
 use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pactum_postgres_server::PostgresServer;
-use pactum_process::{Child, Relay};
+use pactum_process::{Child, Forwarder};
 use sqlx::{Connection as _, PgConnection};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
@@ -32,12 +32,12 @@ pub(super) struct World {
     driver: Child,
     driver_log: NamedTempFile,
     coordinator: Option<Role>,
-    /// The URLs of the log's servers, without relays.
+    /// The URLs of the log's servers, without forwarders.
     log: String,
     pub(super) databases: Databases,
     pub(super) tap: Tap,
     strikes: mpsc::UnboundedReceiver<Strike>,
-    _relays: Vec<Relay>,
+    _forwarders: Vec<Forwarder>,
     _log_servers: Option<LogServers>,
 }
 
@@ -74,29 +74,29 @@ impl World {
             None if way.is_embedded() => databases.urls[0].clone(),
             None => postgres::database(postgres::shared(), "log"),
         };
-        let ((tap, strikes), mut relays) = (Tap::new(), Vec::new());
-        let mut relayed = async |link, urls: &str| {
+        let ((tap, strikes), mut forwarders) = (Tap::new(), Vec::new());
+        let mut forwarded = async |link, urls: &str| {
             let mut all = Vec::new();
             for url in urls.split(' ') {
-                let relay = tap.relay(link, url).await;
-                all.push(relay.url(url));
-                relays.push(relay);
+                let forwarder = tap.forwarder(link, url).await;
+                all.push(forwarder.url(url));
+                forwarders.push(forwarder);
             }
             all.join(" ")
         };
-        let (direct, log) = (log.clone(), relayed(Link::Log, &log).await);
+        let (direct, log) = (log.clone(), forwarded(Link::Log, &log).await);
         let coordinator = if way.is_embedded() { None } else { Some(process::coordinator(&log, None).await) };
         let mut setup = Setup {
             way,
             is_strict,
             coordinator: match &coordinator {
-                Some(coordinator) => relayed(Link::Coordinator, &coordinator.url()).await,
+                Some(coordinator) => forwarded(Link::Coordinator, &coordinator.url()).await,
                 None => log,
             },
             databases: Vec::new(),
         };
         for url in &databases.urls {
-            setup.databases.push(relayed(Link::Database, &login.url(url)).await);
+            setup.databases.push(forwarded(Link::Database, &login.url(url)).await);
         }
         let driver_log = NamedTempFile::new()?;
         let driver = start_driver(&setup, &driver_log).await?;
@@ -110,7 +110,7 @@ impl World {
             databases,
             tap,
             strikes,
-            _relays: relays,
+            _forwarders: forwarders,
             _log_servers: log_servers,
         })
     }

@@ -38,7 +38,7 @@ async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_commit() {
     browser.says("bank-b").await;
     browser.screenshot("in-doubt").await;
     browser.click_on("[data-row]").await;
-    browser.says("Why it waits").await;
+    browser.says("Waiting for").await;
     let text = browser.text().await;
     assert!(browser.path().await.contains(&gid), "{}", browser.path().await);
     assert!(text.contains("committing") && text.contains("bank-b"), "{text}");

@@ -93,7 +93,7 @@ async fn the_demo_outage_can_be_resolved_with_the_console_alone() {
     browser.go("/in-doubt").await;
     browser.says("invoice").await;
     browser.go(&format!("/transactions/{invoice}")).await;
-    browser.says("Why it waits").await;
+    browser.says("Waiting for").await;
     let text = browser.text().await;
     assert!(text.contains("bank-b (not attached"), "{text}");
     assert!(text.contains("Start a process of bank-b."), "{text}");
@@ -106,7 +106,7 @@ async fn the_demo_outage_can_be_resolved_with_the_console_alone() {
     browser.go("/transactions").await;
     browser.says("payroll").await;
     browser.go(&format!("/transactions/{payroll}")).await;
-    browser.says("Why it waits").await;
+    browser.says("Waiting for").await;
     let text = browser.text().await;
     assert!(text.contains("votes of bank-c"), "{text}");
     browser.click("Resolve").await;

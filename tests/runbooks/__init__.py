@@ -1,0 +1,13 @@
+"""Follows the manual's runbooks with real processes: PostgreSQL servers, two gateways and a relay.
+
+In the repository's root, with a Python that has psycopg:
+
+    PACTUM=target/debug/pactum python -m unittest discover -s tests/runbooks -t tests [-k NAME]
+
+The tests share nothing and mostly wait, so several may run at once. A test that fails prints the processes' logs.
+"""
+
+import sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "peers"))

@@ -1,0 +1,110 @@
+"""The application: its transactions, and the receiver of their messages."""
+
+import http.server
+import threading
+import uuid
+from collections.abc import Callable
+
+import psycopg
+
+from .programs import Gateway
+from .servers import value
+from .support import LIMIT, processes
+
+
+class Sale:
+    """A row and a message in `orders`, the root, and a row in `stock`. It keeps each answer that it was told."""
+
+    def __init__(self, number: int, root: Gateway, branch: Gateway) -> None:
+        """Does all but the root's COMMIT. The branch in `stock` is then prepared."""
+        self.number = number
+        self.answers: list[str] = []
+        self.warnings: list[str] = []
+        self.root = root.connect("orders")
+        self.root.add_notice_handler(lambda notice: self.warnings.append(str(notice.message_primary)))
+        try:
+            self.root.execute("BEGIN")
+            self.context: str = value(self.root, "SELECT pactum.begin(%s)", str(2 * LIMIT))
+            self.root.execute("INSERT INTO sales VALUES (%s)", [number])
+            self.root.execute("SELECT pactum_participant.publish('parcels', 'sold', %s::text)", [number])
+            with branch.connect("stock") as stock, stock.transaction():
+                joined = value(stock, "SELECT pactum.join(%s)", self.context)
+                stock.execute("INSERT INTO sales VALUES (%s)", [number])
+            self.receipt: str = value(self.root, "SELECT pactum.include(%s)", joined)
+        except psycopg.Error:
+            self.root.close()
+            raise
+
+    def __repr__(self) -> str:
+        return f"sale {self.number} ({self.gid}), which was told {self.answers}"
+
+    @property
+    def gid(self) -> str:
+        return str(uuid.UUID(self.context.split("-")[1]))
+
+    def commit(self) -> str:
+        try:
+            status = self.root.execute("COMMIT").statusmessage
+            return self._end("committed" if status == "COMMIT" else "aborted")
+        except psycopg.Error as error:
+            return self._end("lost" if error.sqlstate == "08007" or self.root.broken else "aborted")
+
+    def roll_back(self) -> None:
+        self.root.execute("ROLLBACK")
+        self._end("aborted")
+
+    def abort(self) -> None:
+        """Breaks a deferred constraint, so that the COMMIT fails."""
+        self.root.execute("INSERT INTO sales VALUES (%s)", [self.number])
+        assert self.commit() == "aborted", self
+
+    def lose_answer(self) -> None:
+        """Sends COMMIT and hangs up. Either outcome is right."""
+        self.root.pgconn.send_query(b"COMMIT")
+        self._end("lost")
+
+    def note(self, answer: str) -> str:
+        self.answers.append(answer)
+        assert not {"committed", "aborted"} <= set(self.answers), f"opposite answers for {self}"
+        return answer
+
+    def _end(self, answer: str) -> str:
+        self.root.close()
+        return self.note(answer)
+
+
+class Receiver(http.server.ThreadingHTTPServer):
+    """A webhook that looks for each message's row in the other database."""
+
+    request_queue_size = 64
+
+    def __init__(self, rows: Callable[[], set[int]]) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.rows, self.url = rows, f"http://127.0.0.1:{self.server_port}/"
+        self.status = 200
+        self.accepted: set[int] = set()
+        self.early: set[int] = set()
+        threading.Thread(target=self.serve_forever, args=[0.1], daemon=True).start()
+        processes.cleanup.callback(self.server_close)
+        processes.cleanup.callback(self.shutdown)
+
+    def receive(self, number: int) -> int:
+        try:
+            if number not in self.rows():
+                self.early.add(number)
+        except psycopg.OperationalError:
+            return 503
+        if (status := self.status) == 200:
+            self.accepted.add(number)
+        return status
+
+
+class _Handler(http.server.BaseHTTPRequestHandler):
+    server: Receiver
+
+    def do_POST(self) -> None:
+        self.send_response(self.server.receive(int(self.rfile.read(int(self.headers["content-length"])))))
+        self.end_headers()
+
+    def log_message(self, format: str, *arguments: object) -> None:
+        pass

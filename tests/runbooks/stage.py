@@ -1,0 +1,181 @@
+"""The system that each test starts with, and the checks of its answers, rows and messages."""
+
+import contextlib
+import itertools
+import signal
+import sys
+import unittest
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+from .clients import Receiver, Sale
+from .programs import Gateway, Relay, pactum
+from .servers import Connection, Server, url, value
+from .support import LIMIT, postgres, processes, retried, until
+
+ASK_AGAIN = ("pending", "unknown")
+
+
+class Stage(unittest.TestCase):
+    """`orders`, `stock` and `log` are the current primaries. `urls` has what the next process is started with."""
+
+    def run(self, result: unittest.TestResult | None = None) -> unittest.TestResult | None:
+        """Stops all that the test has started, and prints the logs if it has failed."""
+        result = result or self.defaultTestResult()
+        problems = len(result.failures + result.errors)
+        older = processes.cleanup.pop_all()
+        try:
+            with processes.cleanup:
+                self.home: Path = postgres.temporary_directory()
+                super().run(result)
+                if len(result.failures + result.errors) > problems:
+                    for log in sorted(self.home.glob("*.log")):
+                        print(f"\n--- {log.name}", *log.read_text().splitlines()[-30:], sep="\n", file=sys.stderr)
+        finally:
+            processes.cleanup.push(older)
+        return result
+
+    def setUp(self) -> None:
+        # A statement has no time limit of its own.
+        signal.signal(signal.SIGALRM, lambda *_: self.fail("the test hangs"))
+        signal.alarm(5 * LIMIT)
+        self.addCleanup(signal.alarm, 0)
+        self.orders, self.stock, self.log = map(Server.empty, ("orders", "stock", "log"))
+        for server in (self.orders, self.stock):
+            server.sql("SET ROLE shop; CREATE TABLE sales (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
+        self.urls = {"orders": url(self.orders), "stock": url(self.stock), "log": url(self.log)}
+        pactum("outbox", "install", "--database", self.urls["orders"])
+        self.one, self.two = Gateway(self.home, "one"), Gateway(self.home, "two")
+        self.gateways = [self.one, self.two]
+        self.relay = Relay(self.home, "relay")
+        self.receiver = Receiver(lambda: self.stock.rows())
+        self.sales: list[Sale] = []
+        self._numbers = itertools.count(1)
+
+    # The operator
+
+    def databases(self) -> list[str]:
+        return [f"--database={name}={self.urls[name]}" for name in ("orders", "stock")]
+
+    def options(self) -> list[str]:
+        return [f"--log={self.urls['log']}", *self.databases()]
+
+    def start(self) -> None:
+        self.start_gateways()
+        self.start_relay()
+
+    def start_gateways(self, *options: str) -> None:
+        for gateway in self.gateways:
+            gateway.start(*self.options(), *options)
+        for gateway in self.gateways:
+            gateway.wait_ready()
+
+    def start_relay(self, source: str | None = None) -> None:
+        source = source or f"--log={self.urls['log']}"
+        self.relay.start(f"--database={self.urls['orders']}", f"--to={self.receiver.url}", source)
+
+    def stop_gateways(self) -> None:
+        for gateway in self.gateways:
+            gateway.stop()
+
+    def kill_gateways(self) -> None:
+        """Kills them at one moment, so that neither ends the other's transactions."""
+        for gateway in self.gateways:
+            gateway.process.send_signal(signal.SIGSTOP)
+        for gateway in self.gateways:
+            gateway.kill()
+
+    def restart_gateways(self, *options: str) -> None:
+        """The rolling restart of docs/gateways.md."""
+        for gateway in self.gateways:
+            gateway.stop()
+            gateway.start(*self.options(), *options)
+            gateway.wait_ready()
+
+    def add_standby(self, name: str, is_synchronous: bool = True) -> Server:
+        primary: Server = getattr(self, name)
+        standby = primary.standby(is_synchronous)
+        self.urls[name] = url(primary, standby)
+        return standby
+
+    def log_command(self, *arguments: str) -> str:
+        return pactum("log", *arguments, "--log", self.urls["log"])
+
+    # The clients
+
+    def begin(self, root: Gateway | None = None) -> Sale:
+        """An undecided sale whose branch is prepared through the other gateway."""
+        first = root or self.gateways[len(self.sales) % len(self.gateways)]
+        other = self.gateways[self.gateways.index(first) - 1]
+        sale = retried("a sale begins", lambda: Sale(next(self._numbers), first, other))
+        self.sales.append(sale)
+        return sale
+
+    def sell(self, root: Gateway | None = None) -> Sale:
+        return until("a sale commits", lambda: self.begin(root), lambda sale: sale.commit() == "committed")
+
+    def trade(self) -> None:
+        """Ends a sale in each way at each gateway."""
+        for gateway in self.gateways:
+            self.sell(gateway)
+            self.begin(gateway).lose_answer()
+            self.begin(gateway).roll_back()
+            self.begin(gateway).abort()
+        self.settle()
+
+    def sell_without_stock(self) -> Sale:
+        """A commit that is finished in `orders`, and stays prepared in `stock` until that lets Pactum in again."""
+        sale = self.begin(self.one)
+        self.stock.lock_out()
+        self.assertEqual(sale.commit(), "committed")
+        until("the root has committed", lambda: sale.number in self.orders.rows())
+        self.assertNotIn(sale.number, self.stock.rows())
+        return sale
+
+    # The checks
+
+    def settle(self) -> None:
+        """Waits until all branches have ended, and then for the messages. No sale may be open."""
+        until("no branch is prepared", lambda: self.stock.prepared() + self.orders.prepared(), lambda left: not left)
+        rows = self.orders.rows()
+        self.assertEqual(self.stock.rows(), rows, "the databases differ")
+        for sale in self.sales:
+            self.assertNotIn("aborted" if sale.number in rows else "committed", sale.answers, f"the rows deny {sale}")
+        until("each message has arrived", lambda: rows - self.receiver.accepted, lambda missing: not missing)
+        self.assertEqual(self.receiver.early, set(), "these messages came before their rows")
+        self.assertEqual(self.receiver.accepted, rows)
+
+    def ask_again(self, without_record: str | None = None, but: Collection[Sale] = ()) -> None:
+        """Each sale has the outcome that `orders` shows. An abort may get the answer `without_record` instead."""
+        rows, sales = self.orders.rows(), [sale for sale in self.sales if sale not in but]
+        self.expect([sale for sale in sales if sale.number in rows], "committed")
+        self.expect([sale for sale in sales if sale.number not in rows], "aborted", without_record or "aborted")
+
+    def expect(self, sales: Sequence[Sale], *right: str) -> None:
+        """Asks each gateway three times. Only its first answer may follow some that say to ask again."""
+        with contextlib.ExitStack() as stack:
+            connections = retried(
+                "clients connect", lambda: [stack.enter_context(each.connect("orders")) for each in self.gateways]
+            )
+            for turn, connection, sale in itertools.product(range(3), connections, sales):
+                answer = _outcome(connection, sale, set(ASK_AGAIN) - set(right) if turn == 0 else ())
+                self.assertIn(answer, right, sale)
+
+    def all_is_well(self, without_record: str | None = None, but: Collection[Sale] = ()) -> None:
+        """The end of a runbook: old answers hold, new sales get definite ones, and no operator is needed."""
+        self.settle()
+        old = list(self.sales)
+        self.ask_again(without_record, but)
+        self.trade()
+        self.ask_again(but=old)
+        for gateway in self.gateways:
+            gateway.wait_ready()
+            gateway.wait_passes("check")
+
+
+def _outcome(connection: Connection, sale: Sale, passing: Collection[str]) -> str:
+    return until(
+        f"there is an outcome for {sale}",
+        lambda: sale.note(value(connection, "SELECT pactum.outcome(%s)", sale.receipt)),
+        lambda answer: answer not in passing,
+    )

@@ -1,0 +1,104 @@
+"""A database or the log is down, refuses writes, or has no free connection."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+
+from .clients import Sale
+from .programs import Program
+from .servers import PASSWORD, value
+from .stage import Stage
+from .support import LIMIT, reserve_port, until
+
+
+class Database(Stage):
+    def test_one_is_down_at_the_start(self) -> None:
+        self.start()
+        self.trade()
+        self.begin()
+        half = self.sell_without_stock()
+        self.kill_gateways()
+        self.stock.let_in()
+        self.orders.stop()
+
+        for gateway in self.gateways:
+            gateway.start(*self.options())
+        for gateway in self.gateways:
+            gateway.wait_not_ready("orders", "refused")
+            self.assertEqual(value(gateway.connect("stock"), "SELECT 1"), 1)
+            gateway.wait_says("orders", "status")
+            gateway.wait_fails("check")
+        until("the branches in stock have ended", lambda: not self.stock.prepared())
+        self.assertIn(half.number, self.stock.rows())
+
+        self.orders.start()
+        for gateway in self.gateways:
+            gateway.wait_ready()
+        self.all_is_well()
+
+        self.stock.stop()
+        self.one.wait_says("refused", "status")
+        self.one.wait_fails("doctor")
+
+    def test_a_wrong_password_ends_the_start(self) -> None:
+        self.urls["stock"] = self.urls["stock"].replace(PASSWORD, "wrong")
+        self.one.start(*self.options())
+        self.assertGreater(self.one.process.wait(LIMIT), 0)
+        self.assertIn("password authentication failed", self.one.output.read_text())
+
+    def test_clients_hold_all_connections(self) -> None:
+        self.stock.sql("ALTER SYSTEM SET max_connections = 50")
+        # These are for the test and the receiver, which read the rows.
+        self.stock.sql("ALTER SYSTEM SET superuser_reserved_connections = 25")
+        self.stock.stop()
+        self.stock.start()
+        self.start()
+        sales = [self.begin() for _ in range(20)]
+        clients = []
+        with self.assertRaisesRegex(psycopg.OperationalError, "connection slots|too many"):
+            for _ in range(25):
+                clients.append(self.one.connect("stock"))
+        with ThreadPoolExecutor(len(sales)) as threads:
+            self.assertEqual(set(threads.map(Sale.commit, sales)), {"committed"})
+        self.assertEqual([warning for sale in sales for warning in sale.warnings], [])
+        self.settle()
+        for client in clients:
+            client.close()
+        self.ask_again()
+
+
+class Log(Stage):
+    def test_readiness_with_a_coordinator_inside(self) -> None:
+        self.start()
+        self.break_the_log()
+        self.all_is_well()
+
+    def test_readiness_with_a_separate_coordinator(self) -> None:
+        coordinator, address = Program(self.home, "coordinator"), f"127.0.0.1:{reserve_port()}"
+        coordinator.spawn("serve", f"--log={self.urls['log']}", f"--listen={address}", "--admin-listen=127.0.0.1:0")
+        for gateway in self.gateways:
+            gateway.start(f"--coordinator=http://{address}", *self.databases())
+        self.start_relay(f"--coordinator=http://{address}")
+        self.break_the_log()
+        self.relay.wait_ready()
+        coordinator.kill()
+        self.relay.wait_not_ready()
+
+    def break_the_log(self) -> None:
+        self.works()
+        self.log.stop()
+        for gateway in self.gateways:
+            gateway.wait_not_ready("log")
+        self.log.start()
+        self.works()
+        self.log.configure("default_transaction_read_only", "on")
+        for gateway in self.gateways:
+            gateway.wait_not_ready("log")
+        self.log.configure("default_transaction_read_only", "off")
+        self.works()
+
+    def works(self) -> None:
+        for gateway in self.gateways:
+            gateway.wait_ready()
+        self.trade()
+        self.ask_again()

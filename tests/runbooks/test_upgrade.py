@@ -1,0 +1,81 @@
+"""The section "Upgrade" of docs/operations.md, under load. `PACTUM_RELEASED` is the command of a released version."""
+
+import contextlib
+import os
+import subprocess
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+
+from .clients import Sale
+from .programs import PACTUM, Gateway
+from .stage import Stage
+from .support import ENVIRONMENT, until
+
+RELEASED = os.environ["PACTUM_RELEASED"]
+
+
+class Upgrade(Stage):
+    def test_one_process_at_a_time_and_back(self) -> None:
+        self.orders.sql("DROP SCHEMA pactum_participant CASCADE")
+        subprocess.run([RELEASED, "outbox", "install", "--database", self.urls["orders"]], env=ENVIRONMENT, check=True)
+        self.one.command = self.two.command = self.relay.command = RELEASED
+        self.start()
+        with self.load():
+            self.replace_gateways(PACTUM)
+            self.replace_relay(PACTUM)
+            self.replace_relay(RELEASED)
+            self.replace_gateways(RELEASED)
+            self.replace_gateways(PACTUM, by_kill=True)
+            self.replace_relay(PACTUM)
+        self.all_is_well()
+        print(f"{len(self.orders.rows())} of {len(self.sales)} sales have committed")
+
+    def replace_gateways(self, command: str, by_kill: bool = False) -> None:
+        for gateway in self.gateways:
+            (gateway.kill if by_kill else gateway.stop)()
+            gateway.command = command
+            gateway.start(*self.options())
+            gateway.wait_ready()
+            self.wait_for_more()
+
+    def replace_relay(self, command: str) -> None:
+        self.relay.stop()
+        self.relay.command = command
+        self.start_relay()
+        self.wait_for_more()
+
+    def wait_for_more(self) -> None:
+        """Each gateway commits, and the messages arrive."""
+        for sold in self.sold.values():
+            sold.clear()
+        until(
+            "new messages of each gateway have arrived",
+            lambda: min(len(sold & self.receiver.accepted) for sold in self.sold.values()),
+            lambda count: count >= 30,
+        )
+
+    @contextlib.contextmanager
+    def load(self) -> Iterator[None]:
+        self.sold: dict[Gateway, set[int]] = {gateway: set() for gateway in self.gateways}
+        stop = threading.Event()
+        with ThreadPoolExecutor(4) as pool:
+            clients = [pool.submit(self.keep_selling, gateway, stop) for gateway in 2 * self.gateways]
+            try:
+                self.wait_for_more()
+                yield
+            finally:
+                stop.set()
+        for client in clients:
+            client.result()
+
+    def keep_selling(self, gateway: Gateway, stop: threading.Event) -> None:
+        """A released gateway with a coordinator inside needs all branches of a transaction."""
+        while not stop.wait(0.01):
+            with contextlib.suppress(psycopg.Error):
+                sale = Sale(next(self._numbers), gateway, gateway)
+                self.sales.append(sale)
+                if sale.commit() == "committed":
+                    self.sold[gateway].add(sale.number)
