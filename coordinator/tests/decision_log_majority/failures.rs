@@ -88,7 +88,12 @@ async fn a_recovery_finds_all_commits_without_any_one_server() {
         fixture.sql(0, "SELECT count(*) FROM pactum.progress WHERE finished_through = 2") == "1"
     };
     fixture.beat_until(own, marked).await;
-    assert_eq!(settled(async || fixture.log.unrecovered_incarnations().await).await, [dead]);
+    // Only two servers know of the end. If one of them answers late, a later look of the coordinator finds it.
+    let look = async || {
+        let found = fixture.log.unrecovered_incarnations().await?;
+        holds(!found.is_empty()).map(|()| found)
+    };
+    assert_eq!(settled(look).await, [dead]);
     for away in 0..3 {
         fixture.away(away);
         let mut numbers = Vec::new();
