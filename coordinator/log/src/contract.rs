@@ -185,7 +185,7 @@ async fn finish_through(log: &Log, incarnation: Incarnation, number: u64) {
     log.record_finished(&update).await.expect("end records are taken in");
 }
 
-/// Checks an answer about the floor. Only a log on several servers is asked again: its floor waits for the slowest of them,
+/// Checks an answer. Only a log on several servers is asked again: its answer may depend on the slowest of them,
 /// which may still be writing what a majority has acknowledged.
 async fn comes_to<T, A>(log: &Log, expected: T, ask: impl Fn() -> A)
 where
@@ -312,7 +312,7 @@ pub async fn commits_of_an_ended_incarnation_are_fenced_and_aborts_are_free(log:
     assert_eq!(write_one(&mut *writer, own, stands.clone()).await, ProposalResult::Won);
     log.end_incarnation(own).await.expect("an incarnation ends");
     log.end_incarnation(own).await.expect("ending it is repeatable");
-    assert_eq!(log.unrecovered_incarnations().await.expect("they are read"), [own]);
+    comes_to(&log, vec![own], || log.unrecovered_incarnations()).await;
     let batch = [commit(own, gid(2), 2), abort(own, gid(3)), stands.clone()];
     let results = writer.write(own, &batch).await;
     assert_eq!(results, [ProposalResult::Fenced, ProposalResult::Won, lost(&stands)]);
@@ -400,7 +400,7 @@ pub async fn a_recovered_incarnation_keeps_its_stragglers(log: Log) {
     log.record_finished(&update).await.expect("end records are taken in");
     log.mark_recovered(own).await.expect("it is marked");
     assert_eq!(unfinished(&log, own).await, [2]);
-    assert_eq!(log.unrecovered_incarnations().await.expect("they are read"), [own]);
+    comes_to(&log, vec![own], || log.unrecovered_incarnations()).await;
     let update = FinishUpdate { remove_stragglers: vec![gid(2)], ..FinishUpdate::default() };
     log.record_finished(&update).await.expect("end records are taken in");
     assert_eq!(unfinished(&log, own).await, [0; 0]);

@@ -197,7 +197,10 @@ async fn a_commit_that_a_replaced_server_took_along_stops_nothing_else() {
 
     let recover = async || fixture.log.unfinished_commits(old, None, 10).await;
     assert_eq!(settled(recover).await, [], "the recovery leaves it to an operator");
-    assert_eq!(fixture.sql(1, "SELECT count(*) FROM pactum.stragglers"), "1", "and keeps its record");
+    // The recovery goes on when the other two servers have answered.
+    let stragglers = || fixture.sql(1, "SELECT count(*) FROM pactum.stragglers");
+    settled(async || holds(stragglers() != "0")).await;
+    assert_eq!(stragglers(), "1", "and keeps its record");
     let hear = async |id| settled(async || fixture.log.hear_committed(&[id], "bank-a").await).await;
     assert_eq!(hear(lost.record.id).await, []);
     assert!(fixture.log.heartbeat(own).await.unwrap().live);

@@ -75,8 +75,12 @@ impl Fixture {
     /// The server answers nobody until it is [`back`](Self::back).
     pub(crate) fn away(&self, place: usize) {
         let name = &self.name;
+        // This must commit first, or a session could start after the others were ended.
+        servers()[place].psql("postgres", &format!("ALTER DATABASE {name} ALLOW_CONNECTIONS false")).unwrap();
+        // A session that is starting is not listed yet, but has a lock on its database.
         let sql = format!(
-            "ALTER DATABASE {name} ALLOW_CONNECTIONS false; \
+            "SELECT pg_terminate_backend(l.pid) FROM pg_locks l JOIN pg_database d ON d.oid = l.objid \
+             WHERE l.classid = 'pg_database'::regclass AND d.datname = '{name}'; \
              SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{name}'"
         );
         servers()[place].psql("postgres", &sql).unwrap();

@@ -7,7 +7,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, Proposal}
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 
-use crate::decision_log_majority::fixture::{Fixture, look_up, new_databases, open, settled, write};
+use crate::decision_log_majority::fixture::{Fixture, holds, look_up, new_databases, open, settled, write};
 
 /// Ends `old` as if its process had died, with one commit left to finish, and returns the next incarnation.
 pub(super) async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<&Proposal>) -> Incarnation {
@@ -207,7 +207,12 @@ async fn a_log_from_before_this_rule_is_upgraded() {
     assert!(tokio::time::timeout(Duration::from_secs(5), waits).await.is_err());
     // Operators see it, from a coordinator and from a command without heartbeats.
     let command = process().await;
-    command.log.status().await.unwrap();
+    // It compares the servers only if all three have answered in time.
+    settled(async || {
+        command.log.status().await.unwrap();
+        holds(command.log.servers().iter().any(|server| server.without_vote > 0))
+    })
+    .await;
     for log in [&now.log, &command.log] {
         assert_eq!(log.servers().iter().map(|server| server.without_vote).collect::<Vec<_>>(), [0, 0, 1]);
     }
