@@ -149,6 +149,23 @@ async fn if_all_servers_went_back_nobody_is_closed_before_a_release() {
     assert_eq!(write(&fixture.log, own, &abort(ended, gid(1))).await, ProposalResult::Won);
 }
 
+/// A lost decision may have been carried out in one database only, so no snapshot can be trusted.
+#[tokio::test]
+async fn a_log_is_held_only_if_a_majority_is_not_in_doubt() {
+    let fixture = Fixture::new().await;
+    let (own, _) = fixture.started().await;
+    fixture.whole(own).await;
+    let doubt = "UPDATE pactum.incarnations SET doubted = true, ended_at = now()";
+    let hold = async || {
+        fixture.log.hold().await?.end().await;
+        Ok(())
+    };
+    fixture.sql(0, doubt);
+    settled(hold).await;
+    fixture.sql(1, doubt);
+    settled(async || holds(hold().await.is_err_and(|error| error.to_string().contains("in doubt")))).await;
+}
+
 /// A lost disk and another server that is away leave one vote. That is too little to say that there is no record.
 #[tokio::test]
 async fn a_replaced_server_does_not_deny_a_commit() {

@@ -15,10 +15,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::future::{join_all, try_join_all};
 use pactum_core::id::TransactionId;
+use pactum_core::majority::majority;
 use pactum_core::snapshot::Standing;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgRow;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::connections::answer::{SessionError, watch};
 use super::connections::control::Control;
@@ -41,6 +43,8 @@ pub(crate) struct Turn {
     /// Where the session came from.
     home: Arc<Control>,
     reading: Arc<Control>,
+    /// The incarnations that this server has in doubt.
+    doubted: Vec<Uuid>,
 }
 
 impl PostgresLog {
@@ -49,16 +53,16 @@ impl PostgresLog {
             session: self.listings.take().await?,
             home: Arc::clone(&self.listings),
             reading: Arc::clone(&self.lazy),
+            doubted: Vec::new(),
         };
         let idle = (HOLD_MAX * (REST + 1)).as_millis();
         let sql = format!(
             "BEGIN; SET LOCAL idle_in_transaction_session_timeout = {idle}; \
-             SELECT EXISTS (SELECT FROM pactum.incarnations WHERE doubted) AS doubted \
+             SELECT ARRAY (SELECT id FROM pactum.incarnations WHERE doubted) AS doubted \
              FROM pg_advisory_xact_lock(hashtextextended('pactum:hold', 0))"
         );
-        // One of several servers may be in doubt. It then has no vote on these owners.
-        let is_doubted = get(&turn.run(sql).await?, "doubted")? && !self.server.is_member;
-        if is_doubted || self.server.ledger.unrecorded().is_some() {
+        turn.doubted = get(&turn.run(sql).await?, "doubted")?;
+        if self.server.ledger.unrecorded().is_some() {
             turn.end().await;
             return Err(in_doubt());
         }
@@ -101,6 +105,12 @@ impl Turn {
 
 /// Holds a log of `servers`. The turns must be those of a majority.
 pub(crate) async fn on(servers: usize, mut turns: Vec<Turn>) -> Result<Box<dyn Hold>, DecisionLogError> {
+    // A server has no vote on the owners that it doubts. The log is in doubt if the others are no majority.
+    let votes = |owner| servers - turns.iter().filter(|turn| turn.doubted.contains(owner)).count();
+    if turns.iter().flat_map(|turn| &turn.doubted).any(|owner| votes(owner) < majority(servers)) {
+        join_all(turns.into_iter().map(Turn::end)).await;
+        return Err(in_doubt());
+    }
     let began = Instant::now();
     try_join_all(turns.iter_mut().map(Turn::lock).collect::<Vec<_>>()).await?;
     Ok(Box::new(Locked { servers, turns, began }))
