@@ -47,6 +47,24 @@ async fn miss_a_standby(server: &PostgresServer, bank: &Bank) {
     }
 }
 
+/// [D16] Otherwise a failover could bring back a branch that was reported as committed.
+#[tokio::test]
+async fn a_commit_waits_for_the_standby_whatever_was_set() {
+    let server = PostgresServer::start().unwrap();
+    let bank = Bank::open_on(&server).await;
+    let (branch, evidence) = bank.prepared(1).await;
+    miss_a_standby(&server, &bank).await;
+    server.set("synchronous_commit", "local").unwrap();
+    let resource = bank.restarted();
+    let mut commit = Box::pin(resource.commit(&branch, &evidence, Some(&evidence)));
+    tokio::select! {
+        outcome = &mut commit => panic!("answered without the standby: {outcome:?}"),
+        () = a_session_waits(&bank, false) => {}
+    }
+    server.set("synchronous_standby_names", "").unwrap();
+    assert_eq!(commit.await, Ok(BranchOutcome::Committed));
+}
+
 /// [C4, D3]
 #[tokio::test]
 async fn gone_and_committed_is_committed() {

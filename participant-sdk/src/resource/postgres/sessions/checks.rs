@@ -32,7 +32,6 @@ const FACTS: &str = concat!(
      pg_is_in_recovery() AS standby, \
      current_setting('default_transaction_read_only')::bool AS read_only, \
      current_setting('fsync') AS fsync, \
-     current_setting('synchronous_commit') AS synchronous_commit, \
      current_setting('synchronous_standby_names') AS standby_names, \
      current_database()::text AS database, \
      quote_ident(current_user) AS role, \
@@ -290,13 +289,6 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
             resource = %name, max_prepared_transactions = room, prepared, pool_connections = pool,
             "max_prepared_transactions leaves room for fewer branches than the pool has connections: \
              branches vote no when it is used up"
-        );
-    }
-    let synchronous: String = facts.try_get("synchronous_commit")?;
-    if matches!(synchronous.as_str(), "off" | "local") {
-        tracing::warn!(
-            resource = %name, synchronous_commit = synchronous,
-            "COMMIT PREPARED does not wait for a standby: set synchronous_commit to on if a standby may take over"
         );
     }
     if let Some(servers) = facts.try_get::<Option<String>, _>("foreign_servers")? {

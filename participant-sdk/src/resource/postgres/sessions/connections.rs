@@ -9,7 +9,7 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{PgConnection, Postgres, Row as _};
 
 use super::notices;
-use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple};
+use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple, synchronous};
 use crate::resource::connections;
 use crate::resource::errors::describe;
 use crate::resource::hooks::HookError;
@@ -75,7 +75,8 @@ impl Known {
 
 /// The server's keepalives stop firewalls from dropping the connection, and end the server's side of a dead one.
 /// sqlx cannot set them on our side. `idle_session_timeout` came with version 14.
-const SET_UP_ENDING: &str = "SELECT set_config('statement_timeout', '0', false), \
+const SET_UP_ENDING: &str = concat!(
+    "SELECT set_config('statement_timeout', '0', false), \
     set_config('lock_timeout', '0', false), \
     set_config('idle_in_transaction_session_timeout', '0', false), \
     CASE WHEN current_setting('server_version_num')::int >= 140000 \
@@ -83,7 +84,9 @@ const SET_UP_ENDING: &str = "SELECT set_config('statement_timeout', '0', false),
     set_config('client_min_messages', 'warning', false), \
     set_config('tcp_keepalives_idle', '30', false), \
     set_config('tcp_keepalives_interval', '5', false), \
-    set_config('tcp_keepalives_count', '3', false)";
+    set_config('tcp_keepalives_count', '3', false), ",
+    synchronous!(is_local = false)
+);
 
 /// The server cancels an operator's query after two seconds.
 const SET_UP_LOOKING: &str = "SELECT set_config('statement_timeout', '2000', false), \

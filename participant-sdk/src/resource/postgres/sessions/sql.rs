@@ -69,9 +69,15 @@ pub(in crate::resource) fn guard(sql: Sql, name: &PreparedName) -> Sql {
 /// stronger value (`docs/failures.md`, D16).
 macro_rules! synchronous {
     () => {
-        "set_config('synchronous_commit', \
-     CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, \
-     true)"
+        $crate::resource::postgres::sessions::sql::synchronous!(is_local = true)
+    };
+    (is_local = $is_local:literal) => {
+        concat!(
+            "set_config('synchronous_commit', \
+             CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, ",
+            $is_local,
+            ")"
+        )
     };
 }
 pub(crate) use synchronous;

@@ -88,8 +88,7 @@ impl<D: Driver> PostgresBranch<D> {
 
     /// Takes a named lock like [`lock`](Self::lock), but together with others that take it shared.
     ///
-    /// The branch may be [read-only](crate::resource::postgres::BeginOptions::read_only). It then keeps the lock until it votes, which is
-    /// after the transaction has read all that it reads. That is enough if the transaction changes nothing.
+    /// The branch may be [read-only](crate::resource::postgres::BeginOptions::read_only).
     ///
     /// # Errors
     /// As [`lock`](Self::lock).
