@@ -5,7 +5,8 @@
 //!
 //! * Each closure in the program's text has its own gate, so that others are not held up.
 //! * There is no limit until many deadlocks follow each other closely. Each further one cuts it, and runs without one raise it.
-//! * New calls may need other rows. So the limit goes away as soon as no closure runs, or none has lost for a moment.
+//! * New calls may need other rows. So the limit goes away as soon as no closure runs, and doubles in each moment without
+//!   a deadlock. It must not go away while a queue moves: that calm comes from the limit, and the queue would collide again.
 //! * The oldest closure comes first, so a repeated run does not queue again.
 //! * A gate never blocks. Running closures may be slow, or wait for one that is still here. So the limit rises whenever none
 //!   has ended for a while.
@@ -29,7 +30,10 @@ const SERIES_MIN: usize = 8;
 /// After this many runs without a deadlock the limit grows by an eighth. It settles where a few runs in a hundred are lost.
 const RUNS_PER_GROWTH: usize = 24;
 
-/// After this time without a deadlock there is no limit.
+/// Runs that were let in before a cut go on losing. They say nothing about the new limit, and cut it no further than this.
+const LIMIT_AFTER_BURST: usize = 4;
+
+/// After this time without a deadlock the limit doubles, or goes away if no queue moves.
 const CALM: Duration = Duration::from_millis(500);
 
 /// If no run ends for this long, more are let in.
@@ -62,6 +66,8 @@ struct State {
     last_deadlock: Option<Instant>,
     /// The runs that have ended since then.
     calm_runs: usize,
+    /// How often the limit has doubled since then.
+    doublings: u32,
     /// How many deadlocks have followed each other closely.
     series: usize,
     /// Since when closures wait and nothing has moved.
@@ -111,7 +117,7 @@ impl Ticket {
     /// Lets a run in, unless it would have to wait.
     pub(super) fn try_enter(&self) -> Option<Place> {
         let mut state = self.state();
-        state.open_if_over();
+        state.relax();
         if !state.has_room() {
             return None;
         }
@@ -137,7 +143,7 @@ impl Ticket {
             if began.elapsed() >= patience {
                 state.call(self.number);
             }
-            state.open_if_over();
+            state.relax();
             state.relieve();
         }
         place
@@ -154,9 +160,10 @@ impl Place {
             state.series = if is_frequent { state.series.saturating_add(1) } else { 1 };
             if is_frequent && (state.series >= SERIES_MIN || !was_open) {
                 let used = state.limit.unwrap_or(usize::MAX).min(state.running);
-                state.limit = Some((used * 3 / 4).max(1));
+                let least = if state.running > used { used.min(LIMIT_AFTER_BURST) } else { 1 };
+                state.limit = Some((used * 3 / 4).max(least));
             }
-            (state.last_deadlock, state.calm_runs) = (Some(Instant::now()), 0);
+            (state.last_deadlock, state.calm_runs, state.doublings) = (Some(Instant::now()), 0, 0);
         } else {
             state.calm_runs = state.calm_runs.saturating_add(1);
             if state.calm_runs.is_multiple_of(RUNS_PER_GROWTH) {
@@ -191,11 +198,19 @@ impl State {
         self.last_deadlock.is_none_or(|last| last.elapsed() >= CALM)
     }
 
-    fn open_if_over(&mut self) {
-        if self.limit.is_some() && (self.running == 0 || self.is_calm()) {
+    fn stands_still(&self) -> bool {
+        self.still_since.is_some_and(|since| since.elapsed() >= STANDSTILL_MAX)
+    }
+
+    fn relax(&mut self) {
+        let Some(limit) = self.limit else { return };
+        let has_moving_queue = !self.waiting.is_empty() && !self.stands_still();
+        if self.running == 0 || (self.is_calm() && !has_moving_queue) {
             (self.limit, self.series) = (None, 0);
-            self.fill();
+        } else if self.last_deadlock.is_some_and(|last| last.elapsed() >= CALM * (self.doublings + 1)) {
+            (self.limit, self.doublings) = (limit.checked_mul(2), self.doublings + 1);
         }
+        self.fill();
     }
 
     fn has_room(&self) -> bool {
@@ -220,7 +235,7 @@ impl State {
 
     /// Ends a standstill. While it lasts, twice as many are let in each time.
     fn relieve(&mut self) {
-        if self.still_since.is_some_and(|since| since.elapsed() >= STANDSTILL_MAX) {
+        if self.stands_still() {
             let more = (self.relieved + 1).min(self.waiting.len());
             self.limit = self.limit.map(|limit| limit.max(self.running + more));
             (self.relieved, self.still_since) = (self.relieved + more, Some(Instant::now()));
@@ -271,6 +286,32 @@ mod tests {
         tokio::time::sleep(CALM).await;
         assert_eq!(room(&gates, SITE), 100);
         assert_eq!(room(&after_deadlocks(0, 50).0, SITE), 100, "they are over");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_deadlocks_within_the_limit_cut_it_to_the_least() {
+        let (gates, _running) = after_deadlocks(1, 60);
+        assert_eq!(room(&gates, SITE), 0);
+        let (gates, mut running) = after_deadlocks(20, 40);
+        running.truncate(1);
+        assert_eq!(room(&gates, SITE), LIMIT_AFTER_BURST - 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queue_that_moves_is_let_in_step_by_step() {
+        let (gates, mut running) = after_deadlocks(20, 40);
+        running.truncate(1);
+        let call = async |_| {
+            let _place = gates.ticket(SITE).enter(LONG).await;
+            tokio::time::sleep(CALM / 5).await;
+        };
+        let mut calls = Box::pin(join_all((0..100).map(call)));
+        for doublings in 1..=2 {
+            timeout(CALM + CALM / 10, &mut calls).await.unwrap_err();
+            assert_eq!(gates.ticket(SITE).state().running, LIMIT_AFTER_BURST << doublings);
+        }
+        timeout(CALM, calls).await.unwrap();
+        assert_eq!(room(&gates, SITE), 100);
     }
 
     #[tokio::test(start_paused = true)]
