@@ -163,7 +163,11 @@ async fn a_log_is_held_only_if_a_majority_is_not_in_doubt() {
     fixture.sql(0, doubt);
     settled(hold).await;
     fixture.sql(1, doubt);
-    settled(async || holds(hold().await.is_err_and(|error| error.to_string().contains("in doubt")))).await;
+    settled(async || holds(hold().await.is_err_and(|error| error.to_string().contains("back in time"))))
+        .await;
+    fixture.away(1);
+    settled(async || holds(hold().await.is_err_and(|error| error.to_string().contains("another does not"))))
+        .await;
 }
 
 /// A lost disk and another server that is away leave one vote. That is too little to say that there is no record.

@@ -105,15 +105,26 @@ impl Turn {
 
 /// Holds a log of `servers`. The turns must be those of a majority.
 pub(crate) async fn on(servers: usize, mut turns: Vec<Turn>) -> Result<Box<dyn Hold>, DecisionLogError> {
-    // A server has no vote on the owners that it doubts. The log is in doubt if the others are no majority.
-    let votes = |owner| servers - turns.iter().filter(|turn| turn.doubted.contains(owner)).count();
-    if turns.iter().flat_map(|turn| &turn.doubted).any(|owner| votes(owner) < majority(servers)) {
+    if let Err(error) = check_votes(servers, &turns) {
         join_all(turns.into_iter().map(Turn::end)).await;
-        return Err(in_doubt());
+        return Err(error);
     }
     let began = Instant::now();
     try_join_all(turns.iter_mut().map(Turn::lock).collect::<Vec<_>>()).await?;
     Ok(Box::new(Locked { servers, turns, began }))
+}
+
+/// A server has no vote on the owners that it doubts. The others must be a majority, without those that do not answer.
+fn check_votes(servers: usize, turns: &[Turn]) -> Result<(), DecisionLogError> {
+    let doubts = |owner| turns.iter().filter(|turn| turn.doubted.contains(owner)).count();
+    let doubting = turns.iter().flat_map(|turn| &turn.doubted).map(doubts).max().unwrap_or(0);
+    if servers - doubting < majority(servers) {
+        Err(in_doubt())
+    } else if turns.len() - doubting < majority(servers) {
+        Err(DecisionLogError::Database("one of its servers is in doubt, and another does not answer".into()))
+    } else {
+        Ok(())
+    }
 }
 
 struct Locked {
