@@ -77,7 +77,15 @@ async fn eventually<F: Future<Output = bool>>(what: &str, holds: impl Fn() -> F)
     until(what, async || holds().await.then_some(())).await;
 }
 
+/// Waits until the rest of this query finds a session.
+async fn pid_in(bank: &Bank, rest: &str) -> i32 {
+    let query = || sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT pid {rest}")));
+    until(rest, async || query().fetch_optional(&bank.outside).await.unwrap()).await
+}
+
 const NOTHING: &str = "SELECT 1";
+
+const BLOCKED: &str = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'";
 
 /// Finds a last branch that has voted.
 const WAITING: &str = "FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' \
@@ -261,7 +269,7 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
          VALUES (GID, OWNER, 0, 'abort', 'resolved', 'by hand')",
         "UPDATE pactum.incarnations SET ended_at = now()",
         "UPDATE pactum.log_state SET floor = GID",
-        "SELECT pg_terminate_backend(pid, 60000) WAITING",
+        "SELECT pg_terminate_backend(PID, 60000)",
     ];
     for (harm, declared) in harms.into_iter().flat_map(|harm| [(harm, false), (harm, true)]) {
         let service = Service::start().await;
@@ -274,8 +282,10 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
         });
         let harming = async {
             let id = id.await.unwrap();
-            eventually("the vote", || service.holds(WAITING.into())).await;
-            let harm = harm.replace("GID", &format!("'{}'", id.gid.as_uuid())).replace("WAITING", WAITING);
+            // A vote has several statements, so the session is not idle all the time.
+            pid_in(&service.banks[1], BLOCKED).await;
+            let pid = pid_in(&service.banks[0], WAITING).await.to_string();
+            let harm = harm.replace("GID", &format!("'{}'", id.gid.as_uuid())).replace("PID", &pid);
             service.banks[0].run(&harm.replace("OWNER", &format!("'{}'", id.incarnation.as_uuid()))).await;
             blocker.rollback().await.unwrap();
         };
