@@ -1,5 +1,7 @@
 //! Which servers make a log: what is refused, and how coordinators that start at the same time agree.
 
+use std::time::{Duration, Instant};
+
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 
@@ -7,6 +9,18 @@ use crate::decision_log_majority::fixture::{Fixture, new_databases, open};
 
 async fn refused(urls: &[String]) -> String {
     open(urls).await.unwrap_err().to_string()
+}
+
+/// A log opens without a server that answers half a second after a majority. Only then does this try again.
+async fn refused_if_all_answer(urls: &[String]) -> String {
+    for _ in 0..10 {
+        let began = Instant::now();
+        if let Err(error) = open(urls).await {
+            return error.to_string();
+        }
+        assert!(began.elapsed() >= Duration::from_millis(500), "it opened although no server was late");
+    }
+    refused(urls).await
 }
 
 #[tokio::test]
@@ -26,10 +40,10 @@ async fn servers_that_are_no_log_are_refused() {
     let urls = &fixture.urls;
     assert!(refused(&urls[..2]).await.contains("one, three, five or seven"));
     let twice = [urls[0].clone(), urls[1].clone(), urls[0].clone()];
-    assert!(refused(&twice).await.contains("given twice"));
+    assert!(refused_if_all_answer(&twice).await.contains("given twice"));
     let other = Fixture::new().await;
     let mixed = [urls[0].clone(), urls[1].clone(), other.urls[2].clone()];
-    assert!(refused(&mixed).await.contains("give the servers of one log"));
+    assert!(refused_if_all_answer(&mixed).await.contains("give the servers of one log"));
     // One of three is no log of its own.
     let single = PostgresLog::open(PostgresLogOptions::from_url(&urls[0]).unwrap()).await.unwrap_err();
     assert!(matches!(&single, DecisionLogError::SchemaNotReady { .. }), "{single}");

@@ -297,7 +297,8 @@ async fn a_deadlock_across_databases_ends_with_a_lock_timeout() {
     let (first, second) = (a.branch(), b.branch());
     let first_evidence = yes(at_a.prepare(&first, Some(&add(1))).await);
     let second_evidence = yes(at_b.prepare(&second, Some(&add(1))).await);
-    let short = Duration::from_secs(1);
+    // The lock timeout ends only a tenth of this time before the deadline.
+    let short = Duration::from_secs(8);
     let (first_waits, second_waits) =
         (testing::branch_context(&b.cluster, short), testing::branch_context(&a.cluster, short));
     let operation = add(1);
@@ -355,7 +356,8 @@ async fn a_handler_that_panics_or_never_returns_votes_no_and_leaves_nothing() {
     let operation = |name: &str| Operation { name: name.into(), payload: [].into() };
     let reason = no(resource.prepare(&bank.branch(), Some(&operation("panic"))).await);
     assert!(reason.message.contains("on purpose"), "{reason}");
-    let soon = testing::branch_context(&bank.cluster, Duration::from_millis(200));
+    // The panic has closed the connection. This time must be enough for a new one and the write.
+    let soon = testing::branch_context(&bank.cluster, Duration::from_secs(3));
     let reason = no(resource.prepare(&soon, Some(&operation("hang"))).await);
     assert_eq!(reason.kind, AbortKind::Deadline);
     assert!(!bank.sees(1).await && !bank.sees(2).await);
