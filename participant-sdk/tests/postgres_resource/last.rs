@@ -319,7 +319,8 @@ async fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_told_before_it
         cancel("%EXECUTE pactum_decide%").await;
         eventually("the local commit", || service.banks[0].sees(1)).await;
         // The log's own write, which must reach the standby first.
-        eventually("the barrier", || service.holds(waits("%pg_logical_emit_message%"))).await;
+        let barrier = waits("%pg_logical_emit_message%") + " AND query NOT LIKE '%''first''%'";
+        eventually("the barrier", || service.holds(barrier.clone())).await;
         assert!(!service.banks[1].sees(1).await);
         server.set("synchronous_standby_names", "").unwrap();
     };
