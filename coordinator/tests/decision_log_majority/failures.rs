@@ -166,8 +166,10 @@ async fn a_log_is_held_only_if_a_majority_is_not_in_doubt() {
     settled(async || holds(hold().await.is_err_and(|error| error.to_string().contains("back in time"))))
         .await;
     fixture.away(1);
-    settled(async || holds(hold().await.is_err_and(|error| error.to_string().contains("another does not"))))
-        .await;
+    settled(async || {
+        holds(hold().await.is_err_and(|error| format!("{error:?}").contains("another does not")))
+    })
+    .await;
 }
 
 /// A lost disk and another server that is away leave one vote. That is too little to say that there is no record.
