@@ -104,6 +104,14 @@ impl MajorityLog {
         })
     }
 
+    /// Lets no call return before the slowest server has answered. The contract's claims name exact pages and counts, which
+    /// may differ while a server is behind. No part of the interface.
+    #[cfg(feature = "contract")]
+    #[doc(hidden)]
+    pub fn keep_servers_in_step(&self) {
+        self.servers.are_in_step.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// What the servers hold of each transaction, one list of votes for each.
     async fn votes(&self, asked: Vec<Asked>) -> Result<Vec<Vec<Vote>>, DecisionLogError> {
         let count = asked.len();

@@ -46,6 +46,13 @@ impl Fixture {
         Self::of(name, urls, log)
     }
 
+    /// No server falls behind the others.
+    pub(crate) async fn in_step() -> Self {
+        let fixture = Self::new().await;
+        fixture.log.keep_servers_in_step();
+        fixture
+    }
+
     pub(crate) fn of(name: String, urls: Vec<String>, log: MajorityLog) -> Self {
         Self { name, urls, log: Arc::new(log) }
     }

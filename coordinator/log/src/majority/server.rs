@@ -29,7 +29,7 @@ use crate::{Access, DecisionLogError, ServerState};
 /// How soon a server that could not be reached is tried again.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// How long to wait for the other servers once a majority has answered. The caller then knows more, and needs not.
+/// How long to wait for the other servers once a majority has answered. Their answers help, but are not needed.
 const LATE: Duration = Duration::from_millis(50);
 
 /// The numbers of servers that a log can have. An even one would bear no more failures than the odd one below it.
@@ -40,6 +40,8 @@ const COUNTS: [usize; 3] = [3, 5, 7];
 pub(super) struct Servers {
     all: Vec<Arc<Server>>,
     known: Arc<Known>,
+    /// Only tests set this: see [`Self::keep_step`].
+    pub(super) are_in_step: AtomicBool,
 }
 
 /// What is known of the log as a whole.
@@ -150,7 +152,8 @@ impl Servers {
                 backlog: Backlog::default(),
             })
         };
-        Ok(Self { all: options.into_iter().enumerate().map(server).collect(), known })
+        let all = options.into_iter().enumerate().map(server).collect();
+        Ok(Self { all, known, are_in_step: AtomicBool::new(false) })
     }
 
     /// Opens the log on each server. Returns those that could be opened, and the error of another one.
@@ -354,6 +357,7 @@ impl Servers {
                 None => break,
             }
         }
+        self.keep_step(answered).await;
         // Only now, so that empty databases do not end the wait for a server with records.
         for place in self.empty() {
             if !told.is_empty() && told.iter().all(|told| told.place != place) {
@@ -365,6 +369,11 @@ impl Servers {
             return Ok(told);
         }
         Err(failure.unwrap_or_else(|| DecisionLogError::Database("too few servers of the log answer".into())))
+    }
+
+    /// If the servers are kept in step, waits for the answers that came too late to be used.
+    pub(super) async fn keep_step<T>(&self, mut late: mpsc::UnboundedReceiver<T>) {
+        while self.are_in_step.load(Ordering::Relaxed) && late.recv().await.is_some() {}
     }
 
     /// Asks all servers, and needs all answers.

@@ -130,6 +130,7 @@ impl MajorityWriter {
                 }
             }
             if accepted >= self.servers.majority() {
+                self.servers.keep_step(answers).await;
                 return vec![ProposalResult::Won; commits.len()];
             }
             let is_split = votes.iter().any(|votes| !votes.is_empty());
@@ -137,6 +138,7 @@ impl MajorityWriter {
                 break;
             }
         }
+        self.servers.keep_step(answers).await;
         let mut results = results(accepted, &votes, true);
         // Somebody has begun to close these, or a server that holds one is away.
         let unclear: Vec<usize> = (0..results.len())
