@@ -12,7 +12,7 @@ from unittest import mock
 from .clients import Sale
 from .load import AMOUNTS, Transfers, check_amounts
 from .programs import PACTUM, Answer, Gateway, attempt, pactum
-from .servers import BINARIES, PASSWORD, Server, url, value
+from .servers import BINARIES, PASSWORD, Server, connect, url, value
 from .stage import ASK_AGAIN, Stage
 from .support import ENVIRONMENT, IS_FULL, LIMIT, processes, until
 
@@ -206,6 +206,26 @@ class RefusedDumps(Dumps):
             self.refused(attempt(*self.restore(self.folder, targets=targets)), word)
             self.targets_are_empty()
         pactum(*self.restore(self.folder))
+
+    def test_the_url_of_another_database(self) -> None:
+        self.assertNotIn("warning", attempt(*self.dump(self.home / "right")).text)
+        self.urls["stock"] = url(self.targets["stock"])
+        self.refused(attempt(*self.dump(self.folder)), "stock", "no table")
+        self.is_no_backup(self.folder, "manifest.json")
+        self.targets["stock"].sql("SET ROLE shop; CREATE TABLE other ()")
+        self.assertIn("stock ran on another server", attempt(*self.dump(self.folder)).text)
+
+    def test_a_replacement_beside_its_original(self) -> None:
+        pactum(*self.dump(self.folder))
+        self.kill_gateways()
+        self.stock.sql("CREATE DATABASE postgres2 OWNER shop")
+        others = {name: server for name, server in self.targets.items() if name != "stock"}
+        restore = [*self.restore(self.folder, "replacement", others), f"--database=stock={url(self.stock)}2"]
+        self.refused(attempt(*restore), "still accepts connections")
+        self.targets_are_empty()
+        with connect(self.stock.port, "template1") as connection:
+            connection.execute("ALTER DATABASE postgres ALLOW_CONNECTIONS false")
+        pactum(*restore)
 
     def is_no_backup(self, folder: Path, word: str) -> None:
         self.refused(attempt(*self.restore(folder)), word)

@@ -10,8 +10,9 @@ use pactum_guards::primary::locate_with_rivals;
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{ConnectOptions as _, PgConnection, Row as _};
 
+use super::folder::Origin;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Context as _, Failure};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(15);
 
@@ -20,6 +21,13 @@ const SET_UP: &str = "\
 SET search_path = pg_catalog; SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0;
 SELECT system_identifier || '/' || extract(epoch FROM pg_postmaster_start_time()), current_database()::text, pg_is_in_recovery()
 FROM pg_control_system()";
+
+/// Providers put tables of their extensions into new databases.
+pub(super) const A_TABLE: &str = "\
+SELECT 'the table ' || c.oid::regclass FROM pg_class c
+WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND c.oid >= 16384
+  AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e')
+LIMIT 1";
 
 pub(super) struct Database {
     pub(super) name: ResourceName,
@@ -72,6 +80,24 @@ impl Database {
 
     pub(super) fn is(&self, other: &Self) -> bool {
         (&self.server, &self.name_at_server) == (&other.server, &other.name_at_server)
+    }
+
+    /// The system identifier of its server, which a restart or a failover keeps.
+    pub(super) fn system(&self) -> &str {
+        self.server.split('/').next().unwrap_or_default()
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        Origin { system: self.system().to_owned(), database: self.name_at_server.clone() }
+    }
+
+    /// Whether its server has this database, and lets clients into it.
+    pub(super) async fn is_beside(&mut self, other: &Origin) -> Result<bool, Failure> {
+        let is_open =
+            sqlx::query_scalar("SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1 AND datallowconn)");
+        let is_open = is_open.bind(&other.database).fetch_one(&mut self.session).await;
+        let is_open: bool = is_open.context(format!("cannot list the databases beside {}", self.name))?;
+        Ok(is_open && self.system() == other.system)
     }
 
     /// Runs statements, and returns the text with which their last row begins.

@@ -68,7 +68,8 @@ impl Dump {
         });
         let (mut logs, databases): (Vec<_>, _) =
             try_join_all(dumps).await?.into_iter().partition(|it| it.name == LOG);
-        let manifest = Manifest { format: FORMAT, cluster, taken_at, log: logs.pop(), databases };
+        let origins = exports.system.databases.iter().map(Database::origin).collect();
+        let manifest = Manifest { format: FORMAT, cluster, taken_at, log: logs.pop(), databases, origins };
         draft.complete(&manifest)?;
         if !output.for_people() {
             return output.document(&manifest);

@@ -28,6 +28,16 @@ pub(super) struct Manifest {
     /// A log on several servers is not dumped.
     pub(super) log: Option<Entry>,
     pub(super) databases: Vec<Entry>,
+    /// Where the databases were.
+    #[serde(default)]
+    pub(super) origins: Vec<Origin>,
+}
+
+/// A database, by its server's system identifier and its name there.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    pub(super) system: String,
+    pub(super) database: String,
 }
 
 /// The file `NAME.dump`.

@@ -9,8 +9,8 @@ use futures::future::try_join_all;
 use pactum::Cluster;
 use pactum_coordinator::decision_log::postgres::{Restored, settle_restored};
 
-use super::database::Database;
-use super::folder::{self, Manifest};
+use super::database::{A_TABLE, Database};
+use super::folder::{self, Manifest, Origin};
 use super::program::Program;
 use super::system::{HELP, Places, System};
 use crate::exit::Exit;
@@ -20,13 +20,6 @@ use crate::{server, typed};
 
 pub(super) const BEGIN_AGAIN: &str =
     "the databases may be restored in part: drop and create them, and run the command again";
-
-/// Providers put tables of their extensions into new databases.
-const A_TABLE: &str = "\
-SELECT 'the table ' || c.oid::regclass FROM pg_class c
-WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND c.oid >= 16384
-  AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e')
-LIMIT 1";
 
 const A_LOG: &str = "SELECT 'the schema ' || to_regnamespace('pactum')";
 
@@ -74,6 +67,9 @@ impl Restore {
         let mut system = self.places.connect().await?;
         let names: Vec<String> = manifest.databases.iter().map(|entry| entry.name.clone()).collect();
         check(&mut system, &names, manifest.log.is_some()).await?;
+        if self.purpose == Purpose::Replacement {
+            check_gone(&mut system, &manifest.origins).await?;
+        }
         let restore = async |database: &Database| {
             // Only a superuser could restore grants on the server's own functions.
             let options = ["--single-transaction", "--exclude-schema=pg_catalog"]
@@ -128,6 +124,21 @@ async fn check(system: &mut System, names: &[String], has_log: bool) -> Result<(
             return Err(
                 Failure::new(Exit::Refused, problem).next("create new databases; nothing was changed")
             );
+        }
+    }
+    Ok(())
+}
+
+/// Refuses an original that is still open on one of these servers. A URL that was not changed would go on writing there.
+async fn check_gone(system: &mut System, origins: &[Origin]) -> Result<(), Failure> {
+    let targets: Vec<Origin> = system.databases.iter().map(Database::origin).collect();
+    for origin in origins.iter().filter(|origin| !targets.contains(origin)) {
+        for database in &mut system.databases {
+            if database.is_beside(origin).await? {
+                let problem = format!("the original database {} still accepts connections", origin.database);
+                return Err(Failure::new(Exit::Refused, problem)
+                    .next("rename it, so that an old URL fails; or use --as copy. Nothing was changed"));
+            }
         }
     }
     Ok(())

@@ -1,18 +1,19 @@
 //! The log and the databases that a command names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use futures::future::try_join_all;
-use pactum::resource::postgres::list_prepared;
+use pactum::ResourceName;
+use pactum::resource::postgres::{evidence, list_prepared};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError, Snapshots};
 use pactum_coordinator::decision_log::{Access, DecisionLog, ListPage, StoredState};
 
-use super::database::Database;
+use super::database::{A_TABLE, Database};
 use crate::command::log::{Opened, Which};
 use crate::config::gateway::{named, read_databases};
 use crate::exit::Exit;
@@ -100,25 +101,49 @@ impl System {
             tokio::time::sleep(Duration::from_millis(3)).await;
         }
         let newest = log.list(&ListPage { limit: 1000, ..ListPage::default() }).await;
-        let mut missing = BTreeSet::new();
         let newest = newest.map_err(|error| server::log_failure(&self.url, &error))?;
         if newest.is_empty() {
             output.note("warning: the log has no transactions. If the services use another log, these databases may not agree");
         }
+        let mut changed = BTreeMap::new();
         for stored in newest {
             let StoredState::Decided { record, .. } = stored.state else { continue };
-            let branches =
-                record.branches.iter().map(|it| &it.branch).filter(|branch| !branch.id.is_remote());
-            missing.extend(branches.map(|branch| branch.resource.clone()));
+            for it in record.branches.iter().filter(|it| !it.branch.id.is_remote()) {
+                let system = || evidence::read(&it.evidence).map(|(_, anchor)| anchor.system);
+                changed.entry(it.branch.resource.clone()).or_insert_with(system);
+            }
         }
-        for resource in
-            missing.iter().filter(|resource| self.databases.iter().all(|it| it.name != **resource))
-        {
+        for (resource, system) in changed {
+            self.compare(&resource, system.as_deref(), output).await?;
+        }
+        Ok(log)
+    }
+
+    /// Checks the database of a resource that the log's transactions change, most recently on the server `system`.
+    async fn compare(
+        &mut self,
+        resource: &ResourceName,
+        system: Option<&str>,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let Some(database) = self.databases.iter_mut().find(|it| it.name == *resource) else {
             output.note(format_args!(
                 "warning: transactions of this log also change {resource}, which no --database names"
             ));
+            return Ok(());
+        };
+        if database.text(A_TABLE).await?.is_none() {
+            let problem =
+                format!("transactions of this log change {resource}, but its database has no table");
+            return Err(Failure::new(Exit::Refused, problem).next("give the URL that the services use"));
         }
-        Ok(log)
+        // That is right just after a restore or an upgrade.
+        if system.is_some_and(|system| system != database.system()) {
+            output.note(format_args!(
+                "warning: the last transaction in {resource} ran on another server. Check its URL"
+            ));
+        }
+        Ok(())
     }
 
     pub(super) async fn prepared(&mut self) -> Result<Prepared, SnapshotError> {
