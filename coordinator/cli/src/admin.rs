@@ -100,7 +100,8 @@ impl Admin {
         let token = Token::of(global, endpoint.uri())?;
         let cannot_connect = || {
             Failure::new(Exit::CannotConnect, format!("no connection to {server}")).code(ErrorCode::CannotConnect).next(
-                "start a coordinator with `pactum dev`, or give its address with --server (port 7601 by default)",
+                "start your coordinator or gateway, or give its address with --server (port 7601 by default); \
+                 for development, run `pactum dev`",
             )
         };
         let endpoint = endpoint.connect_timeout(global.connect_timeout);

@@ -105,7 +105,8 @@ impl Failure {
         self.told.causes.iter().find_map(|cause| of_tls(cause))
     }
 
-    fn remedy(&self) -> Option<&str> {
+    /// What to do next, if that is known.
+    pub fn remedy(&self) -> Option<&str> {
         if let Some(remedy) = self.tls_remedy() {
             return Some(remedy);
         }

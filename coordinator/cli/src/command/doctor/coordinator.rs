@@ -18,7 +18,10 @@ pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
     let info = match admin.call(Effect::None, client.get_server_info(v1::GetServerInfoRequest {})).await {
         Ok(info) => info,
         Err(failure) => {
-            return vec![Finding::bad(ABOUT, "answers", failure.sentence()).next("pactum status")];
+            return vec![
+                Finding::bad(ABOUT, "answers", failure.sentence())
+                    .next(failure.remedy().unwrap_or("pactum status")),
+            ];
         }
     };
     let mut findings = of_info(&info);

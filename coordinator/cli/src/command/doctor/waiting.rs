@@ -61,7 +61,7 @@ pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
         }
         Err(failure) => vec![
             Finding::warn("coordinator", "in doubt", format!("not known: {}", failure.sentence()))
-                .next("use the command of the coordinator's version"),
+                .next(failure.remedy().unwrap_or("use the command of the coordinator's version")),
         ],
     }
 }
