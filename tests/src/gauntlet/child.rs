@@ -120,9 +120,9 @@ impl Child {
         let (orders, queue) = mpsc::channel(16);
         let (health_told, health) = watch::channel(Health::Away);
         let (kind, name, directory) = (plan.kind, plan.name.clone(), plan.directory.clone());
-        // `tests/checks/versions` names this program of a released version.
+        // `tests/checks/versions` names this program of a released version. Snapshots need one coordinator of this version.
         let released = std::env::var_os("PACTUM_GAUNTLET_RELEASED")
-            .filter(|_| matches!(kind, Kind::Coordinator | Kind::Bank));
+            .filter(|_| matches!(kind, Kind::Coordinator | Kind::Bank) && name != "coordinator-3");
         let program = released.map_or_else(std::env::current_exe, |path| Ok(path.into()))?;
         let keeper = Keeper { program, plan, tally, health: health_told, queue, lives: 0 };
         let keeper = tokio::spawn(keeper.run());
