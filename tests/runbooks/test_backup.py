@@ -208,12 +208,16 @@ class RefusedDumps(Dumps):
         pactum(*self.restore(self.folder))
 
     def test_the_url_of_another_database(self) -> None:
-        self.assertNotIn("warning", attempt(*self.dump(self.home / "right")).text)
+        def notes(folder: Path) -> str:
+            command = [PACTUM, *self.dump(folder)]
+            return subprocess.check_output(command, env=ENVIRONMENT, stderr=subprocess.STDOUT, text=True)
+
+        self.assertNotIn("warning", notes(self.home / "right"))
         self.urls["stock"] = url(self.targets["stock"])
         self.refused(attempt(*self.dump(self.folder)), "stock", "no table")
         self.is_no_backup(self.folder, "manifest.json")
         self.targets["stock"].sql("SET ROLE shop; CREATE TABLE other ()")
-        self.assertIn("stock ran on another server", attempt(*self.dump(self.folder)).text)
+        self.assertIn("stock ran on another server", notes(self.folder))
 
     def test_a_replacement_beside_its_original(self) -> None:
         pactum(*self.dump(self.folder))
