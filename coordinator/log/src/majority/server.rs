@@ -373,7 +373,9 @@ impl Servers {
 
     /// If the servers are kept in step, waits for the answers that came too late to be used.
     pub(super) async fn keep_step<T>(&self, mut late: mpsc::UnboundedReceiver<T>) {
-        while self.are_in_step.load(Ordering::Relaxed) && late.recv().await.is_some() {}
+        if self.are_in_step.load(Ordering::Relaxed) {
+            while late.recv().await.is_some() {}
+        }
     }
 
     /// Asks all servers, and needs all answers.
