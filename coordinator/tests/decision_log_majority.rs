@@ -12,4 +12,5 @@ mod surviving;
 use fixture::Fixture;
 
 pactum_coordinator::decision_log_contract!(several async || Fixture::in_step().await);
-pactum_coordinator::decision_log_contract!(async || Fixture::in_step().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);
+// In step, one locked server would be enough to make a commit wait.
+pactum_coordinator::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);
