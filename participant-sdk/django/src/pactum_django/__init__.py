@@ -5,6 +5,7 @@
 * `branches`: the local transactions of that, and their commit. `gateway`: the statements for the gateway.
 * `order`: which database commits last. `reading`: one database's part of a snapshot.
 * `foreign`: databases with another backend. `statements`: what the words of SQL tell.
+* `tenants`: for which tenant a request works.
 """
 
 from . import checks as checks

@@ -15,14 +15,15 @@ from django.db import DEFAULT_DB_ALIAS, Error, transaction
 from django.db.backends.base.base import NO_DB_ALIAS, BaseDatabaseWrapper
 from django.db.backends.base.creation import BaseDatabaseCreation
 
-from . import statements
-from .errors import Aborted
+from . import statements, tenants
+from .errors import Aborted, as_database_errors
+from .foreign import replaced
 
 if TYPE_CHECKING:
     from .reading import Reading
     from .shared import SharedTransaction
 
-#: Begins the names of a shared transaction's savepoints.
+#: Begins the names of a shared transaction's levels. Django takes them for savepoints, but no server knows them.
 PREFIX = "pactum_"
 #: In the place of a savepoint: the beginning of the local transaction.
 BEGINNING = f"{PREFIX}beginning"
@@ -195,6 +196,27 @@ class PactumMixin(BaseDatabaseWrapper):
             self.shared, self.atomic_blocks, self.savepoint_ids, self.run_on_commit = kept
             self.in_atomic_block = True
 
+    @contextmanager
+    def own_savepoints(self, are_counted: bool = False) -> Iterator[None]:
+        """Here the methods for savepoints act on this database alone, and do not count as the program's work.
+
+        Pactum calls them instead of sending their SQL. A rollback undoes a SET, and a backend that remembers one, such
+        as the schema of a tenant, learns of that only through its methods.
+        """
+        # A failed health check would close the connection in the middle of its transaction.
+        state: dict[str, object] = {
+            "shared": None,
+            "in_atomic_block": True,
+            "health_check_done": True,
+            "_opened": {},
+            "work": self.work,
+        }
+        # assertNumQueries counts only what a plain atomic block would send.
+        if not are_counted:
+            state["make_debug_cursor"] = self.make_cursor
+        with replaced(self, state), as_database_errors(), self.wrap_database_errors:
+            yield
+
     # For snapshots.
 
     def before_statement(self, sql: Any) -> None:
@@ -266,6 +288,10 @@ class PactumMixin(BaseDatabaseWrapper):
         self.work = Work.NONE
         self._opened = {} if autocommit else {BEGINNING: next(_ticks)}
 
+    def rollback(self) -> None:
+        super().rollback()
+        tenants.forget_schema(self)
+
     def savepoint(self) -> str | None:
         if self.shared:
             # Whoever has entered the block.
@@ -284,6 +310,7 @@ class PactumMixin(BaseDatabaseWrapper):
             self.shared.roll_back_to(self, sid)
         elif not str(sid).startswith(PREFIX):
             super().savepoint_rollback(sid)
+            tenants.forget_schema(self)
             self._forget_after(sid)
 
     def savepoint_commit(self, sid: str) -> None:
@@ -296,6 +323,11 @@ class PactumMixin(BaseDatabaseWrapper):
             super().savepoint_commit(sid)
         self._forget_after(sid)
         self._opened.pop(sid, None)
+
+    def clean_savepoints(self) -> None:
+        # The levels tell their savepoints apart by name.
+        if not self.shared:
+            super().clean_savepoints()
 
     def _forget_after(self, sid: str) -> None:
         while sid in self._opened and next(reversed(self._opened)) != sid:

@@ -8,7 +8,7 @@ from typing import Any
 
 from django.db import Error
 
-from . import gateway
+from . import gateway, tenants
 from .backend import PactumMixin
 from .errors import Aborted, OutcomeUnknown, sqlstate
 from .gateway import Status
@@ -44,6 +44,7 @@ class Branches:
         self.may_have_committed = False
         #: Statements that should have freed locks of a session, with their parameters. No rollback frees these locks.
         self.unlocks: list[tuple[PactumMixin, str, Any]] = []
+        self._has_committed = False
         self._joined: dict[PactumMixin, str] = {}
         self._in_transaction: set[PactumMixin] = set()
         self._hooks_can_run = not self.has_caller or is_test
@@ -159,7 +160,7 @@ class Branches:
             for reader in readers:
                 reader.commit()
             self._commit_last(last, None)
-        self.may_have_committed = True
+        self.may_have_committed = self._has_committed = True
 
     def _commit_last(self, member: PactumMixin, receipt: str | None) -> None:
         self.may_have_committed = True
@@ -190,7 +191,8 @@ class Branches:
         for member in reversed(self.begun):
             if member.connection and not member.test_blocks:
                 try:
-                    if gateway.status(member) != Status.IDLE:
+                    # A failed COMMIT leaves nothing open, but the backend must learn that its settings are undone.
+                    if not self._has_committed or gateway.status(member) != Status.IDLE:
                         member.rollback()
                     member.set_autocommit(True)
                 except Error:
@@ -209,6 +211,6 @@ class Branches:
 
     def after_commit(self, hooks: Callable[[], None]) -> None:
         if self.has_caller and self.context and not self.is_test:
-            gateway.when_committed(self.context, self.root.alias, hooks)
+            gateway.when_committed(self.context, self.root.alias, tenants.carried(hooks))
         else:
             hooks()

@@ -1,5 +1,8 @@
 """The errors that the package adds to Django's."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from django.db import DatabaseError, InterfaceError, OperationalError
 
 #: Conflicts, deadlocks, and a server or gateway that is stopping or not ready.
@@ -17,6 +20,15 @@ class OutcomeUnknown(DatabaseError):
         super().__init__(message)
         #: For `pactum_django.outcome`. There is none if the transaction had only one database.
         self.receipt = receipt
+
+
+@contextmanager
+def as_database_errors() -> Iterator[None]:
+    try:
+        yield
+    except InterfaceError as error:
+        # psycopg2 reports a closed connection so. Django's blocks clean up only after a DatabaseError.
+        raise OperationalError(*error.args) from error.__cause__
 
 
 def sqlstate(error: BaseException) -> str:

@@ -1,6 +1,6 @@
 """A database with another backend cannot join, so its writes are refused."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
@@ -12,13 +12,13 @@ from .statements import UNWRAPPED, may_write, text
 
 
 @contextmanager
-def replaced(database: BaseDatabaseWrapper, methods: dict[str, object]) -> Iterator[None]:
-    before = {name: vars(database)[name] for name in methods if name in vars(database)}
-    vars(database).update(methods)
+def replaced(database: BaseDatabaseWrapper, attributes: Mapping[str, object]) -> Iterator[None]:
+    before = {name: vars(database)[name] for name in attributes if name in vars(database)}
+    vars(database).update(attributes)
     try:
         yield
     finally:
-        for name in methods:
+        for name in attributes:
             del vars(database)[name]
         vars(database).update(before)
 

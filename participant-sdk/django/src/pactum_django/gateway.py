@@ -8,10 +8,10 @@ from contextlib import closing
 from enum import IntEnum
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, InterfaceError, OperationalError, ProgrammingError, connections
+from django.db import DEFAULT_DB_ALIAS, OperationalError, ProgrammingError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .errors import sqlstate
+from .errors import as_database_errors, sqlstate
 
 #: The longest timeout of a transaction, in seconds.
 TIMEOUT_MAX = 3600
@@ -39,14 +39,10 @@ def status(database: BaseDatabaseWrapper) -> Status:
 
 
 def run(database: BaseDatabaseWrapper, sql: str, *values: object) -> str:
-    """Returns the first value, if there is one."""
-    try:
-        with database.wrap_database_errors, closing(database.connection.cursor()) as cursor:
-            cursor.execute(sql, values)
-            return str(cursor.fetchone()[0]) if cursor.description else ""
-    except InterfaceError as error:
-        # psycopg2 reports a closed connection so. Django's blocks clean up only after a DatabaseError.
-        raise OperationalError(*error.args) from error.__cause__
+    """Returns the first value, if there is one. Not for savepoints, commits or rollbacks: a backend must see those."""
+    with as_database_errors(), database.wrap_database_errors, closing(database.connection.cursor()) as cursor:
+        cursor.execute(sql, values)
+        return str(cursor.fetchone()[0]) if cursor.description else ""
 
 
 def check_is_postgres(database: BaseDatabaseWrapper) -> None:

@@ -4,6 +4,7 @@ import base64
 import hashlib
 import inspect
 import json
+import logging
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial, wraps
@@ -13,22 +14,29 @@ from uuid import UUID
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.core.files import File
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, DataError, connections, transaction
+from django.db.models import Model
 from django.db.models.signals import post_migrate
 from django.dispatch import receiver
 from django.http import HttpResponse, HttpResponseBase, JsonResponse
 from django.utils.module_loading import import_string
 
+from . import tenants
 from .backend import IS_FOR_TESTS
 from .blocks import atomic
 from .errors import sqlstate
 
+logger = logging.getLogger("pactum_django")
+
 View = Callable[..., Any]
 
+REUSED = 422, "The Idempotency-Key was used for another request."
 REFUSALS = {
-    "23505": (422, "The Idempotency-Key was used for another request."),
+    "23505": REUSED,
     "55P03": (409, "A request with this Idempotency-Key still runs. Send it again later."),
 }
 FORMS = "multipart/form-data", "application/x-www-form-urlencoded"
+#: In a stored response: for which tenants it is. It is among the headers, since 0.2.0 fails on any other new field.
+TENANTS = "Pactum-Tenants"
 
 
 def user_of(request: Any) -> str:
@@ -57,15 +65,17 @@ def idempotent(
     /,
     *,
     scope: Callable[[Any], object] = user_of,
+    tenant: Callable[[Any], object] | None = None,
     keep: float | None = None,
     using: str = DEFAULT_DB_ALIAS,
 ) -> Any:
     """Runs a view in `atomic()`, and once for each `Idempotency-Key`. A repetition gets the first response.
 
     `scope` says whose key it is. It is kept for `keep` seconds, by default a day, in the database `using`.
+    Another tenant never gets the response. `tenant` names that of a request, in the place of Pactum's search for it.
     """
     if view is None:
-        return partial(idempotent, scope=scope, keep=keep, using=using)
+        return partial(idempotent, scope=scope, tenant=tenant, keep=keep, using=using)
     if inspect.iscoroutinefunction(view):
         raise TypeError("An async view would run after the transaction. Decorate a plain function.")
     expiry = None if keep is None else timedelta(seconds=keep)
@@ -75,6 +85,15 @@ def idempotent(
             cursor.execute(f"SELECT pactum_participant.{sql}", values)  # type: ignore[arg-type, unused-ignore]
             return cursor.fetchone()[0]
 
+    def signs_of(request: Any) -> tenants.Signs:
+        if tenant:
+            return {"given": tenants.identity(tenant(request))}
+        signs = tenants.signs(request, using)
+        # Each tenant may have a user with this number, wherever its table is.
+        if scope is user_of and isinstance(request.user, Model) and not request.user._state.adding:
+            signs["joined"] = getattr(request.user, "date_joined", None)
+        return signs
+
     def once(request: Any, key: str, work: Callable[[], Any]) -> Any:
         owner, digest = scope(request), _digest(request)
         if not isinstance(owner, str | int | UUID):
@@ -83,16 +102,19 @@ def idempotent(
             stored = run("claim_key(%s::text, %s, %s, %s)", owner, key, digest, expiry)
         except DatabaseError as error:
             if isinstance(error, DataError):
-                return JsonResponse({"detail": str(error).splitlines()[0]}, status=400)
+                return _refuse(400, str(error).splitlines()[0])
             if refusal := REFUSALS.get(sqlstate(error)):
-                return JsonResponse({"detail": refusal[1]}, status=refusal[0])
+                return _refuse(*refusal)
             if sqlstate(error) in ("3F000", "42883"):
                 raise ImproperlyConfigured(f"Run `pactum outbox install --keys` on database {using!r}.") from error
             raise
+        signs = signs_of(request)
         if stored is not None:
-            return _replay(json.loads(stored))
+            return _replay(json.loads(stored), _hash(signs))
         if (response := work()).status_code < 400 and not transaction.get_rollback(using):
-            run("store_result(%s::text, %s, %s)", owner, key, _record(response))
+            # A view that founds a tenant may select it too, and the repetition then arrives with that one.
+            later = signs if tenant else signs | tenants.remembered(request, response.cookies)
+            run("store_result(%s::text, %s, %s)", owner, key, _record(response, {_hash(signs), _hash(later)}))
         return response
 
     @wraps(view)
@@ -127,9 +149,11 @@ def _digest(request: Any) -> str:
     else:
         parts = [request.body]
     parts = [dict(each.lists(), csrfmiddlewaretoken=None) if hasattr(each, "lists") else each for each in parts]
-    text = json.dumps(
-        [request.method, request.get_host(), request.get_full_path(), parts], sort_keys=True, default=_content
-    )
+    return _hash([request.method, request.get_host(), request.get_full_path(), parts])
+
+
+def _hash(value: object) -> str:
+    text = json.dumps(value, sort_keys=True, default=_content)
     return hashlib.sha256(text.encode()).hexdigest()
 
 
@@ -143,8 +167,9 @@ def _content(value: object) -> str:
     return f"{digest.hexdigest()} {value.name}"
 
 
-def _record(response: Any) -> str:
-    head = {"status": response.status_code, "headers": dict(response.headers)}
+def _record(response: Any, for_tenants: set[str]) -> str:
+    mark = {TENANTS: " ".join(for_tenants)}
+    head = {"status": response.status_code, "headers": {**response.headers, **mark}}
     if response.streaming:
         raise TypeError("A streamed response cannot be stored for an Idempotency-Key.")
     # Django REST framework chooses the format only after the view.
@@ -153,10 +178,19 @@ def _record(response: Any) -> str:
         return json.dumps({**head, "data": response.data}, cls=encoder)
     if hasattr(response, "render"):
         response = response.render()
-    return json.dumps({**head, "headers": dict(response.headers), "body": base64.b64encode(response.content).decode()})
+    body = base64.b64encode(response.content).decode()
+    return json.dumps({**head, "headers": {**response.headers, **mark}, "body": body})
 
 
-def _replay(record: dict[str, Any]) -> Any:
+def _refuse(status: int, detail: str) -> JsonResponse:
+    return JsonResponse({"detail": detail}, status=status)
+
+
+def _replay(record: dict[str, Any], tenant: str) -> Any:
+    # 0.2.0 has stored no tenant, and its clients still need their answers.
+    if tenant not in record["headers"].pop(TENANTS, tenant).split():
+        logger.warning("An Idempotency-Key came again for another tenant. If it is the same, give @idempotent tenant=.")
+        return _refuse(*REUSED)
     record["headers"]["Idempotent-Replayed"] = "true"
     if "data" in record:
         return import_string("rest_framework.response.Response")(**record)

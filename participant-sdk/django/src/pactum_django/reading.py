@@ -6,7 +6,7 @@ begun again afterwards. At READ COMMITTED the program gets the same rows.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 from weakref import WeakSet
@@ -14,8 +14,8 @@ from weakref import WeakSet
 from django.db import Error, OperationalError, transaction
 from django.db.transaction import TransactionManagementError
 
-from . import gateway, statements
-from .backend import BEGINNING, PREFIX, PactumMixin, Work
+from . import foreign, gateway, statements
+from .backend import BEGINNING, PactumMixin, Work
 from .gateway import Status
 
 ADVICE = "Take the snapshot before that, or outside of the transaction (for a view: non_atomic_requests)."
@@ -23,7 +23,6 @@ ADVICE = "Take the snapshot before that, or outside of the transaction (for a vi
 #: What a connection knows about the program's blocks.
 _STATE = "shared in_atomic_block commit_on_exit atomic_blocks savepoint_ids run_on_commit _opened work".split()
 
-_SAVEPOINT = f"{PREFIX}snapshot"
 #: A setting that lasts as long as the snapshot's transaction.
 _MARK = "pactum_django.snapshot"
 
@@ -72,13 +71,13 @@ class Reading:
             if not was_open:
                 database.set_autocommit(False, force_begin_transaction_with_broken_autocommit=True)
             # A TestCase has its rows only in its transaction.
-            is_nested = bool(of_test) or not self._is_postgres
-            if is_nested:
-                gateway.run(database, database.ops.savepoint_create_sql(_SAVEPOINT))
+            nested_in = None
+            if of_test or not self._is_postgres:
+                with database.own_savepoints():
+                    nested_in = database.savepoint()
             try:
-                if was_open and not is_nested:
-                    with database.wrap_database_errors:
-                        database.connection.commit()  # A rollback would undo a SET.
+                if was_open and not nested_in:
+                    self.begin_again(after=database.commit)  # A rollback would undo a SET.
                 database.in_atomic_block = database.commit_on_exit = True
                 database.atomic_blocks = [*of_test, transaction.atomic(database.alias)]
                 database.savepoint_ids, database.run_on_commit, database._opened = [], [], {}
@@ -86,11 +85,19 @@ class Reading:
                 yield
             finally:
                 database.reading, database.in_atomic_block, database.needs_rollback = None, False, False
-                self._end(was_open, is_nested, [name for name in dict.fromkeys(names) if name != BEGINNING])
+                self._end(was_open, nested_in, [name for name in dict.fromkeys(names) if name != BEGINNING])
         finally:
             vars(database).update(kept)
 
-    def _end(self, was_open: bool, is_nested: bool, savepoints: list[str]) -> None:
+    def begin_again(self, after: Callable[[], None]) -> None:
+        """Makes the calls of Django between two atomic blocks, since a backend may set up each transaction in them."""
+        database = self.database
+        with foreign.replaced(database, {"reading": None, "in_atomic_block": False, "run_on_commit": []}):
+            after()
+            database.set_autocommit(True)
+            database.set_autocommit(False)
+
+    def _end(self, was_open: bool, nested_in: str | None, savepoints: list[str]) -> None:
         database = self.database
         for cursor in list(self.cursors):
             with suppress(Error), database.wrap_database_errors:
@@ -101,14 +108,18 @@ class Reading:
             if not was_open:
                 database.rollback()
                 database.set_autocommit(True)
-            elif is_nested:
-                gateway.run(database, database.ops.savepoint_rollback_sql(_SAVEPOINT))
-                gateway.run(database, database.ops.savepoint_commit_sql(_SAVEPOINT))
+            elif nested_in:
+                with database.own_savepoints():
+                    database.savepoint_rollback(nested_in)
+                    database.savepoint_commit(nested_in)
             else:
-                database.rollback()
+                self.begin_again(after=database.rollback)
                 # The driver begins a transaction before any statement.
-                for sql in [*map(database.ops.savepoint_create_sql, savepoints)] or ["SHOW transaction_isolation"]:
-                    gateway.run(database, sql)
+                gateway.run(database, "SHOW transaction_isolation")
+                with database.own_savepoints():
+                    for name in savepoints:
+                        # The program's blocks know these names, and `savepoint()` would choose others.
+                        database._savepoint(name)  # type: ignore[attr-defined]
         except BaseException as error:
             # The program's transaction must fail, and not go on with a new connection.
             (database.connection if was_open else database).close()

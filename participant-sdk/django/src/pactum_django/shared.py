@@ -9,15 +9,14 @@ import itertools
 import logging
 import sys
 from collections.abc import Collection
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from django.conf import settings
 from django.db import Error, connections
-from django.db.backends.utils import debug_transaction  # type: ignore[attr-defined, unused-ignore]
 from django.db.transaction import TransactionManagementError
 
-from . import foreign, gateway, statements
+from . import foreign, statements
 from .backend import BEGINNING, PREFIX, Hook, PactumMixin, thread, tick_of
 from .branches import Branches
 from .errors import Aborted
@@ -109,8 +108,8 @@ class SharedTransaction:
         if not member.test_blocks:
             self.levels[0].savepoints.setdefault(member, BEGINNING)
         if member not in self.levels[-1].savepoints:
-            name = next(self._names)
-            self._run(self.levels[-1], member, member.ops.savepoint_create_sql(name))
+            with member.own_savepoints(are_counted=member is self.levels[-1].owner):
+                name = str(member.savepoint())
             for level in self.levels:
                 level.savepoints.setdefault(member, name)
 
@@ -143,7 +142,8 @@ class SharedTransaction:
             try:
                 with self.branches.or_abort():
                     if name != BEGINNING:
-                        self._run(level, member, member.ops.savepoint_rollback_sql(name))
+                        with member.own_savepoints(are_counted=member is level.owner):
+                            member.savepoint_rollback(name)
                     elif place > 0:
                         self.branches.withdraw(member)
             except Error:
@@ -165,7 +165,8 @@ class SharedTransaction:
         if not self.branches.failure:
             for member, name in level.savepoints.items():
                 if name not in (BEGINNING, outer.get(member)):
-                    self._run(level, member, member.ops.savepoint_commit_sql(name))
+                    with member.own_savepoints(are_counted=member is level.owner):
+                        member.savepoint_commit(name)
         del self.levels[place:]
         if place == 0:
             self.end(commit=not level.is_rolled_back)
@@ -209,11 +210,6 @@ class SharedTransaction:
             if (level.owner, level.sid) == (owner, sid):
                 return place
         raise TransactionManagementError(f"The savepoint {sid!r} of {owner.alias!r} is not open.")
-
-    def _run(self, level: Level, member: PactumMixin, sql: str) -> None:
-        # assertNumQueries counts only what a plain atomic block would send.
-        with debug_transaction(member, sql) if member is level.owner else nullcontext():
-            gateway.run(member, sql)
 
 
 def _run_hooks(hooks: list[Hook]) -> None:

@@ -50,8 +50,9 @@ def _refused(alias: str) -> Iterator[None]:
         database.execute_wrappers.remove(refuse)
 
 
-def _export(databases: list[PactumMixin]) -> list[str | None]:
+def _export(readings: list[Reading]) -> list[str | None]:
     """The id of a snapshot for each."""
+    databases = [reading.database for reading in readings]
     if any(each.is_for_tests for each in databases):
         return [None] * len(databases)
     for each in databases:
@@ -59,8 +60,7 @@ def _export(databases: list[PactumMixin]) -> list[str | None]:
     names = [each.connection.info.dbname for each in databases]
     first, distinct = databases[0], list(dict.fromkeys(names))
     ids = gateway.call(first, "snapshot", ",".join(distinct)).split(",")
-    with first.wrap_database_errors:
-        first.connection.rollback()
+    readings[0].begin_again(after=first.rollback)
     return [ids[distinct.index(name)] for name in names]
 
 
@@ -86,7 +86,7 @@ def _block(aliases: tuple[str, ...]) -> Iterator[None]:
         with ExitStack() as stack:
             for reading in readings:
                 stack.enter_context(reading.paused())
-            for reading, exported in zip(readings, _export(databases), strict=True):
+            for reading, exported in zip(readings, _export(readings), strict=True):
                 reading.begin(exported)
             for alias in set(connections) - {*aliases, *independent()}:
                 stack.enter_context(_refused(alias))
