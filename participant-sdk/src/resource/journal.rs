@@ -60,7 +60,7 @@ pub use self::calls::{Call, Confirmation, Reservation};
 use self::entries::Journal;
 use super::errors::BranchError;
 use super::hooks::{BranchContext, HookError};
-use super::postgres::tables::journal::{INSTALL, Store};
+use super::postgres::tables::journal::TABLES;
 use crate::context::Context;
 
 /// Creates the table of the journal in the schema `pactum_participant`, if it is missing. All journals of a database share
@@ -69,12 +69,12 @@ use crate::context::Context;
 /// # Errors
 /// The database cannot be reached, or the role may not create it. In that case run [`install_sql`] as the database's owner.
 pub async fn install(pool: &PgPool) -> Result<(), HookError> {
-    Store::install(pool).await
+    TABLES.install(pool).await
 }
 
 /// The SQL that [`install`] runs.
 pub fn install_sql() -> &'static str {
-    INSTALL
+    TABLES.sql()
 }
 
 /// A remote system as a resource. See the [module](self). Cheap to clone; all clones are the same resource.

@@ -120,12 +120,12 @@ impl PostgresResource {
     /// The database cannot be reached, or the role may not create a schema. In that case run
     /// [`install_sql`](Self::install_sql) as the database's owner.
     pub async fn install(pool: &PgPool) -> Result<(), HookError> {
-        tables::install::install(pool, branch::marker::INSTALL).await
+        branch::marker::TABLES.install(pool).await
     }
 
     /// The SQL that [`install`](Self::install) runs.
     pub fn install_sql() -> &'static str {
-        branch::marker::INSTALL
+        branch::marker::TABLES.sql()
     }
 }
 

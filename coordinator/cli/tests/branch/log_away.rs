@@ -77,6 +77,12 @@ fn without_the_log_only_an_overruling_that_says_so_goes_on_and_leaves_a_row() {
     }
     assert!(scene.is_prepared(&name) && scene.is_prepared(&other));
 
+    // The table for the record would stop a subscriber that lacks it.
+    scene.server.psql("bank", "CREATE PUBLICATION everything FOR ALL TABLES").unwrap();
+    let refused = scene.finish(&["--overrule", "commit", "--log-unreachable", &gid(&name)]);
+    assert!(scene.is_prepared(&name));
+    scene.server.psql("bank", &crate::support::step(&stderr(&refused), "2. State")).unwrap();
+
     let args = ["--overrule", "commit", "--log-unreachable", "--who", "ada", "-o", "json", &gid(&name)];
     let output = scene.finish(&args);
     assert_exit(&output, 0);

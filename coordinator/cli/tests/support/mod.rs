@@ -64,6 +64,14 @@ pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
+/// What a message asks to run: the indented lines under the line that has these words.
+pub(crate) fn step(message: &str, words: &str) -> String {
+    let after = message.lines().skip_while(|line| !line.contains(words)).skip(1);
+    let lines: Vec<&str> = after.take_while(|line| line.starts_with("    ")).collect();
+    assert!(!lines.is_empty(), "{message}");
+    lines.join("\n")
+}
+
 /// Checks the exit code. If it differs, the panic message has the command's output.
 #[track_caller]
 pub(crate) fn assert_exit(output: &Output, code: i32) {

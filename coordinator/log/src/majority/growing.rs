@@ -62,7 +62,7 @@ async fn copy_and_admit(servers: Vec<PostgresLogOptions>) -> Result<Cluster, Dec
             let remedy = "stop all coordinators of this log, and run this again";
             return Err(DecisionLogError::Refused { setting: "the log", found, remedy });
         }
-        make_member(&first).await?;
+        make_member(&first).await.map_err(|error| at(&first.to_string(), error))?;
         log = open_as_member().await?;
     }
     // None is admitted before all have their copy. Afterwards a majority may have been in use without the first server,

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pactum_guards::publications::{self, Schema};
 use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{ConnectOptions as _, Connection as _};
-use sqlx_core::migrate::{Migrate as _, MigrateError};
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
+use sqlx_core::migrate::{Migrate as _, MigrateError, Migrator};
 
 use super::connections::answer::{SessionError, watch};
 use super::connections::pooler;
@@ -23,6 +24,13 @@ const LOCK_LIMIT: &str = "SET lock_timeout = '1s'";
 
 /// The pause between two attempts, in which statements that waited behind the last one can run.
 const AGAIN: Duration = Duration::from_secs(3);
+
+/// The table in which sqlx records the steps. Only a rehearsal creates it by this statement.
+const STEPS_TABLE: &str = "\
+CREATE TABLE IF NOT EXISTS pactum.migrations (
+    version bigint PRIMARY KEY, description text NOT NULL, installed_on timestamptz NOT NULL,
+    success boolean NOT NULL, checksum bytea NOT NULL, execution_time bigint NOT NULL
+);";
 
 /// Upgrades the schema of the log at `url`. The role must have the right to do so. Repeatable. Concurrent runs wait for
 /// each other. Each step is applied completely or not at all.
@@ -208,13 +216,19 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
     let failed = |error| schema::failed(error, is_denied, is_member);
     let mut migrator = schema::postgres(is_member);
     // Without a session's other limits, since a step may take long.
-    let mut connection = options.connect().await.map_err(SessionError::from)?;
+    let mut connection = pooler::open_unshared(options).await?;
     sqlx::raw_sql(LOCK_LIMIT).execute(&mut connection).await.map_err(SessionError::from)?;
     // The lock is taken before reading, so that the result lists exactly what this run applied.
     connection.lock().await.map_err(failed)?;
     let found = applied(&mut connection).await.map_err(not_ready_if_denied)?;
     let missing = schema::missing(&migrator, &found)?;
     if !missing.is_empty() {
+        if let Err(error) = rehearse(&mut connection, &migrator, &missing).await {
+            return Err(match publications::refusal(&error) {
+                Some(refusal) => DecisionLogError::SchemaNotReady { problem: refusal.to_owned() },
+                None => failed(MigrateError::Execute(error)),
+            });
+        }
         // CREATE SCHEMA IF NOT EXISTS needs the right to create schemas even if this one exists.
         let is_new = sqlx::query_scalar("SELECT pg_catalog.to_regnamespace('pactum') IS NULL");
         if is_new.fetch_one(&mut connection).await.map_err(SessionError::from)? {
@@ -224,6 +238,26 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
     }
     connection.close().await.map_err(SessionError::from)?;
     Ok(schema::done(&migrator, missing))
+}
+
+/// Fails if the `missing` steps would stop a subscriber of logical replication. Changes nothing.
+///
+/// Each real step commits by itself. So all are first tried together and rolled back, and one message names all tables.
+async fn rehearse(
+    connection: &mut PgConnection,
+    migrator: &Migrator,
+    missing: &[i64],
+) -> Result<(), sqlx::Error> {
+    let publishes = "SELECT EXISTS (SELECT FROM pg_catalog.pg_publication)";
+    if !sqlx::query_scalar::<_, bool>(publishes).fetch_one(&mut *connection).await? {
+        return Ok(());
+    }
+    let mut statements = vec![STEPS_TABLE];
+    statements
+        .extend(migrator.iter().filter(|step| missing.contains(&step.version)).map(|step| step.sql.as_str()));
+    statements.push(moving::TABLE);
+    let guarded = publications::guarded(Schema::Log, &statements.join("\n"));
+    sqlx::raw_sql(AssertSqlSafe(format!("BEGIN; {guarded} ROLLBACK"))).execute(connection).await.map(drop)
 }
 
 /// Whether a lock was not available in time: that of another run, or one on a table.

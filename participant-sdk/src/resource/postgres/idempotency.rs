@@ -29,13 +29,16 @@ use super::PostgresResource;
 use super::branch::required::rows;
 use super::declared::statement::Statement;
 use super::driver::{Driver, SqlError};
-use super::tables::{install, outbox};
+use super::tables::install::Tables;
+use super::tables::{lease, outbox};
 use crate::application::{Begin, Pactum};
 use crate::context::Context;
 use crate::error::{AsError, TransactionError};
 use crate::resource::errors::BranchError;
 use crate::resource::hooks::HookError;
 use crate::resource::options::BeginOptions;
+
+static TABLES: Tables = Tables::new(&[lease::INSTALL, outbox::INSTALL, INSTALL]);
 
 const INSTALL: &str = include_str!("tables/idempotency.sql");
 
@@ -50,13 +53,12 @@ const STORE: &str = "SELECT FROM pactum_participant.store_result($1::text, $2::t
 /// The database cannot be reached, its inbox is busy for 2 s, or the role may not change it. In that case run [`install_sql`] as
 /// its owner.
 pub async fn install(pool: &PgPool) -> Result<(), HookError> {
-    outbox::install(pool).await?;
-    install::install(pool, INSTALL).await
+    TABLES.install(pool).await
 }
 
 /// The SQL that [`install()`] runs.
 pub fn install_sql() -> String {
-    [&outbox::install_sql(), INSTALL].join("\n")
+    TABLES.sql().to_owned()
 }
 
 /// The name that a caller has given to a request, with that request.

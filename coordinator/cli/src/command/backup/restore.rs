@@ -12,6 +12,7 @@ use pactum_coordinator::decision_log::postgres::{Restored, settle_restored};
 use super::database::{A_TABLE, Database};
 use super::folder::{self, Manifest, Origin};
 use super::program::Program;
+use super::published;
 use super::system::{HELP, Places, System};
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
@@ -49,6 +50,9 @@ pub(crate) struct Restore {
     /// Give everything to the logins in the URLs, and restore no grants; for servers that lack the original's roles
     #[arg(long)]
     no_owner: bool,
+    /// Restore into databases that publish new tables by logical replication; their subscribers have the tables
+    #[arg(long)]
+    subscribers_ready: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -69,6 +73,9 @@ impl Restore {
         check(&mut system, &names, manifest.log.is_some()).await?;
         if self.purpose == Purpose::Replacement {
             check_gone(&mut system, &manifest.origins).await?;
+        }
+        if !self.subscribers_ready {
+            published::check(&mut system, &from, manifest.log.is_some()).await?;
         }
         let restore = async |database: &Database| {
             // Only a superuser could restore grants on the server's own functions.

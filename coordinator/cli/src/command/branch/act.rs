@@ -187,12 +187,15 @@ impl Site {
     ) -> Result<Done, Failure> {
         let table = self.database.overruled_table();
         let row = self.database.begin_record(actor, branch, end).await.map_err(|trouble| {
+            let next = if matches!(&trouble, Trouble::Refused { code, .. } if code == pactum_guards::publications::REFUSED) {
+                "prepare the subscribers, and run the command again"
+            } else {
+                "run the command once as a user who may create the table, or grant this one SELECT, INSERT and \
+                 UPDATE on it (PostgreSQL: and USAGE on its schema)"
+            };
             Failure::new(Exit::Failed, format!("nothing was done: the act could not be recorded in {table}"))
                 .cause(trouble.text())
-                .next(
-                    "run the command once as a user who may create the table, or grant this one SELECT, INSERT and \
-                     UPDATE on it (PostgreSQL: and USAGE on its schema)",
-                )
+                .next(next)
         })?;
         let ended = self.database.end(branch, end).await;
         let settled = self.settled(branch, end, ended);

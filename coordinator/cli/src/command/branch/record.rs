@@ -9,7 +9,8 @@ use pactum_coordinator::decision_log::{
 };
 use pactum_core::id::{Branch, InstanceId, PreparedName, ResourceName};
 use pactum_core::outcome::{Decision, HeuristicOutcome};
-use sqlx::{PgConnection, Row as _};
+use pactum_guards::publications::{self, Schema};
+use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 
 use super::database::Trouble;
 use super::log;
@@ -181,18 +182,12 @@ pub(super) async fn begin_here(
     end: Decision,
 ) -> Result<i64, Trouble> {
     // Check first: a role that may write rows need not have the right to create the table.
-    let exists = "SELECT to_regnamespace('pactum_participant') IS NOT NULL, \
-                  to_regclass('pactum_participant.overruled') IS NOT NULL";
+    let exists = "SELECT to_regclass('pactum_participant.overruled') IS NOT NULL";
     database
         .run(async |connection: &mut PgConnection| {
-            let (schema, table): (bool, bool) = sqlx::query_as(exists).fetch_one(&mut *connection).await?;
-            if !schema {
-                sqlx::raw_sql("CREATE SCHEMA IF NOT EXISTS pactum_participant")
-                    .execute(&mut *connection)
-                    .await?;
-            }
-            if !table {
-                sqlx::raw_sql(MAKE_TABLE).execute(&mut *connection).await?;
+            if !sqlx::query_scalar::<_, bool>(exists).fetch_one(&mut *connection).await? {
+                let create = publications::guarded(Schema::Participant, MAKE_TABLE);
+                sqlx::raw_sql(AssertSqlSafe(create)).execute(&mut *connection).await?;
             }
             let added = sqlx::query(ADD)
                 .bind(name.to_string())

@@ -4,7 +4,8 @@
 //! with a new start of the server. If the first connection after a start comes by an unknown address, the log has moved.
 
 use pactum_core::id::Cluster;
-use sqlx::PgConnection;
+use pactum_guards::publications::{self, Schema};
+use sqlx::{AssertSqlSafe, PgConnection};
 
 use crate::postgres::connections::answer::{SessionError, watch};
 use crate::postgres::connections::session::Session;
@@ -12,7 +13,7 @@ use crate::postgres::rows::get;
 use crate::postgres::sql;
 use crate::{DecisionLogError, LogEventKind, copy};
 
-const TABLE: &str = crate::schema::migration!("postgres/addresses.sql");
+pub(crate) const TABLE: &str = crate::schema::migration!("postgres/addresses.sql");
 
 /// `$1` address.
 const COMPARE: &str = "\
@@ -52,7 +53,14 @@ pub(crate) enum Place {
 
 /// Makes the table of addresses if it is missing.
 pub(crate) async fn migrate(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
-    match sqlx::raw_sql(TABLE).execute(connection).await {
+    let create = publications::guarded(Schema::Log, TABLE);
+    let made = sqlx::raw_sql(AssertSqlSafe(create)).execute(connection).await;
+    if let Some(refusal) = made.as_ref().err().and_then(publications::refusal) {
+        let problem =
+            format!("a copy of this log is not noticed without the table pactum.addresses, but {refusal}");
+        return Err(DecisionLogError::SchemaNotReady { problem });
+    }
+    match made {
         Err(sqlx::Error::Database(error)) => Err(DecisionLogError::SchemaNotReady {
             problem: format!(
                 "the table pactum.addresses cannot be made ({error}), so a copy of this log would not be noticed; run \

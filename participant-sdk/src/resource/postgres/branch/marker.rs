@@ -27,12 +27,12 @@ use crate::resource::postgres::sessions::sql::{
 };
 use crate::resource::postgres::sessions::warnings::{listen, unwarned};
 use crate::resource::postgres::state::{Inner, Open};
+use crate::resource::postgres::tables::install::Tables;
 use crate::resource::register::{self, Register};
 
-/// Creates the tables. Can be repeated. Needs the right to create a schema once.
-pub(crate) const INSTALL: &str = "\
-CREATE SCHEMA IF NOT EXISTS pactum_participant;
+pub(crate) static TABLES: Tables = Tables::new(&[INSTALL]);
 
+const INSTALL: &str = "\
 CREATE TABLE IF NOT EXISTS pactum_participant.marker (
     gid         uuid    NOT NULL,
     incarnation uuid    NOT NULL,

@@ -11,7 +11,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
 
-use super::install;
+use super::install::Tables;
 use crate::resource::ending::Failed;
 use crate::resource::hooks::{HookError, Registration};
 use crate::resource::journal::rules::{self, Entry, Fact, State};
@@ -22,9 +22,9 @@ use crate::resource::postgres::sessions::sql::{Literal, SYNCHRONOUS, Sql};
 use crate::resource::postgres::sessions::warnings::unwarned;
 use crate::resource::postgres::state::Inner;
 
-pub(in crate::resource) const INSTALL: &str = "\
-CREATE SCHEMA IF NOT EXISTS pactum_participant;
+pub(in crate::resource) static TABLES: Tables = Tables::new(&[INSTALL]);
 
+const INSTALL: &str = "\
 DO $install$ BEGIN
 IF pg_catalog.to_regclass('pactum_participant.journal') IS NOT NULL THEN RETURN; END IF;
 CREATE TABLE pactum_participant.journal (
@@ -159,10 +159,6 @@ impl<'a> Change<'a> {
 }
 
 impl Store {
-    pub(in crate::resource) async fn install(pool: &PgPool) -> Result<(), HookError> {
-        install::install(pool, INSTALL).await
-    }
-
     /// It makes connections of its own, since branches may occupy all of the pool's.
     pub(in crate::resource) fn new(name: ResourceName, pool: PgPool) -> Self {
         let inner = Inner::new(name, ServicePool::new(pool.clone()), pool, true);

@@ -19,7 +19,7 @@ use sqlx::PgPool;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::install;
+use super::install::Tables;
 use super::lock::NAME_BYTES_MAX;
 use crate::error::InvalidInput;
 use crate::resource::errors::BranchError;
@@ -33,10 +33,9 @@ use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::sessions::sql::{Literal, SYNCHRONOUS, Sql, code};
 use crate::resource::postgres::sessions::warnings::unwarned;
 
-/// Creates the table. Can be repeated. Needs the right to create a schema once.
-const INSTALL: &str = "\
-CREATE SCHEMA IF NOT EXISTS pactum_participant;
+static TABLES: Tables = Tables::new(&[INSTALL]);
 
+pub(crate) const INSTALL: &str = "\
 CREATE TABLE IF NOT EXISTS pactum_participant.lease (
     name   text        PRIMARY KEY,
     token  bigint      NOT NULL,
@@ -111,12 +110,12 @@ impl Lease {
     /// [`install_sql`](Self::install_sql) as the database's owner, and grant the service's role the rights `SELECT`,
     /// `INSERT` and `UPDATE` on the table.
     pub async fn install(pool: &PgPool) -> Result<(), HookError> {
-        install::install(pool, INSTALL).await
+        TABLES.install(pool).await
     }
 
     /// The SQL that [`install`](Self::install) runs.
     pub fn install_sql() -> &'static str {
-        INSTALL
+        TABLES.sql()
     }
 
     /// Takes the lease for the time `ttl`, at most 365 days. Returns `None` if another holder has it, in this process or

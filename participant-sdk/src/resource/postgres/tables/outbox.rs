@@ -27,7 +27,8 @@ use std::fmt::{self, Display};
 
 use sqlx::PgPool;
 
-use super::{install, lease};
+use super::install::Tables;
+use super::lease;
 use crate::resource::errors::BranchError;
 use crate::resource::hooks::HookError;
 use crate::resource::postgres::branch::handle::PostgresBranch;
@@ -35,7 +36,9 @@ use crate::resource::postgres::branch::required::{ask, demand};
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;
 
-const INSTALL: &str = include_str!("outbox.sql");
+static TABLES: Tables = Tables::new(&[lease::INSTALL, INSTALL]);
+
+pub(crate) const INSTALL: &str = include_str!("outbox.sql");
 
 const PUBLISH: &str = "SELECT pactum_participant.publish(\
      $1::text, $2::text, pg_catalog.decode($3::text, 'hex'), $4::text, $5::text::jsonb)::text";
@@ -52,13 +55,12 @@ const SENT_BYTES_MAX: usize = 1 << 20;
 /// The database cannot be reached, or the role may not create them. In that case run [`install_sql`] as the database's
 /// owner.
 pub async fn install(pool: &PgPool) -> Result<(), HookError> {
-    lease::Lease::install(pool).await?;
-    install::install(pool, INSTALL).await
+    TABLES.install(pool).await
 }
 
 /// The SQL that [`install()`] runs.
 pub fn install_sql() -> String {
-    [lease::Lease::install_sql(), INSTALL].join("\n")
+    TABLES.sql().to_owned()
 }
 
 /// A message for a broker. Its limits are checked when it is published.

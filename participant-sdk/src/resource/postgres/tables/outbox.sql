@@ -102,3 +102,18 @@ BEGIN
 END $first$;
 
 END $install$;
+
+-- A published table without a key refuses updates and deletes, unless the whole row identifies it. Unlike a key, this needs
+-- no change at subscribers. It stands apart, so that it also mends a table that version 0.2.0 has created.
+DO $identity$ BEGIN
+IF EXISTS (SELECT FROM pg_catalog.pg_class c
+           WHERE c.oid = 'pactum_participant.outbox_dropped'::regclass AND c.relreplident = 'd'
+             AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary)) THEN
+    -- A service that starts must not wait for a backup.
+    LOCK pactum_participant.outbox_dropped NOWAIT;
+    ALTER TABLE pactum_participant.outbox_dropped REPLICA IDENTITY FULL;
+END IF;
+EXCEPTION WHEN insufficient_privilege OR lock_not_available OR undefined_table THEN
+    RAISE WARNING USING MESSAGE = 'deletes from outbox_dropped fail if it is published, and that cannot be mended now ('
+        || SQLERRM || '). As its owner, run: ALTER TABLE pactum_participant.outbox_dropped REPLICA IDENTITY FULL';
+END $identity$;
