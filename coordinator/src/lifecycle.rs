@@ -80,6 +80,8 @@ pub(crate) struct Lifecycle {
     has_begun: AtomicBool,
     log_available: watch::Sender<bool>,
     recovery: watch::Sender<Recovery>,
+    /// The first task that has ended unexpectedly.
+    failure: watch::Sender<Option<&'static str>>,
     known: Mutex<Known>,
     pub(crate) newcomers: Newcomers,
 }
@@ -115,6 +117,7 @@ impl Lifecycle {
             has_begun: AtomicBool::new(false),
             log_available: watch::Sender::new(true),
             recovery: watch::Sender::new(Recovery::default()),
+            failure: watch::Sender::new(None),
             known: Mutex::default(),
             newcomers: Newcomers::default(),
         }
@@ -123,6 +126,23 @@ impl Lifecycle {
     /// Each change leaves the data valid, so a lock poisoned by a panic can be used.
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that a task has ended unexpectedly. Later ones are only consequences of the first.
+    pub(crate) fn fail(&self, task: &'static str) {
+        self.failure.send_modify(|failure| *failure = failure.or(Some(task)));
+    }
+
+    /// The task because of which the coordinator has failed.
+    pub(crate) fn failure(&self) -> Option<&'static str> {
+        *self.failure.borrow()
+    }
+
+    /// Waits for a [failure](Self::failure).
+    pub(crate) async fn failed(&self) -> &'static str {
+        // This cannot fail, because `self` holds the sender.
+        drop(self.failure.subscribe().wait_for(Option::is_some).await);
+        self.failure().unwrap_or("a task")
     }
 
     /// The state that streams get now.

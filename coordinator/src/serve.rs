@@ -39,7 +39,7 @@ use crate::service::admin::Latest;
 use crate::service::snapshots::Readers;
 use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
-use parts::{Fatal, Parts, advertised, report_health, start_shards};
+use parts::{Parts, advertised, report_health, start_shards};
 use ports::{Ports, Server};
 pub use tls::follow_certificate;
 
@@ -122,7 +122,6 @@ pub struct Coordinator {
     parts: Parts,
     ports: Ports,
     config: Config,
-    failures: tokio::sync::watch::Receiver<Option<&'static str>>,
 }
 
 impl fmt::Debug for Coordinator {
@@ -246,9 +245,8 @@ impl Coordinator {
             admin.as_ref().map(|_| addresses.admin),
         )?;
 
-        let tasks = Tasks::default();
-        let (failed, failures) = tokio::sync::watch::channel(None);
         let lifecycle = Arc::new(Lifecycle::new(log.cluster().clone()));
+        let tasks = Tasks::new(Arc::clone(&lifecycle));
         let registry = Arc::new(Registry::new(config.participants_max));
         let undecided_always = config.prepare_record_after.is_zero();
         let writer_config = WriterConfig { undecided_always, ..WriterConfig::default() };
@@ -257,9 +255,8 @@ impl Coordinator {
         let writer = LogWriter::start_measured(Arc::clone(&log), writer_config, metrics.log_meter());
         let finisher = Finisher::start(Arc::clone(&log), FinisherConfig::default());
         let journal = Journal::start(Arc::clone(&log), writer, finisher, &tasks);
-        let fatal = Fatal { tasks: tasks.clone(), failed };
         let shards =
-            start_shards(&config, &journal, &registry, &lifecycle, &fatal, &metrics, log.last_branches());
+            start_shards(&config, &journal, &registry, &lifecycle, &tasks, &metrics, log.last_branches());
         let examiner = Examiner::new(Arc::clone(&registry), config.examine_timeout);
         let (latest, history) = (Latest::default(), History::default());
         tasks.spawn(history.clone().follow(metrics.clone()));
@@ -303,12 +300,11 @@ impl Coordinator {
             look_again: config.lease,
             open_max: config.transactions_open_max,
         };
-        let draining = Arc::clone(&parts.lifecycle);
-        fatal.spawn("the keeper of the incarnation", move || draining.is_draining(), keeper.run());
-        let draining = Arc::clone(&parts.lifecycle);
-        fatal.spawn("recovery", move || draining.is_draining(), takeover.run(members.clone()));
+        parts.spawn_until_drain("the keeper of the incarnation", keeper.run());
+        parts.spawn_until_drain("recovery", takeover.run(members.clone()));
         parts.tasks.spawn(forget_for_ever(log, config.retention, parts.metrics.clone()));
-        parts.tasks.spawn(report_health(Arc::clone(&parts.lifecycle), health));
+        let reporting = parts.tasks.outlasting_failure();
+        reporting.spawn(report_health(Arc::clone(&parts.lifecycle), health));
 
         let operators = parts.admin(&config);
         parts.tasks.spawn(complete_for_ever(operators.clone(), members, config.lease));
@@ -318,7 +314,7 @@ impl Coordinator {
             tls: tls.as_ref(),
             identities: known,
             health: &health_service,
-            fatal: &fatal,
+            tasks: &parts.tasks,
         };
         if let Some(socket) = public {
             let (routes, http) = (parts.routes(&config), parts.http(&config, tls.as_ref()));
@@ -326,8 +322,8 @@ impl Coordinator {
         }
         if let Some(socket) = admin {
             let gate = ports::gate(&config, addresses.admin, identities.clone());
-            let others =
-                crate::metrics::scrape::routes(parts.monitoring(failures.clone()), operators.clone());
+            let others = crate::metrics::scrape::routes(parts.monitoring(), operators.clone());
+            let server = Server { tasks: &reporting, ..server };
             addresses.serve_operators(&server, socket, gate, operators, others)?;
         }
         let log = parts.journal.log.kind();
@@ -338,7 +334,7 @@ impl Coordinator {
             log,
             "coordinator started"
         );
-        Ok(Self { parts, ports: addresses, config, failures })
+        Ok(Self { parts, ports: addresses, config })
     }
 
     /// The address for applications and participants. `0.0.0.0:0` if there is [none](Self::embed).
@@ -374,7 +370,7 @@ impl Coordinator {
     /// The metrics in the Prometheus text format 0.0.4, for a process that serves its own. What waits (`pactum_waiting`
     /// and `pactum_branches_prepared`) is as last looked up for `/metrics`, a command or the console.
     pub fn metrics(&self) -> String {
-        let monitoring = self.parts.monitoring(self.failures.clone());
+        let monitoring = self.parts.monitoring();
         monitoring.text().unwrap_or_default()
     }
 
@@ -405,23 +401,23 @@ impl Coordinator {
         }
     }
 
-    /// Returns only if a necessary task has ended.
+    /// Returns only if a task has panicked, or a necessary one has ended. The coordinator has then stopped working as in a crash,
+    /// and its health checks fail. Drop it, and start another one.
     pub async fn failed(&self) -> ServeError {
-        let mut failures = self.failures.clone();
-        let task = match failures.wait_for(Option::is_some).await {
-            Ok(task) => task.unwrap_or("a task"),
-            Err(_closed) => "every task",
-        };
-        ServeError::Failed { task }
+        ServeError::Failed { task: self.parts.lifecycle.failed().await }
     }
 
     /// Stops in the order described at the top of this file.
     ///
     /// # Errors
-    /// None at present. If stopping takes too long, it is cut short, and this is logged.
+    /// It has [failed](Self::failed), before or meanwhile. If stopping takes too long, it is cut short, and this is only logged.
     pub async fn stop(self) -> Result<(), ServeError> {
-        self.stop_boxed().await;
-        Ok(())
+        let lifecycle = Arc::clone(&self.parts.lifecycle);
+        tokio::select! {
+            biased;
+            task = lifecycle.failed() => Err(ServeError::Failed { task }),
+            () = self.stop_boxed() => Ok(()),
+        }
     }
 
     /// Not `async`, so that the future is compiled here and not in each crate that awaits it.

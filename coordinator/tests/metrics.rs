@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::common::database::Database;
 use crate::common::{Node, Participant, config, soon, until};
 use pactum_coordinator::decision_log::memory::MemoryLog;
+use pactum_coordinator::observe::{Observer, Step};
 use pactum_coordinator::{Config, Coordinator};
 use pactum_postgres_server::PostgresServer;
 use pactum_proto::v1;
@@ -235,6 +236,24 @@ async fn two_coordinators_of_one_process_count_apart() {
 }
 
 #[tokio::test]
+async fn a_coordinator_whose_task_panics_lets_its_participants_go_and_fails_all_probes() {
+    let observer = Observer::new(|step| assert!(!matches!(step, Step::VoteReceived { .. }), "a defect"));
+    let node = Node::with(Config { observer, ..config() }, MemoryLog::new()).await;
+    let mut bank = node.participant("bank-a").await;
+    let id = node.draw().await;
+    let branch = bank.enlist(&id, 1).await;
+    let _commit = node.commit(&id, &[&branch], v1::Wait::default());
+    bank.vote_commit().await;
+    soon("the failure", node.coordinator.failed()).await;
+    for path in ["/health/live", "/health/ready"] {
+        let (status, _, body) = page(&node.coordinator, path, "*/*").await;
+        assert!(status == 503 && body.contains("has ended unexpectedly"), "{path}: {body}");
+    }
+    soon("the end of the stream", async { while let Ok(Some(_)) = bank.receive().await {} }).await;
+    node.coordinator.stop().await.unwrap_err();
+}
+
+#[tokio::test]
 async fn probes_are_told_whether_and_why_not() {
     let node = Node::start().await;
     let (status, kind, body) = page(&node.coordinator, "/health/live", "*/*").await;
@@ -414,6 +433,8 @@ async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_
 
     let alerts = alerts();
     let mut asked: Vec<String> = alerts.iter().map(|alert| alert.expr.clone()).collect();
+    // This is a gateway's metric, which tests/runbooks/test_order.py checks.
+    asked.retain(|query| !query.contains("pactum_gateway_branches_total"));
     let of_alerts = asked.len();
     queries(&serde_json::from_str(&written("monitoring/dashboard.json")).unwrap(), &mut asked);
     assert!(of_alerts >= 9 && asked.len() >= of_alerts + 20, "{} of {}", of_alerts, asked.len());

@@ -45,6 +45,7 @@ use std::time::Duration;
 
 use pactum_core::id::{Branch, Cluster, Gid, TransactionId};
 use pactum_core::rendezvous;
+use pactum_guards::panics::keep_running;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
@@ -319,7 +320,9 @@ impl Builder {
             shutdown: AssertUnwindSafe(tokio::sync::Mutex::default()),
         });
         if follows {
-            tokio::spawn(Follower::new(dialer).run(Arc::downgrade(&shared), states));
+            let shared = Arc::downgrade(&shared);
+            let follow = move || Follower::new(dialer.clone()).run(shared.clone(), states.clone());
+            tokio::spawn(keep_running("the search for coordinators", follow));
         }
         Ok(Pactum { shared })
     }

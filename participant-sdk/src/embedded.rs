@@ -53,6 +53,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pactum_coordinator::{Coordinator, OpenLogError, ServeError, open_log_with, open_log_with_credentials};
 use pactum_guards::last_branch::LastBranches;
+use pactum_guards::panics::caught;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -258,13 +259,13 @@ impl Settings {
                 }
                 failure = coordinator.failed() => failure,
             };
-            tracing::error!(error = %failure, "the embedded coordinator has failed and is started again");
             stopped();
             drop(coordinator);
+            tracing::error!(error = %failure, "the embedded coordinator has failed and is started again");
             coordinator = loop {
                 let starting = async {
                     tokio::time::sleep(START_AGAIN).await;
-                    self.start().await
+                    caught(self.start()).await?.map_err(|error| error.to_string())
                 };
                 let started = tokio::select! {
                     _ = &mut stopping => return,

@@ -123,8 +123,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Calls `watch` at every step, from several tasks at once. It must not panic, and it should return
-    /// quickly: the participant waits for it.
+    /// Calls `watch` at every step, from several tasks at once. It should return quickly, since the participant
+    /// waits for it. If it panics, the participant [fails](crate::Participant::failure).
     pub fn new(watch: impl Fn(&Step) + Send + Sync + 'static) -> Self {
         Self { watch: Some(Arc::new(watch)) }
     }

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use pactum_core::id::{Cluster, Incarnation, InstanceId, NameError, ResourceName};
@@ -35,7 +35,6 @@ use pactum_core::participant as core;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -55,6 +54,7 @@ use crate::resource::{Registration, Resource};
 use crate::session::driver::Driver;
 use crate::session::members::{Follower, Sessions};
 use crate::session::reported::Reported;
+use crate::session::tasks::Tasks;
 use crate::session::wire::Clock;
 use crate::session::{Input, Shared, check, scan, waits};
 use crate::testing::throwaway::first_checks;
@@ -83,7 +83,7 @@ pub struct Participant {
     shared: Arc<Shared>,
     resources: AssertUnwindSafe<Arc<[Arc<dyn DynResource>]>>,
     sessions: AssertUnwindSafe<Sessions>,
-    tasks: TaskTracker,
+    tasks: Tasks,
     shutdown_grace: Duration,
 }
 
@@ -153,6 +153,14 @@ impl Participant {
         Recovery { shared: Arc::clone(&self.shared), resources: Arc::clone(&self.resources.0) }
     }
 
+    /// Why the participant has stopped by itself, for the liveness check of a service. `None` while it works.
+    ///
+    /// It stops as in a crash if one of its tasks panics, for example in an [`Observer`]. New branches then get errors, and
+    /// prepared ones wait for a restart or for another process. A panic in a resource's hook only fails that call.
+    pub fn failure(&self) -> Option<String> {
+        self.shared.failure.get().cloned()
+    }
+
     /// How many protocol violations this participant has seen. It should be zero. Anything else is a defect
     /// or a mix-up of databases, and is logged as an error.
     pub fn violations(&self) -> u64 {
@@ -198,10 +206,29 @@ impl Participant {
     }
 
     /// Asks the attached coordinators, and returns why none of them takes transactions, as when the log is down. Empty if one
-    /// does, or if none is attached. For the readiness of a service.
+    /// does, or if none is attached. For the readiness of a service, so it also returns a [failure](Self::failure).
     pub fn coordinators_not_ready(&self) -> futures::future::BoxFuture<'static, Vec<String>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.connections.not_ready(shared.instance).await })
+        Box::pin(async move {
+            match shared.failure.get() {
+                Some(failure) => vec![failure.clone()],
+                None => shared.connections.not_ready(shared.instance).await,
+            }
+        })
+    }
+
+    /// Tells the attached coordinators that a client of the gateway has committed its branch alone, so long ago. No part of the
+    /// SDK's interface.
+    #[doc(hidden)]
+    pub fn report_escaped(
+        &self,
+        resource: &ResourceName,
+        id: crate::TransactionId,
+        age: Duration,
+    ) -> futures::future::BoxFuture<'static, ()> {
+        let shared = Arc::clone(&self.shared);
+        let problem = crate::session::reports::escaped(resource, id, age);
+        Box::pin(async move { shared.connections.report(shared.instance, problem).await })
     }
 
     /// Whether the participant takes no new branches, because of [`drain`](Self::drain) or an operator.
@@ -223,8 +250,7 @@ impl Participant {
             warn!("some hooks did not finish in time; their branches are checked at the next start");
         }
         self.shared.stop.cancel();
-        self.tasks.close();
-        if timeout(STOP_WAIT, self.tasks.wait()).await.is_err() {
+        if timeout(STOP_WAIT, self.tasks.ended()).await.is_err() {
             warn!("some tasks did not end in time");
         }
         info!(instance = %self.shared.instance, "the participant has stopped");
@@ -404,12 +430,13 @@ impl ParticipantBuilder {
             reported: Reported::default(),
             connections: crate::session::reports::Connections::default(),
             observer: self.observer.clone(),
+            failure: OnceLock::new(),
             stop: CancellationToken::new(),
         });
         for resource in &*resources {
             resource.bind(Enlister::new(Arc::clone(&shared)));
         }
-        let tasks = TaskTracker::new();
+        let tasks = Tasks::new(Arc::clone(&shared));
         let clock = Clock::start();
         let core = core::Participant::new(core::Config::default());
         let driver = Driver::new(

@@ -26,12 +26,13 @@ pub(crate) mod reported;
 pub(crate) mod reports;
 pub(crate) mod scan;
 mod stream;
+pub(crate) mod tasks;
 pub(crate) mod waits;
 pub(crate) mod wire;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::HeuristicOutcome;
@@ -122,6 +123,8 @@ pub(crate) struct Shared {
     pub(crate) reported: Reported,
     pub(crate) connections: reports::Connections,
     pub(crate) observer: Observer,
+    /// Why the participant has [failed](tasks).
+    pub(crate) failure: OnceLock<String>,
     /// Cancelled when all tasks should end.
     pub(crate) stop: CancellationToken,
 }

@@ -243,6 +243,27 @@ async fn a_failed_coordinator_is_started_again() {
     pactum.shutdown().await;
 }
 
+/// `tracing_subscriber::fmt` panics like this when stderr is closed. With one thread, all tasks have the subscriber.
+#[tokio::test]
+async fn a_subscriber_that_panics_at_each_line_stops_nothing() {
+    static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+    let databases = Databases::create().await;
+    let closed = || -> std::io::Sink {
+        HAS_PANICKED.store(true, Relaxed);
+        panic!("failed printing to stderr")
+    };
+    let subscriber = tracing_subscriber::fmt().with_env_filter("pactum=debug").with_writer(closed);
+    let _subscribed = tracing::subscriber::set_default(subscriber.finish());
+    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let banks = attach(&pactum, &databases).await;
+    let key = fresh_key();
+    transfer(&pactum, &banks, &key).await.unwrap();
+    assert!(databases.settled(&key).await);
+    assert_eq!(pactum.failure(), None);
+    pactum.shutdown().await;
+    assert!(HAS_PANICKED.load(Relaxed));
+}
+
 /// With an embedded coordinator and with a separate one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shutdown_lets_transactions_end() {

@@ -1,5 +1,6 @@
 //! The log on stderr. Most commands log only warnings, so that their output stays readable. `serve` and `dev` log more.
 
+use pactum_terminal::streams::Log;
 use tracing_subscriber::EnvFilter;
 
 use crate::failure::Failure;
@@ -33,8 +34,7 @@ pub(crate) fn start(global: &Global, unasked: &str) -> Result<(), Failure> {
         }),
     };
     let color = anstream::AutoStream::choice(&std::io::stderr()) != anstream::ColorChoice::Never;
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(color);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Log).with_ansi(color);
     match global.log_format {
         LogFormat::Text => builder.with_target(false).init(),
         LogFormat::Json => builder.json().init(),

@@ -39,7 +39,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use pactum_coordinator::Config;
-use pactum_terminal::{exit, failure};
+use pactum_terminal::panics::until_panic;
+use pactum_terminal::{exit, failure, streams};
 
 use crate::args::{Cli, Command};
 use crate::exit::Exit;
@@ -71,6 +72,9 @@ fn main() -> ExitCode {
     // Several crates use TLS. If two providers are linked, rustls panics unless one is chosen here. An error means that
     // a provider is installed already.
     drop(rustls::crypto::ring::default_provider().install_default());
+    if cli.command.serves() {
+        streams::become_service();
+    }
     let unasked = if matches!(cli.command, Command::Demo(_)) {
         logging::DEMO
     } else if cli.command.serves() {
@@ -82,11 +86,12 @@ fn main() -> ExitCode {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.worker_threads(worker_threads()?).enable_all();
         let runtime = runtime.build().context("the asynchronous runtime could not be started")?;
-        let result = runtime.block_on(cli.run(&output));
+        let result = runtime.block_on(until_panic(Box::pin(cli.run(&output))));
         // Does not wait for blocking reads of stdin, which cannot be cancelled.
         runtime.shutdown_background();
-        result
+        result.unwrap_or_else(|panic| Err(defect(panic)))
     });
+    streams::flush();
     match result {
         Ok(exit) => exit.into(),
         Err(failure) => {
@@ -94,6 +99,13 @@ fn main() -> ExitCode {
             failure.exit().into()
         }
     }
+}
+
+fn defect(panic: &str) -> Failure {
+    let exit = if act::is_under_way() { Exit::Unknown } else { Exit::Failed };
+    Failure::new(exit, "the command has stopped because of a defect in Pactum")
+        .cause(format!("a task {panic}"))
+        .next("please report this; open transactions are finished as after a crash")
 }
 
 /// Prints the usage error or the help. Hides arguments that may contain a password, such as a database's URL in the

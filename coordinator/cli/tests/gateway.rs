@@ -2,6 +2,7 @@
 
 mod examples;
 mod operation;
+mod output;
 mod settings;
 mod tls;
 

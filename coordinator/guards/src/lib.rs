@@ -5,8 +5,11 @@
 //! * [`survey`] chooses the primary among them. [`primary`] keeps a pool there, and [`hosts`] tries them for the log.
 //! * [`last_branch`] is where a branch in the log's database waits for its commit record.
 //! * [`notices`] reads the WARNINGs of a PostgreSQL server, which turn a success into an unknown result.
+//! * [`panics`] says what happens when a task panics.
 //! * [`pooler`] detects a connection pooler behind which session settings do not hold.
+//! * [`publications`] creates tables only if that stops no subscriber of logical replication.
 //! * [`rights`] finds the functions of a server that a role may not use.
+//! * [`session`] opens each of Pactum's own sessions on PostgreSQL.
 //! * [`tls`] gives connections the protection that their address asks for.
 //!
 //! This crate is a part of Pactum, and has no stable interface of its own.
@@ -16,10 +19,13 @@ pub mod durability;
 pub mod hosts;
 pub mod last_branch;
 pub mod notices;
+pub mod panics;
 pub mod parameters;
 mod passfile;
 pub mod pooler;
 pub mod primary;
+pub mod publications;
 pub mod rights;
+pub mod session;
 pub mod survey;
 pub mod tls;

@@ -179,7 +179,7 @@ impl Subscriber for Listener {
         }
         let before = before();
         if before.enabled(event.metadata()) {
-            before.event(event);
+            tracing::or_drop(|| before.event(event));
         }
     }
 

@@ -13,6 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::address::{Address, AddressError, Host};
+use crate::panics::keep_running;
 use crate::survey::{Login, RIVALS_CURE, Survey};
 
 /// How often the pool's options are checked, since the service may set them with the host of an earlier moment.
@@ -73,7 +74,10 @@ impl Follower {
         let survey = Survey::start(&hosts, address.asks_for_read_write(), &login);
         let running = Arc::new(Following { address, pool: pool.clone(), survey, moved });
         let (mut closed, following) = (pool.close_event(), Arc::downgrade(&running));
-        let task = tokio::spawn(async move { closed.do_until(running.follow()).await.ok() });
+        let task = tokio::spawn(async move {
+            let search = keep_running("the search for the primary", || running.follow());
+            closed.do_until(search).await.ok()
+        });
         Ok((pool, Self(Some(Task { handle: task.abort_handle(), hosts: Hosts(hosts), following }))))
     }
 

@@ -15,6 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::address::{Host, explain};
+use crate::panics::caught;
+use crate::session::{self, Pooler};
 
 /// The pause between two questions to a host.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -247,13 +249,18 @@ async fn watch_host(host: Host, login: Login, note: impl Fn(Seen) + Sync) {
         let watching = async {
             let options =
                 login(host.clone()).await?.application_name("pactum primary").disable_statement_logging();
-            let (mut connection, mut timeline) = (limited(CONNECT_TIME_MAX, options.connect()).await?, None);
+            let mut connection =
+                limited(CONNECT_TIME_MAX, session::open(&options, Pooler::Tolerated)).await?;
+            let mut timeline = None;
             loop {
                 note(limited(ANSWER_TIME_MAX, look(&mut connection, &mut timeline)).await?);
                 sleep(LOOK_AGAIN).await;
             }
         };
-        let Err::<std::convert::Infallible, sqlx::Error>(error) = watching.await;
+        // The login may be code of the user.
+        let panicked = |panic| Err(sqlx::Error::Configuration(format!("a panic: {panic}").into()));
+        let Err::<std::convert::Infallible, sqlx::Error>(error) =
+            caught(watching).await.unwrap_or_else(panicked);
         // Without the words that sqlx puts before an error of the connection.
         let why = if let sqlx::Error::Io(error) = &error { error.to_string() } else { error.to_string() };
         note(if is_down(&error) {

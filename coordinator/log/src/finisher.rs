@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::{Gid, Incarnation, TransactionId};
+use pactum_guards::panics::keep_running;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
 use super::{DecisionLog, DecisionLogError, FinishUpdate};
@@ -206,6 +207,10 @@ impl Shared {
 }
 
 async fn run(shared: Arc<Shared>) {
+    keep_running("the writer of end records", || write_regularly(&shared)).await;
+}
+
+async fn write_regularly(shared: &Shared) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(shared.config.period) => {}

@@ -39,6 +39,9 @@ impl Recovery {
 
 /// Why no new transactions are accepted; empty if they are.
 pub(crate) fn not_ready(lifecycle: &Lifecycle) -> Vec<String> {
+    if let Some(task) = lifecycle.failure() {
+        return vec![has_ended(task)];
+    }
     let mut why = Vec::new();
     if lifecycle.is_draining() {
         why.push("it is stopping: what is in flight is finished, and nothing new is started".to_owned());
@@ -64,6 +67,10 @@ pub(crate) fn not_ready(lifecycle: &Lifecycle) -> Vec<String> {
     why
 }
 
+fn has_ended(task: &str) -> String {
+    format!("{task} has ended unexpectedly: restart this coordinator")
+}
+
 /// The answer to a probe.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -78,10 +85,7 @@ impl Report {
     pub(super) fn live(failed: Option<&str>) -> Self {
         match failed {
             None => Self { status: "live", reasons: Vec::new() },
-            Some(task) => Self {
-                status: "not live",
-                reasons: vec![format!("{task} has ended unexpectedly: restart this coordinator")],
-            },
+            Some(task) => Self { status: "not live", reasons: vec![has_ended(task)] },
         }
     }
 

@@ -12,7 +12,6 @@ use axum::{Extension, Router};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry as Registered;
-use tokio::sync::watch;
 
 use super::exposition::{self, Page};
 use super::health::{self, Report};
@@ -34,8 +33,6 @@ pub(crate) struct Monitoring {
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) latest: Latest,
-    /// The name of a necessary task that has ended.
-    pub(crate) failures: watch::Receiver<Option<&'static str>>,
 }
 
 impl fmt::Debug for Monitoring {
@@ -78,8 +75,7 @@ async fn metrics(
 }
 
 async fn live(State(monitoring): State<Arc<Monitoring>>) -> Response {
-    let failed = *monitoring.failures.borrow();
-    told(&Report::live(failed))
+    told(&Report::live(monitoring.lifecycle.failure()))
 }
 
 async fn ready(State(monitoring): State<Arc<Monitoring>>) -> Response {

@@ -1,7 +1,6 @@
 //! Builds the parts of a coordinator: shards, services, and the necessary tasks.
 
 use std::collections::{HashMap, HashSet};
-use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -58,39 +57,12 @@ pub(super) struct Parts {
     pub(super) readers: Readers,
 }
 
-/// Starts necessary tasks: the coordinator stops if one of them ends.
-#[derive(Clone)]
-pub(super) struct Fatal {
-    pub(super) tasks: Tasks,
-    pub(super) failed: tokio::sync::watch::Sender<Option<&'static str>>,
-}
-
-impl Fatal {
-    /// Spawns a task. If it ends, unless that is `expected`, the coordinator fails.
-    pub(super) fn spawn(
-        &self,
-        name: &'static str,
-        expected: impl Fn() -> bool + Send + 'static,
-        task: impl Future<Output = ()> + Send + 'static,
-    ) {
-        let (failed, killed) = (self.failed.clone(), self.tasks.killed());
-        let task = self.tasks.spawn(task);
-        self.tasks.spawn(async move {
-            let ended = task.await;
-            if !killed.is_cancelled() && !expected() {
-                tracing::error!(task = name, panicked = ended.is_err(), "a task has ended unexpectedly");
-                failed.send_replace(Some(name));
-            }
-        });
-    }
-}
-
 pub(super) fn start_shards(
     config: &Config,
     journal: &Journal,
     registry: &Arc<Registry>,
     lifecycle: &Arc<Lifecycle>,
-    fatal: &Fatal,
+    tasks: &Tasks,
     metrics: &Metrics,
     last_branches: Option<&LastBranches>,
 ) -> Arc<Shards> {
@@ -107,7 +79,7 @@ pub(super) fn start_shards(
             inputs: input,
             calls,
             answers: answer,
-            journal: journal.of_shard(answer_sender.clone(), &fatal.tasks),
+            journal: journal.of_shard(answer_sender.clone(), tasks),
             registry: Arc::clone(registry),
             lifecycle: Arc::clone(lifecycle),
             observer: config.observer.clone(),
@@ -130,7 +102,7 @@ pub(super) fn start_shards(
             new_gids: lifecycle.new_gids(),
             last_branches: last_branches.cloned(),
         };
-        fatal.spawn("a shard", || false, shard.run());
+        tasks.spawn_necessary("a shard", || false, shard.run());
         inputs.push(input_sender);
         all_calls.push(call_sender);
         answers.push(answer_sender);
@@ -140,11 +112,18 @@ pub(super) fn start_shards(
 }
 
 impl Parts {
-    /// The monitoring pages. `failures` tells which task has failed.
-    pub(super) fn monitoring(
+    /// Starts a necessary task that may return once the coordinator drains.
+    pub(super) fn spawn_until_drain(
         &self,
-        failures: tokio::sync::watch::Receiver<Option<&'static str>>,
-    ) -> Monitoring {
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let lifecycle = Arc::clone(&self.lifecycle);
+        self.tasks.spawn_necessary(name, move || lifecycle.is_draining(), task);
+    }
+
+    /// The monitoring pages.
+    pub(super) fn monitoring(&self) -> Monitoring {
         Monitoring {
             metrics: self.metrics.clone(),
             journal: self.journal.clone(),
@@ -152,7 +131,6 @@ impl Parts {
             registry: Arc::clone(&self.registry),
             lifecycle: Arc::clone(&self.lifecycle),
             latest: self.latest.clone(),
-            failures,
         }
     }
 
@@ -272,7 +250,8 @@ pub(super) async fn report_health(lifecycle: Arc<Lifecycle>, health: tonic_healt
     let (mut standing, mut log) = (lifecycle.subscribe(), lifecycle.log_availability());
     let mut recovery = lifecycle.recovery_changes();
     loop {
-        let serving = standing.borrow_and_update().incarnation.is_some();
+        let is_live = lifecycle.failure().is_none();
+        let serving = standing.borrow_and_update().incarnation.is_some() && is_live;
         log.borrow_and_update();
         let behind_at = recovery.borrow_and_update().is_behind_at().filter(|at| *at > Instant::now());
         let ready = not_ready(&lifecycle).is_empty();
@@ -283,6 +262,7 @@ pub(super) async fn report_health(lifecycle: Arc<Lifecycle>, health: tonic_healt
         let changed = tokio::select! {
             changed = standing.changed() => changed,
             changed = log.changed() => changed,
+            _ = lifecycle.failed(), if is_live => Ok(()),
             changed = recovery.changed() => changed,
             () = sleep_until(behind_at.unwrap_or_else(Instant::now)), if behind_at.is_some() => Ok(()),
         };

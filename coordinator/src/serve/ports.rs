@@ -20,7 +20,7 @@ use tonic::service::Routes;
 use tonic::transport::server::{Router, Server as Builder};
 use tonic_health::pb::health_server::{Health, HealthServer};
 
-use super::{Fatal, ServeError, tls};
+use super::{ServeError, tls};
 use crate::access;
 use crate::config::Config;
 use crate::connection::{Connections, Limits, Socket, holder_in, peer_in};
@@ -28,6 +28,7 @@ use crate::service::UNARY_BYTES_MAX;
 use crate::service::admin::Admin;
 use crate::service::participants::Participants;
 use crate::service::transactions::Transactions;
+use crate::tasks::Tasks;
 
 /// The names that the health service knows. The empty name means the whole server.
 pub(super) const SERVICE_NAMES: [&str; 4] = [
@@ -47,13 +48,13 @@ pub(super) struct Server<'a, H> {
     /// Who is let in. Without them, everyone who can connect.
     pub(super) identities: Option<&'a Arc<Identities>>,
     pub(super) health: &'a HealthServer<H>,
-    pub(super) fatal: &'a Fatal,
+    pub(super) tasks: &'a Tasks,
 }
 
 impl<H> Server<'_, H> {
     /// The connections to a port, after their TLS handshakes if it has TLS.
     fn connections(&self, socket: Socket) -> Connections {
-        let connections = (socket.accept)(limits(self.config, self.fatal));
+        let connections = (socket.accept)(limits(self.config, self.tasks));
         match self.tls {
             Some(tls) => tls.handshakes(connections, self.config.connections_max),
             None => connections,
@@ -104,7 +105,7 @@ impl Ports {
         if server.identities.is_some() {
             connections = access::expect_callers(connections, server.config.handshake_timeout);
         }
-        self.open("the public port", server.fatal, connections, hardened);
+        self.open("the public port", server.tasks, connections, hardened);
         Ok(())
     }
 
@@ -128,11 +129,11 @@ impl Ports {
         let routes = Arc::new(gate).mount(routes, others, no_pages());
         let hardened = hardened(server.config).add_routes(routes);
         let connections = server.connections(socket);
-        self.open("the admin port", server.fatal, connections, hardened);
+        self.open("the admin port", server.tasks, connections, hardened);
         Ok(())
     }
 
-    fn open(&self, name: &'static str, fatal: &Fatal, connections: Connections, router: Router) {
+    fn open(&self, name: &'static str, tasks: &Tasks, connections: Connections, router: Router) {
         let let_go = self.let_go.clone();
         let expected = {
             let let_go = let_go.clone();
@@ -143,7 +144,7 @@ impl Ports {
                 tracing::error!(%error, port = name, "a port is not served any more");
             }
         });
-        fatal.spawn(name, expected, served);
+        tasks.spawn_necessary(name, expected, served);
     }
 
     /// Accepts no more connections and calls.
@@ -186,13 +187,13 @@ const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 const PENDING_RESETS_MAX: usize = 20;
 
 /// The limits of one port's connections.
-fn limits(config: &Config, fatal: &Fatal) -> Limits {
+fn limits(config: &Config, tasks: &Tasks) -> Limits {
     Limits {
         connections: Arc::new(Semaphore::new(config.connections_max.min(Semaphore::MAX_PERMITS))),
         handshake_timeout: config.handshake_timeout,
         // The same as for a peer that does not answer pings, which HTTP/1.1 does not have.
         unread_max: config.keepalive.saturating_add(config.keepalive_timeout),
-        closed: fatal.tasks.killed(),
+        closed: tasks.killed(),
     }
 }
 

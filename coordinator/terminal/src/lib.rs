@@ -2,11 +2,14 @@
 //!
 //! * [`Output`]: prints data to stdout in the chosen format, and hints, notes and errors to stderr.
 //! * [`Failure`] and [`Exit`]: errors and exit codes.
+//! * [`streams`]: writes to stdout and stderr, so that no work waits for their readers. [`panics`]: ends a command at a panic.
 //! * [`table`] and [`times`]: the format of tables, ids, ages and times.
 
 pub mod exit;
 pub mod failure;
 pub mod output;
+pub mod panics;
+pub mod streams;
 pub mod table;
 pub mod times;
 

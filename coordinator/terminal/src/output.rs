@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
+use crate::streams::{STDERR, STDOUT, Stream};
 use crate::times::Times;
 
 /// The format of the data on stdout.
@@ -117,7 +118,7 @@ impl Output {
     /// Stdout cannot be written. A closed pipe is not an error.
     pub fn text(&self, text: impl fmt::Display) -> Result<(), Failure> {
         // The pipe is closed in commands such as `pactum tx list | head`.
-        match writeln!(AutoStream::new(io::stdout(), self.color()).lock(), "{text}") {
+        match print(&STDOUT, AutoStream::new(io::stdout(), self.color()).current_choice(), &text) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 Err(Failure::new(Exit::Failed, "stdout cannot be written").because(&error))
             }
@@ -155,7 +156,7 @@ impl Output {
     /// Prints text that is not data to stderr.
     pub fn note(&self, text: impl fmt::Display) {
         // If stderr is closed, the error cannot be reported.
-        drop(writeln!(AutoStream::new(io::stderr(), self.color()).lock(), "{text}"));
+        drop(print(&STDERR, AutoStream::new(io::stderr(), self.color()).current_choice(), &text));
     }
 
     /// Prints an error to stderr.
@@ -166,4 +167,10 @@ impl Output {
             self.note(failure.json());
         }
     }
+}
+
+fn print(stream: &'static Stream, color: ColorChoice, text: &dyn fmt::Display) -> io::Result<()> {
+    let mut line = AutoStream::new(Vec::new(), color);
+    writeln!(line, "{text}")?;
+    stream.print(&line.into_inner())
 }

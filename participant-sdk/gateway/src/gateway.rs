@@ -2,12 +2,13 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
 use pactum::participant::{SessionState, StartError};
 use pactum::{Pactum, Participant};
+use pactum_guards::panics::on_panic;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -15,6 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::database::{Database, KEEPALIVE};
+use crate::escapes::Escapes;
 use crate::exporter::Exporters;
 use crate::link::Socket;
 use crate::login::{self, ClientTls};
@@ -120,6 +122,7 @@ impl Gateway {
                 metrics: metrics.of(database.name()),
                 database,
                 watch: Watch::default(),
+                escapes: Escapes::default(),
                 exporters: Exporters::default(),
             })
         };
@@ -137,12 +140,13 @@ impl Gateway {
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
             keys: Mutex::default(),
+            failure: OnceLock::new(),
         });
         // This opens a connection before clients can take all that the server has.
         timeout(FIRST_LOOK_WITHIN, shared.look()).await.ok();
         let ended = CancellationToken::new();
-        tokio::spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
-        tokio::spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch_coordinators()));
+        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
+        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch_coordinators()));
         Ok(Self {
             shared,
             is_watched: Arc::default(),
@@ -187,7 +191,7 @@ impl Gateway {
                 }
             }
         };
-        tokio::spawn(
+        self.shared.spawn(
             self.ended.clone().run_until_cancelled_owned(leaving.run_until_cancelled_owned(accepting)),
         );
     }
@@ -198,7 +202,13 @@ impl Gateway {
             listener,
             monitor::routes(Arc::clone(&self.shared) as _, Arc::clone(&self.is_watched)),
         );
-        tokio::spawn(serving.with_graceful_shutdown(self.ended.clone().cancelled_owned()).into_future());
+        self.shared.spawn(serving.with_graceful_shutdown(self.ended.clone().cancelled_owned()).into_future());
+    }
+
+    /// Why the gateway must be restarted: one of its tasks has panicked. `/health/live` says the same. A panic in a client's
+    /// session does not count, since it only closes that connection.
+    pub fn failure(&self) -> Option<String> {
+        self.shared.failure()
     }
 
     /// Why a new transaction would fail now. Empty if the gateway is ready.
@@ -270,10 +280,21 @@ impl Drop for Gateway {
 }
 
 impl Shared {
+    /// Starts a task that all clients need.
+    fn spawn(self: &Arc<Self>, task: impl Future<Output: Send> + Send + 'static) {
+        let shared = Arc::clone(self);
+        tokio::spawn(on_panic(task, move |panic| {
+            let failure = format!("a task of the gateway has panicked ({panic}): restart this process");
+            shared.failure.get_or_init(|| failure.clone());
+            tracing::error!("{failure}");
+        }));
+    }
+
     async fn watch(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY).await;
             self.look().await;
+            self.report_escapes().await;
         }
     }
 
@@ -299,7 +320,14 @@ impl Shared {
 }
 
 impl Monitored for Shared {
+    fn failure(&self) -> Option<String> {
+        self.failure.get().cloned().or_else(|| self.participants().iter().find_map(Participant::failure))
+    }
+
     fn not_ready(&self) -> Vec<String> {
+        if let Some(failure) = self.failure() {
+            return vec![failure];
+        }
         if self.branches.is_closed() {
             return vec![String::from("it is stopping")];
         }

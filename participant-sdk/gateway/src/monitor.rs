@@ -12,6 +12,8 @@ const METRICS_FORMAT: &str = "application/openmetrics-text; version=1.0.0; chars
 
 /// What is shown.
 pub(crate) trait Monitored: Send + Sync + 'static {
+    fn failure(&self) -> Option<String>;
+
     fn not_ready(&self) -> Vec<String>;
 
     fn metrics(&self) -> String;
@@ -19,6 +21,11 @@ pub(crate) trait Monitored: Send + Sync + 'static {
 
 pub(crate) fn routes(gateway: Arc<dyn Monitored>, is_watched: Arc<AtomicBool>) -> Router {
     let same = Arc::clone(&gateway);
+    let probed = Arc::clone(&gateway);
+    let live = move || match probed.failure() {
+        None => (StatusCode::OK, String::from("live\n")),
+        Some(failure) => (StatusCode::SERVICE_UNAVAILABLE, failure + "\n"),
+    };
     let ready = move || {
         is_watched.store(true, Ordering::Relaxed);
         match &gateway.not_ready()[..] {
@@ -27,7 +34,7 @@ pub(crate) fn routes(gateway: Arc<dyn Monitored>, is_watched: Arc<AtomicBool>) -
         }
     };
     Router::new()
-        .route("/health/live", get(async || "live\n"))
+        .route("/health/live", get(move || std::future::ready(live())))
         .route("/health/ready", get(move || std::future::ready(ready())))
         .route(
             "/metrics",

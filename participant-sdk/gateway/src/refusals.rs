@@ -95,7 +95,7 @@ pub(crate) fn may_not_hold() -> Report {
 
 pub(crate) fn not_joined(error: &BranchError) -> Report {
     match error {
-        BranchError::NotEnlisted(cause @ (EnlistError::Draining | EnlistError::Stopping)) => {
+        BranchError::NotEnlisted(cause @ (EnlistError::Draining | EnlistError::Stopping | EnlistError::Failed)) => {
             unavailable(&cause.to_string())
         }
         BranchError::NotEnlisted(cause @ (EnlistError::NotAttached | EnlistError::Unanswered)) => {

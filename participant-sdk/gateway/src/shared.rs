@@ -1,7 +1,7 @@
 //! What all connections of a gateway share.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use pactum::observe::Observer;
@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::database::{Cancel, Database};
+use crate::escapes::Escapes;
 use crate::exporter::Exporters;
 use crate::metrics::{DatabaseMetrics, Metrics};
 use crate::neighbours::{Neighbour, Neighbours};
@@ -54,6 +55,7 @@ pub(crate) struct Served {
     pub(crate) database: Database,
     pub(crate) metrics: DatabaseMetrics,
     pub(crate) watch: Watch,
+    pub(crate) escapes: Escapes,
     pub(crate) exporters: Exporters,
 }
 
@@ -78,6 +80,8 @@ pub(crate) struct Shared {
     pub(crate) places: Semaphore,
     /// One permit for each request to cancel a statement at another gateway.
     pub(crate) foreign_cancels: Semaphore,
+    /// Set if a task has panicked that all clients need.
+    pub(crate) failure: OnceLock<String>,
     /// The open branches from before the stop, which closes this.
     pub(crate) branches: TaskTracker,
     /// No connection is accepted, and sessions end when a pool checks them.
@@ -103,6 +107,14 @@ impl Shared {
     pub(crate) async fn neighbour(&self, id: TransactionId) -> Option<Neighbour> {
         self.pactum.embedded_services()?;
         self.neighbours.find(id.incarnation, self.pactum.cluster(), &self.participants).await
+    }
+
+    pub(crate) async fn report_escapes(&self) {
+        let report = |(served, participant): (&Arc<Served>, &Participant)| {
+            served.escapes.report(&served.database, participant)
+        };
+        let reports: Vec<_> = self.databases.iter().zip(&*self.participants()).filter_map(report).collect();
+        futures::future::join_all(reports).await;
     }
 
     /// No panic is possible while the lock is held.

@@ -1,9 +1,12 @@
-//! A gateway drains before it stops.
+//! A gateway drains before it stops, and says so if a part of it has died.
 
 use std::time::Duration;
 
+use pactum::observe::{Observer, Step};
 use pactum_gateway::{Database, Options};
 use pactum_process::wait::eventually;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::client::{Client, extended, sync};
 use crate::stand::{Stand, items, server};
@@ -25,7 +28,7 @@ async fn nothing_is_refused_and_a_connection_ends_when_its_pool_checks_it() {
             client.run("SELECT 1").await;
             client.run("COMMIT").await;
         }
-        let connecting = async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.err();
+        let connecting = async || TcpStream::connect(("127.0.0.1", port)).await.err();
         eventually("the end of the listener", connecting).await;
         context = a.begin().await;
     }
@@ -49,4 +52,29 @@ async fn other_connections_end_when_they_are_idle() {
     assert_eq!(plain.answers().await, ["F 57P01"]);
     stopping.await.unwrap();
     assert_eq!(items(&direct).await, [vec![], vec![2]]);
+}
+
+#[tokio::test]
+async fn a_dead_task_fails_the_health_checks_and_another_gateway_ends_its_branch() {
+    let mut options = Options::default();
+    options.observer =
+        Observer::new(|step| assert!(!matches!(step, Step::PrepareReceived { .. }), "a defect"));
+    let stand = Stand::with(server(), options, |name, url| Database::new(name, url).unwrap()).await;
+    let monitor = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = monitor.local_addr().unwrap();
+    stand.gateway.monitor(monitor);
+    let (mut a, mut b) = stand.open(1).await;
+    b.run("COMMIT").await;
+    let answers = a.ask("COMMIT").await;
+    assert!(answers[0].starts_with(['E', 'F']), "{answers:?}");
+    for path in ["live", "ready"] {
+        let mut probe = TcpStream::connect(address).await.unwrap();
+        probe.write_all(format!("GET /health/{path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+        let mut page = String::new();
+        probe.read_to_string(&mut page).await.unwrap();
+        assert!(page.contains(" 503 ") && page.contains("a defect"), "{page}");
+    }
+    let second = stand.second().await;
+    drop(stand);
+    assert_eq!(second.items().await, [[0; 0]; 2]);
 }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum::{BoxError, Lease, ResourceName};
+use pactum_guards::panics::caught;
+use pactum_guards::session::{self, Pooler};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tokio::sync::Mutex;
@@ -117,8 +119,9 @@ impl<S: Sink> Task<S> {
             let turn = tokio::select! {
                 biased;
                 () = self.moved() => continue,
-                turn = self.take_turn() => turn,
+                turn = caught(self.take_turn()) => turn,
             };
+            let turn = turn.unwrap_or_else(|panic| Err(format!("the relay has panicked: {panic}").into()));
             if let Err(error) = turn {
                 self.warn(&error.to_string());
             }
@@ -142,10 +145,8 @@ impl<S: Sink> Task<S> {
     async fn take_turn(&self) -> Result<(), BoxError> {
         // Branches may occupy the whole pool of the service.
         let options = (*self.pool.connect_options()).clone();
-        let own = PgPoolOptions::new()
-            .max_connections(1)
-            .acquire_timeout(LEASE_TIME)
-            .connect_lazy_with(options.clone());
+        let own = PgPoolOptions::new().max_connections(1).acquire_timeout(LEASE_TIME);
+        let own = session::pool(own, options.clone(), Pooler::Tolerated).await?;
         let name = format!("{LEASE_PREFIX}{}", self.destination);
         let lease = loop {
             match self.stop.run_until_cancelled(Lease::acquire(&own, &name, LEASE_TIME)).await.transpose()? {

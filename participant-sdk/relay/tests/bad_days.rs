@@ -267,3 +267,23 @@ async fn a_relay_that_could_never_send_does_not_start() {
     assert!(matches!(start("events").await, OutboxError::NotInstalled));
     assert!(matches!(start("no spaces").await, OutboxError::Destination));
 }
+
+#[tokio::test]
+async fn a_relay_whose_task_panics_starts_again() {
+    struct PanicsOnce(AtomicBool, Memory);
+    impl Sink for PanicsOnce {
+        async fn send(&self, batch: &[Outgoing]) -> Vec<Delivery> {
+            self.1.send(batch).await
+        }
+
+        fn batch_max(&self) -> usize {
+            assert!(self.0.swap(true, Ordering::Relaxed), "a defect");
+            1
+        }
+    }
+    let shop = Shop::open().await;
+    let sink = Memory::default();
+    shop.publish(&[message("a", "first")]).await.unwrap();
+    let _relay = shop.relay(PanicsOnce(AtomicBool::new(false), sink.clone())).await;
+    sink.gets(&["first"]).await;
+}

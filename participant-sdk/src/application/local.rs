@@ -167,6 +167,12 @@ impl Pactum {
         if self.shared.mode.is_strict { builder.strict() } else { builder }
     }
 
+    /// Why this process must be restarted, for the liveness check of a service. It is the [failure](Participant::failure) of a
+    /// resource that was added here. Connections to coordinators, and an embedded coordinator, start again by themselves.
+    pub fn failure(&self) -> Option<String> {
+        self.shared.local().participants.iter().find_map(Participant::failure)
+    }
+
     /// Waits until the branches have ended that are prepared now at the [attached](Self::attach) resources. After a crash
     /// these are the branches of the last run, which keep their locks for some seconds. Call this before migrations: an
     /// `ALTER TABLE` waits for these locks, and blocks all readers of the table meanwhile.

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use backon::BackoffBuilder as _;
 use pactum_core::id::{Cluster, Gid, Incarnation};
+use pactum_guards::panics::{before_restart, caught};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_answer::Answer as WireAnswer;
 use pactum_proto::v1::pipeline_call::Call;
@@ -278,6 +279,17 @@ enum End {
 
 impl Task {
     async fn run(mut self) {
+        while let Err(panic) = caught(self.stay_connected()).await {
+            self.connected.send_replace(None);
+            self.claim = None;
+            self.set(State::Down { problem: format!("the stream's task has panicked: {panic}").into() });
+            if self.meanwhile(before_restart("the stream to a coordinator", &panic)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn stay_connected(&mut self) {
         let mut delays = reconnect_delays();
         loop {
             let opening = open(self.target.clone());

@@ -57,6 +57,7 @@ impl Enlister {
         resource: &ResourceName,
         branch: BranchId,
     ) -> Result<Branch, EnlistError> {
+        self.check_alive()?;
         if self.is_draining() {
             return Err(EnlistError::Draining);
         }
@@ -97,6 +98,7 @@ impl Enlister {
         if !context.is_own() {
             return self.add(context, resource, branch).await.map(drop);
         }
+        self.check_alive()?;
         let registration = self.shared.registration(resource);
         let registration =
             registration.ok_or_else(|| EnlistError::UnknownResource { resource: resource.clone() })?;
@@ -109,6 +111,10 @@ impl Enlister {
         }
         let in_time = context.record_declared(branch);
         if in_time { Ok(()) } else { Err(EnlistError::Refused(Refusal::transaction_ended())) }
+    }
+
+    fn check_alive(&self) -> Result<(), EnlistError> {
+        if self.shared.failure.get().is_some() { Err(EnlistError::Failed) } else { Ok(()) }
     }
 
     /// Reports that the work of a branch that was [added](Self::add) is done.
@@ -212,6 +218,9 @@ pub enum EnlistError {
     /// The participant is shutting down.
     #[error("the participant is shutting down")]
     Stopping,
+    /// The participant has stopped by itself. [`Participant::failure`](super::Participant::failure) says why.
+    #[error("the participant has stopped, because one of its tasks panicked: restart its process")]
+    Failed,
 }
 
 impl EnlistError {
@@ -224,7 +233,8 @@ impl EnlistError {
             | Self::UnknownResource { .. }
             | Self::BranchInUse
             | Self::Draining
-            | Self::Stopping => None,
+            | Self::Stopping
+            | Self::Failed => None,
         }
     }
 }

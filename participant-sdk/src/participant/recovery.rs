@@ -81,6 +81,9 @@ impl Recovery {
         "it has not listed its prepared branches".clone_into(waits_for);
         let mut left: Option<BTreeSet<PreparedName>> = None;
         loop {
+            if let Some(failure) = self.shared.failure.get() {
+                return Err(failure.clone());
+            }
             let found = scan::list(resource, &cluster).await?.into_iter().map(|found| found.name);
             let found = found.filter(|name| left.as_ref().is_none_or(|left| left.contains(name))).collect();
             let left = left.insert(found);

@@ -182,7 +182,9 @@ impl Attachment {
 
     pub(super) fn note(&self, state: SessionState) {
         self.shared.sessions.send_modify(|sessions| {
-            if let Some(status) = sessions.get_mut(&self.place) {
+            if self.shared.failure.get().is_none()
+                && let Some(status) = sessions.get_mut(&self.place)
+            {
                 status.state = state;
             }
         });

@@ -17,7 +17,6 @@ use pactum_core::outcome::{BranchOutcome, Decision};
 use pactum_core::participant::{BranchKey, Event, Participant, SessionId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
-use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::enlists::Enlists;
@@ -26,6 +25,7 @@ use super::inquiries::Inquiries;
 use super::operators::Operators;
 use super::owners::Owners;
 use super::peers::{Peer, Peers};
+use super::tasks::Tasks;
 use super::wire::{self, Clock, Incoming, Welcome};
 use super::{Input, Shared};
 use crate::context::is_traceparent;
@@ -78,7 +78,7 @@ impl Driver {
         shared: Arc<Shared>,
         resources: &[Arc<dyn DynResource>],
         observer: Observer,
-        tasks: TaskTracker,
+        tasks: Tasks,
         owner_grace: Duration,
     ) -> Self {
         let served = resources.iter().map(|resource| {

@@ -5,16 +5,12 @@
 
 mod round;
 
-use std::any::Any;
-use std::future::Future;
-use std::panic::AssertUnwindSafe;
-
-use futures::FutureExt as _;
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::id::ResourceName;
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::participant::{BranchKey, Event};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
+pub(crate) use pactum_guards::panics::caught;
 use tracing::{debug, error, warn};
 
 pub(crate) use self::round::{Due, Runner};
@@ -166,14 +162,4 @@ fn ended(
     };
     warn!(error, "the branch could not be ended; trying again");
     Event::HookFailed { key, error: error.into() }
-}
-
-/// Runs code of the user. Returns the message of a panic as an error.
-pub(crate) async fn caught<T>(work: impl Future<Output = T>) -> Result<T, String> {
-    AssertUnwindSafe(work).catch_unwind().await.map_err(|panic| panic_text(&*panic))
-}
-
-fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message").into()
 }

@@ -13,10 +13,10 @@ use std::time::Duration;
 use pactum_core::id::Incarnation;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::info;
 
 use super::attachment::Attachment;
+use super::tasks::Tasks;
 use super::wire::Clock;
 use super::{Input, Shared};
 use crate::application::endpoint::Target;
@@ -36,7 +36,7 @@ pub(crate) struct Sessions {
     pub(crate) shared: Arc<Shared>,
     pub(crate) clock: Clock,
     pub(crate) observer: Observer,
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
     /// The number of the next address that was not given.
     pub(crate) next_place: Arc<AtomicUsize>,
 }

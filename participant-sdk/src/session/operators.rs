@@ -16,12 +16,12 @@ use pactum_core::participant::{BranchKey, SessionId};
 use pactum_proto::v1;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::checks::cannot_take_part;
 use super::hooks::caught;
 use super::reports::report;
+use super::tasks::Tasks;
 use super::wire::operators::{self as wire, About, Examine, Overrule};
 use super::{Input, Shared};
 use crate::resource::DynResource;
@@ -46,7 +46,7 @@ const OVERRULE_TIME_MAX: Duration = Duration::from_mins(2);
 /// Handles operators' requests.
 pub(super) struct Operators {
     shared: Arc<Shared>,
-    tasks: TaskTracker,
+    tasks: Tasks,
     turns: BTreeMap<ResourceName, Turns>,
 }
 
@@ -61,7 +61,7 @@ struct Turns {
 }
 
 impl Operators {
-    pub(super) fn new(shared: Arc<Shared>, tasks: TaskTracker, resources: &[Arc<dyn DynResource>]) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, tasks: Tasks, resources: &[Arc<dyn DynResource>]) -> Self {
         let turns = resources.iter().map(|resource| {
             let turns = Turns {
                 resource: Arc::clone(resource),

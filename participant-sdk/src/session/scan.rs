@@ -185,6 +185,7 @@ mod tests {
             reported: crate::session::reported::Reported::default(),
             connections: crate::session::reports::Connections::default(),
             observer: Observer::default(),
+            failure: std::sync::OnceLock::new(),
             stop: CancellationToken::new(),
         })
     }

@@ -95,7 +95,12 @@ impl MajorityWriter {
     }
 
     fn is_connected(&self) -> bool {
-        self.state.borrow().connected >= self.servers.majority()
+        self.state.borrow().connected >= self.servers.majority() && !self.has_dead_lane()
+    }
+
+    /// Whether a lane has panicked. Its server would get no more writes, so this writer must be replaced.
+    fn has_dead_lane(&self) -> bool {
+        self.lanes.iter().any(mpsc::Sender::is_closed)
     }
 
     /// Writes commits, sorted by their distinct gids.
@@ -184,6 +189,9 @@ impl MajorityWriter {
 impl DecisionWriter for MajorityWriter {
     async fn write(&mut self, incarnation: Incarnation, proposals: &[Proposal]) -> Vec<ProposalResult> {
         let mut results = vec![ProposalResult::Unknown; proposals.len()];
+        if self.has_dead_lane() {
+            return results;
+        }
         for round in batch::rounds(incarnation, proposals) {
             let (mut places, mut commits) = (Vec::new(), Vec::new());
             let (mut abort_places, mut aborts) = (Vec::new(), Vec::new());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pactum_core::id::TransactionId;
 use pactum_core::snapshot::Standing;
+use pactum_guards::panics::caught;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout_at};
 
@@ -63,7 +64,11 @@ impl Holder {
     async fn hold(self: Arc<Self>) {
         let _turn = self.turn.lock().await;
         let asked = tokio::time::Instant::now();
-        let attempt = self.log.hold().await.map_err(SnapshotError::from);
+        // The readers need an answer even after a panic, since no other hold begins while they wait.
+        let attempt = match caught(async { self.log.hold().await }).await {
+            Ok(attempt) => attempt.map_err(SnapshotError::from),
+            Err(_panic) => Err(SnapshotError::Lapsed),
+        };
         let (share, requests) = mpsc::channel(1);
         for reader in std::mem::take(&mut *self.waiting()) {
             reader.send(attempt.as_ref().map(|_| Share(share.clone())).map_err(Clone::clone)).ok();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pactum_core::outcome::ProposalResult;
 use pactum_core::time::RetryDelay;
+use pactum_guards::panics::keep_running;
 
 use tokio::time::Instant;
 
@@ -22,13 +23,7 @@ pub(crate) const IDLE_CHECK: Duration = Duration::from_secs(1);
 
 /// Runs a lane, and restarts it after a panic. Its batch was answered when it was dropped.
 pub(super) async fn supervise(shared: Arc<Shared>) {
-    while let Err(error) = tokio::spawn(run(Arc::clone(&shared))).await {
-        if !error.is_panic() {
-            return;
-        }
-        tracing::error!(%error, "a lane of the log writer panicked; starting another one");
-        tokio::time::sleep(RECONNECT.first).await;
-    }
+    keep_running("a lane of the log writer", || run(Arc::clone(&shared))).await;
 }
 
 async fn run(shared: Arc<Shared>) {

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::Gid;
+use pactum_guards::panics::keep_running;
 use tokio::sync::Notify;
 
 use super::Shared;
@@ -113,6 +114,10 @@ impl PrepareRecords {
 
 /// Writes the changes until the writer is closed. The last round deletes records of decided transactions.
 pub(super) async fn run(shared: Arc<Shared>) {
+    keep_running("the writer of prepare records", || write_rounds(&shared)).await;
+}
+
+async fn write_rounds(shared: &Shared) {
     let records = &shared.prepare_records;
     let mut credit = Credit::default();
     loop {

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
-import logging
 import os
 import time
 import warnings
@@ -19,6 +18,7 @@ from weakref import WeakSet
 from ._channel import CallFailed, Target, Tls, jitter, short
 from ._context import BRANCHES_MAX, Context, Failure, active
 from ._coordinators import Coordinators
+from ._log import log
 from ._participant import Participant
 from ._postgres import Postgres
 from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
@@ -27,8 +27,6 @@ from ._threads import Threads, result_of
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
 from .v1 import types_pb2 as types
-
-log = logging.getLogger("pactum")
 
 #: How long after the deadline to ask for an outcome whose answer was lost.
 _GRACE = 30.0
@@ -40,6 +38,7 @@ _CLOSE_WAIT = 10.0
 
 #: How long a branch waits for those that were begun after it, before it commits.
 CommitOrder = Literal["bounded", "unlimited", "none"]
+_DEFAULT_ORDER: CommitOrder = "unlimited"
 _ORDER_LABEL = "pactum.order"
 
 #: How a service in Rust ends its no vote if its code has sent COMMIT.
@@ -63,7 +62,7 @@ class Pactum:
         tls: Tls | None = None,
         token_file: str | Path | None = None,
         strict: bool = False,
-        commit_order: CommitOrder = "bounded",
+        commit_order: CommitOrder = _DEFAULT_ORDER,
     ) -> None:
         if not addresses:
             raise Refused("the address of a coordinator is needed")
@@ -145,7 +144,7 @@ class Transaction:
     """Made by :func:`transaction`, for use with ``with`` or ``async with``."""
 
     def __init__(
-        self, pactum: Pactum, request: t.BeginRequest, timeout: float, join: bool | None, order: CommitOrder = "bounded"
+        self, pactum: Pactum, request: t.BeginRequest, timeout: float, join: bool | None, order: CommitOrder = _DEFAULT_ORDER
     ) -> None:
         self._order = order
         self._pactum, self._request, self._timeout, self._join = pactum, request, timeout, join
@@ -366,7 +365,7 @@ def connect(
     tls: Tls | None = None,
     token_file: str | Path | None = None,
     strict: bool = False,
-    commit_order: CommitOrder = "bounded",
+    commit_order: CommitOrder = _DEFAULT_ORDER,
 ) -> Pactum:
     """Connects this process to the coordinators, for :func:`transaction` and :meth:`Postgres.begin`.
 
@@ -404,8 +403,8 @@ def transaction(
     aborts all of it. With ``join=False`` it commits or aborts alone. Without ``join`` it is refused in strict mode,
     and otherwise does so too, with a warning.
 
-    Databases commit in the reverse order of their first ``begin``. With the ``commit_order`` "bounded" each waits up to
-    4 s for the one before it, with "unlimited" until that has committed, and with "none" not at all.
+    Databases commit in the reverse order of their first ``begin``. Each waits until the one before it has committed.
+    With the ``commit_order`` "bounded" it waits up to 4 s, and with "none" not at all. Both can lose updates.
 
     Raises at the end of the block: :class:`Aborted`, :class:`OutcomeUnknown`, :class:`Refused`, and
     :class:`HeuristicOutcome`. Without an exception it is committed, durably.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 import threading
 import time
@@ -12,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from ._log import log
 from .errors import PactumError
 from .v1.types_pb2 import Branch, TransactionId
 
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from ._branch import BranchWork
     from ._local import LocalWork
 
-log = logging.getLogger("pactum")
 
 CONTEXT_HEADER = "pactum-context"
 ENLISTED_HEADER = "pactum-enlisted"

@@ -7,7 +7,6 @@ that was idle is tested first, none is kept for long, and after any failure all 
 from __future__ import annotations
 
 import contextlib
-import logging
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -22,6 +21,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from ._exchange import exchange, row_of
 from ._limit import limited
+from ._log import log
 from ._survey import Primary, Survey, host_lists
 from .errors import Refused
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
     from ._session import Connection, Query, Row
 
-log = logging.getLogger("pactum")
 
 #: A connection that was idle for at most this long is used without a test.
 _TRUSTED = 1.0
@@ -72,6 +71,7 @@ _SERVER: LiteralString = "SELECT current_setting('server_version_num')::int, pg_
 #: The settings of the login must not cancel a wait, or hide its warning.
 _SET_UP: LiteralString = (
     "SET statement_timeout = 0; SET lock_timeout = 0; SET idle_session_timeout = 0; "
+    "SELECT set_config('transaction_timeout', '0', false) WHERE current_setting('server_version_num')::int >= 170000; "
     "SET client_min_messages = warning; SELECT " + SYNCHRONOUS + "false); SET ROLE {}"
 )
 

@@ -12,6 +12,8 @@ from typing import Any
 
 import psycopg
 
+from ._threads import keep_running
+
 #: How often the limits are looked at.
 _PERIOD = 0.25
 
@@ -31,7 +33,7 @@ class _Watch:
         with self._lock:
             self._sockets[watched] = time.monotonic() + seconds
             if not self._runs:
-                threading.Thread(target=self._run, name="pactum-limits", daemon=True).start()
+                keep_running("pactum-limits", self._run)
                 self._runs = True
 
     def remove(self, watched: socket.socket) -> bool:

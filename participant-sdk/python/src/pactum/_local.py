@@ -5,7 +5,6 @@ All blocks of `begin()` in this process share it, so that each sees what the ear
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from concurrent.futures import Future
@@ -18,6 +17,7 @@ from psycopg.pq import TransactionStatus
 from ._context import Context, Failure
 from ._exchange import literal, row_of
 from ._guard import ADVICE, Guard
+from ._log import log
 from ._session import Session
 from ._threads import Threads, result_of
 from .errors import Aborted, PactumError
@@ -25,7 +25,6 @@ from .errors import Aborted, PactumError
 if TYPE_CHECKING:
     from ._postgres import Postgres
 
-log = logging.getLogger("pactum")
 
 _LIMITS = "SET LOCAL lock_timeout = {}; SET LOCAL statement_timeout = {}"
 _BEGIN = (

@@ -23,16 +23,15 @@ from ._context import Context, Failure, is_conflict
 from ._control import HookError
 from ._examine import examine
 from ._local import LocalWork
+from ._log import log
 from ._postgres import Postgres, branch_name, branch_of
 from ._process import ensure_real_threads
 from ._stream import ENLIST_WAIT, Stream
-from ._threads import Threads
+from ._threads import Threads, keep_running
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
 from .v1 import types_pb2 as types
 from .v1.transactions_pb2 import Welcome
-
-log = logging.getLogger("pactum")
 
 #: A transaction, the number of a branch, and its database.
 Key = tuple[bytes, int, str]
@@ -125,7 +124,7 @@ class Participant:
         self.streams: list[Stream] = []
         for database in databases:
             database._participant, database.own.keeps = self, True
-            threading.Thread(target=self._scan, args=[database], name="pactum-scan", daemon=True).start()
+            keep_running("pactum-scan", partial(self._scan, database))
         for target in targets:
             self.follow(target, learned=False)
 
@@ -178,8 +177,9 @@ class Participant:
         """Attaches to another coordinator."""
         stream = Stream(self, target, learned)
         with self._lock:
+            # A stream whose thread could not be started must not count as known.
+            keep_running("pactum-stream", stream.run)
             self.streams.append(stream)
-        threading.Thread(target=stream.run, name="pactum-stream", daemon=True).start()
 
     def welcomed(self, stream: Stream, welcome: Welcome) -> None:
         """A coordinator has named itself, and all that share its log."""
@@ -572,8 +572,9 @@ class Participant:
         with self._lock:
             is_new = message not in self._handling.get(transaction, ())
             if wire.resource in threads and is_new and not self.stopping.is_set():
-                self._handling.setdefault(transaction, set()).add(message)
+                # If no thread can be started, the next repetition must count as new.
                 threads[wire.resource].start(run)
+                self._handling.setdefault(transaction, set()).add(message)
 
     def _examine(self, stream: Stream, asked: p.Examine) -> None:
         """Tells operators what is prepared."""

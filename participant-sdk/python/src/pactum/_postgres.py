@@ -7,7 +7,6 @@ services in both languages can share a database and finish each other's branches
 from __future__ import annotations
 
 import contextlib
-import logging
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ from ._branch import BranchWork
 from ._context import Context, Failure, current, required
 from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, ask, refuse_withheld
 from ._exchange import exchange, literal, row_of
+from ._log import log
 from ._lost import COMMITS_MAX, Commits
 from ._session import AsyncPool, Pool, Session
 from .errors import Refused
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
 
     from ._participant import Participant
 
-log = logging.getLogger("pactum")
 
 #: The name of a resource.
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}", re.ASCII)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import copy
-import logging
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
@@ -23,6 +22,7 @@ from ._control import PLACE
 from ._exchange import Results, exchange, exchange_async, literal, row_of
 from ._guard import Guard
 from ._limit import limited
+from ._log import log
 
 if TYPE_CHECKING:
     from typing_extensions import LiteralString
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     Query = LiteralString | sql.Composed
     Connection = psycopg.Connection[Any] | psycopg.AsyncConnection[Any]
 
-log = logging.getLogger("pactum")
 
 Row = tuple[Any, ...]
 T = TypeVar("T")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import queue
 import threading
 import time
@@ -19,6 +18,7 @@ import grpc
 import psycopg
 
 from ._channel import Target, jitter
+from ._log import log
 from ._postgres import Postgres
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from ._local import LocalWork
     from ._participant import Participant
 
-log = logging.getLogger("pactum")
 
 #: How long to wait for the coordinator of a transaction.
 ENLIST_WAIT = 10.0

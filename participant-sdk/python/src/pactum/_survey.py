@@ -7,17 +7,17 @@ regularly, and only the latest timeline that was ever seen counts. coordinator/g
 from __future__ import annotations
 
 import contextlib
-import logging
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 import psycopg
 
+from ._log import log
+from ._threads import keep_running
 from .errors import Refused
-
-log = logging.getLogger("pactum")
 
 #: The pause between two questions to a host, and how long the first connection waits for all answers.
 _PAUSE, _FIRST_WAIT = 0.5, 2.0
@@ -90,10 +90,11 @@ class Survey:
             for host in self._stops.keys() - hosts:
                 self._stops.pop(host).set()
             for host in hosts - self._stops.keys():
-                stop = self._stops[host] = threading.Event()
+                stop = threading.Event()
+                keep_running("pactum-survey", partial(self._run, host, stop))
+                self._stops[host] = stop
                 self._unheard.add(host)
                 self._heard_by = time.monotonic() + _FIRST_WAIT
-                threading.Thread(target=self._run, args=[host, stop], name="pactum-survey", daemon=True).start()
             self._changed.wait_for(lambda: not self._unheard & hosts, self._heard_by - time.monotonic())
 
     def _run(self, host: Host, stop: threading.Event) -> None:

@@ -1,4 +1,4 @@
-"""Threads that work for others."""
+"""Threads that work for others. No exception ends one, since nobody would notice that its work is left undone."""
 
 from __future__ import annotations
 
@@ -11,9 +11,31 @@ from concurrent.futures import Future, wait
 from queue import SimpleQueue
 from typing import Any, TypeVar, cast
 
+from ._log import log
 from .errors import PactumError
 
 T = TypeVar("T")
+
+#: Keeps an exception that comes at each start from taking a processor.
+_START_AGAIN = 0.25
+
+
+def keep_running(name: str, work: Callable[[], None]) -> threading.Thread:
+    """Starts a thread that calls `work` again after each exception, until it returns."""
+
+    def run() -> None:
+        while True:
+            try:
+                return work()
+            except BaseException:
+                # A handler may even call `sys.exit`, which would end only this thread.
+                with contextlib.suppress(BaseException):
+                    log.exception("the thread %s has failed, and is started again", name)
+            time.sleep(_START_AGAIN)
+
+    thread = threading.Thread(target=run, name=name, daemon=True)
+    thread.start()
+    return thread
 
 
 async def result_of(work: Future[T]) -> T:
@@ -84,23 +106,28 @@ class Threads:
         return future
 
     def start(self, work: Callable[[], None]) -> bool:
-        """The same for work that has no result, and does not raise. Returns false if it is too late."""
+        """The same for work that has no result. Returns false if it is too late."""
         with self._lock:
             if self._closed:
                 return False
+            if len(self._threads) < min(self._count, self._pending + 1):
+                try:
+                    self._threads.append(keep_running(self._name, self._run))
+                except RuntimeError:  # The system has no thread to give. An earlier one can do the work.
+                    if not self._threads:
+                        raise
             self._pending += 1
             self._work.put(work)
-            if len(self._threads) < min(self._count, self._pending):
-                self._threads.append(threading.Thread(target=self._run, name=self._name, daemon=True))
-                self._threads[-1].start()
         return True
 
     def _run(self) -> None:
         while work := self._work.get():
-            work()
-            del work  # It refers to a connection, perhaps.
-            with self._lock:
-                self._pending -= 1
+            try:
+                work()
+            finally:
+                del work  # It refers to a connection, perhaps.
+                with self._lock:
+                    self._pending -= 1
 
     def close(self, until: float) -> bool:
         """Takes no more work, and waits for the rest. Returns whether all was done in time."""

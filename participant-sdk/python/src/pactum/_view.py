@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import copy
 import inspect
-import logging
 from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -16,6 +15,7 @@ from psycopg.pq import PipelineStatus, TransactionStatus
 
 from ._control import ANSWER_WAIT, PLACE
 from ._exchange import Results, exchange, exchange_async, row_of
+from ._log import log
 from ._postgres import Postgres
 from ._session import _closed
 from ._threads import Threads, is_done_within
@@ -24,7 +24,6 @@ from .errors import NoSnapshot, PactumError, Refused
 if TYPE_CHECKING:
     from ._session import Connection
 
-log = logging.getLogger("pactum")
 
 _BEGIN = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT pg_catalog.pg_is_in_recovery(), " + PLACE
 

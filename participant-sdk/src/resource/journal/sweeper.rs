@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pactum_core::id::{Cluster, PreparedName};
+use pactum_guards::panics::keep_running;
 use tokio::time::{Instant, sleep};
 
 use super::entries::Journal;
@@ -26,19 +27,21 @@ const DELETE_EVERY: Duration = Duration::from_mins(1);
 const DELETE_MAX: u32 = 5000;
 
 pub(super) fn start(journal: Weak<Journal>, enlister: Enlister) {
-    tokio::spawn(async move {
-        let (mut pause, mut delete_at) = (PERIOD, Instant::now());
-        loop {
-            sleep(pause).await;
-            let Some(journal) = journal.upgrade() else { return };
-            let Some(cluster) = enlister.cluster() else { continue };
-            let has_more = sweep(&journal, &cluster, &mut delete_at).await.unwrap_or_else(|error| {
-                tracing::debug!(resource = %journal.store.name(), %error, "the journal was not swept");
-                false
-            });
-            pause = if has_more { Duration::ZERO } else { PERIOD };
-        }
-    });
+    tokio::spawn(keep_running("the sweeper of a journal", move || run(journal.clone(), enlister.clone())));
+}
+
+async fn run(journal: Weak<Journal>, enlister: Enlister) {
+    let (mut pause, mut delete_at) = (PERIOD, Instant::now());
+    loop {
+        sleep(pause).await;
+        let Some(journal) = journal.upgrade() else { return };
+        let Some(cluster) = enlister.cluster() else { continue };
+        let has_more = sweep(&journal, &cluster, &mut delete_at).await.unwrap_or_else(|error| {
+            tracing::debug!(resource = %journal.store.name(), %error, "the journal was not swept");
+            false
+        });
+        pause = if has_more { Duration::ZERO } else { PERIOD };
+    }
 }
 
 /// Returns whether more may be due.

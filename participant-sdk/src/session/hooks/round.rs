@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 use pactum_core::id::ResourceName;
 use pactum_core::participant::Event;
 use tokio::sync::{Semaphore, mpsc};
-use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
 use super::{DynResource, Hook, run};
@@ -27,6 +26,7 @@ use crate::observe::Observer;
 use crate::resource::BranchContext;
 use crate::session::CallContexts;
 use crate::session::Input;
+use crate::session::tasks::Tasks;
 
 /// The most prepare hooks of one resource at a time. Commits and aborts are not limited, because a prepare may
 /// wait for a lock that one of them releases.
@@ -54,7 +54,7 @@ pub(crate) struct Runner {
     prepares: Arc<Semaphore>,
     observer: Observer,
     calls: CallContexts,
-    tasks: TaskTracker,
+    tasks: Tasks,
     inputs: mpsc::Sender<Input>,
 }
 
@@ -63,7 +63,7 @@ impl Runner {
         resource: Arc<dyn DynResource>,
         observer: Observer,
         calls: CallContexts,
-        tasks: TaskTracker,
+        tasks: Tasks,
         inputs: mpsc::Sender<Input>,
     ) -> Self {
         Self { resource, prepares: Arc::new(Semaphore::new(PREPARES_MAX)), observer, calls, tasks, inputs }
@@ -81,7 +81,11 @@ impl Runner {
     /// Lets a running hook wait for no lock any more.
     pub(crate) fn stop_waiting(&self, branch: BranchContext) {
         let resource = Arc::clone(&self.resource);
-        self.tasks.spawn(async move { resource.stop_waiting(&branch).await });
+        self.tasks.spawn(async move {
+            if let Err(panic) = super::caught(async { resource.stop_waiting(&branch).await }).await {
+                tracing::warn!(branch = %branch.name, panic, "the stop_waiting hook panicked");
+            }
+        });
     }
 
     async fn share(self: Arc<Self>, mut round: Vec<Due>) {

@@ -1,0 +1,104 @@
+//! Services whose stdout and stderr cannot be written, and commands in which a task dies.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Command, Stdio};
+
+use pactum_terminal::panics::until_panic;
+use rustix::process::Signal;
+
+use super::{Gateway, Shop, url};
+use crate::support::{Coordinator, LONG, assert_exit, pactum, send, stdout, until, wait};
+
+const ORDER: [&str; 4] =
+    ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+
+/// A stream that takes no more bytes, and its reader.
+fn full_stream() -> (UnixStream, UnixStream) {
+    let (mut full, reader) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(b"\n").is_ok() {}
+    (full, reader)
+}
+
+fn starts_commits_and_stops(output: OwnedFd) {
+    let shop = Shop::open();
+    let directory = tempfile::tempdir().unwrap();
+    let ready_file = directory.path().join("ready");
+    let mut command = shop.command(shop.0.port());
+    command.arg("-vv").arg("--ready-file").arg(&ready_file);
+    command.stdout(output.try_clone().unwrap()).stderr(output);
+    let mut gateway = Gateway { child: command.spawn().unwrap(), addresses: serde_json::Value::Null };
+    gateway.addresses = until("the ready file", || {
+        assert_eq!(gateway.child.try_wait().unwrap(), None, "the gateway has ended");
+        serde_json::from_slice(&std::fs::read(&ready_file).ok()?).ok()
+    });
+    assert_exit(&shop.psql(&url(gateway.port(), "orders"), &ORDER), 0);
+    assert_eq!(gateway.get("/health/live"), "live\n200");
+    send(&gateway.child, Signal::TERM);
+    assert_eq!(wait(&mut gateway.child).code(), Some(0));
+    assert_eq!(shop.0.psql("orders", "SELECT count(*) FROM orders").unwrap().trim(), "1");
+}
+
+#[test]
+fn a_gateway_works_after_its_reader_has_ended() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    starts_commits_and_stops(writer.into());
+}
+
+#[test]
+fn a_gateway_works_while_its_reader_does_not_read() {
+    let (full, _reader) = full_stream();
+    full.set_nonblocking(false).unwrap();
+    starts_commits_and_stops(full.into());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_gateway_works_on_a_full_disk() {
+    starts_commits_and_stops(std::fs::File::options().write(true).open("/dev/full").unwrap().into());
+}
+
+#[test]
+fn dropped_lines_are_reported_when_the_log_works_again() {
+    // Each write fails until the reader begins, as on a disk that is full for a moment.
+    let (full, reader) = full_stream();
+    let mut command = pactum(&["dev", "--random-ports", "--ephemeral", "-o", "json", "-vvv"]);
+    command.stderr(Stdio::from(OwnedFd::from(full)));
+    let coordinator = Coordinator::start(command);
+    assert_exit(&coordinator.ask(&["tx", "list"]), 0);
+    reader.set_read_timeout(Some(LONG)).unwrap();
+    let reading = std::thread::spawn(|| {
+        BufReader::new(reader).lines().any(|line| line.unwrap().contains("were dropped"))
+    });
+    until("the warning", || {
+        // At this level each call is logged.
+        assert_exit(&coordinator.ask(&["tx", "list"]), 0);
+        reading.is_finished().then_some(())
+    });
+    assert!(reading.join().unwrap());
+}
+
+/// The command has no switch for a panic, so this tests the function that runs it. A panic hook needs a process of its own.
+#[tokio::test]
+async fn a_task_that_nobody_awaits_ends_the_command_if_it_panics() {
+    const IS_CHILD: &str = "PACTUM_TEST_PANICS";
+    if std::env::var_os(IS_CHILD).is_none() {
+        let name = "a_task_that_nobody_awaits_ends_the_command_if_it_panics";
+        let child =
+            Command::new(std::env::current_exe().unwrap()).arg(name).env(IS_CHILD, "1").output().unwrap();
+        assert!(stdout(&child).contains("ok. 1 passed"), "{}", stdout(&child));
+        return;
+    }
+    let command = async {
+        tokio::spawn(async { panic!("a defect") });
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = tokio::time::sleep(LONG) => panic!("the command goes on"),
+        ended = until_panic(command) => assert!(ended.unwrap_err().contains("a defect")),
+    }
+}
