@@ -33,12 +33,14 @@ def imports(tree: str) -> Iterator[tuple[str, str]]:
         yield name or path.rpartition("::")[2], path
 
 
+def shipped_code(text: str) -> str:
+    """A source file without its comments, strings and tests."""
+    return re.split(r"#\[cfg\(test\)\]\s*(?:pub\S* )?mod \w+ \{", _NOT_CODE.sub(" ", text))[0]
+
+
 def graph(sources: dict[Module, str]) -> Graph:
     """Which modules each module needs."""
-    code = {
-        module: re.split(r"#\[cfg\(test\)\]\s*(?:pub\S* )?mod \w+ \{", _NOT_CODE.sub(" ", text))[0]
-        for module, text in sources.items()
-    }
+    code = {module: shipped_code(text) for module, text in sources.items()}
     used = {module: [item for tree in _USE.findall(text) for item in imports(tree)] for module, text in code.items()}
 
     def home(module: Module, path: list[str], depth: int = 0) -> Module | None:

@@ -14,6 +14,7 @@ import jobs
 import ordinary
 import quick
 import references
+import sessions
 import shipped
 
 
@@ -108,6 +109,20 @@ class Runner(unittest.TestCase):
             ("c",): "use crate::a; #[cfg(test)] mod tests { use crate::B; }",
         }
         self.assertEqual(circles.circles(circles.graph(sources)), [[("a",), ("b",)]])
+
+    def test_another_way_to_connect_fails(self):
+        for code in (
+            "use sqlx::ConnectOptions as _; options.connect()",
+            "PgConnection::connect(url)",
+            "PgConnection::connect_with(&options)",
+            "Pool::<Postgres>::connect(url)",
+            "PgPoolOptions::new().connect(url)",
+            "PgPool::connect_lazy(url)",
+            "pactum::follow_primary(pool, url)",
+        ):
+            self.assertTrue(list(sessions.problems("src/a.rs", code)), code)
+            self.assertFalse(list(sessions.problems("src/a.rs", f"// {code}\n#[cfg(test)] mod tests {{ {code} }}")))
+        self.assertFalse(list(sessions.problems("src/a.rs", "builder.connect(); TcpStream::connect(address)")))
 
     def test_a_shipped_crate_that_needs_the_folder_of_tests_fails(self):
         def problems(folder, publish, kind):

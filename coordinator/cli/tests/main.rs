@@ -4,6 +4,7 @@
 
 mod acts;
 mod agreement;
+mod backup;
 mod bench_faults;
 mod bench_floors;
 mod bench_transfer;
@@ -31,6 +32,8 @@ mod otlp;
 mod plain_http;
 #[cfg(feature = "relay")]
 mod pooler;
+#[cfg(feature = "relay")]
+mod publications;
 mod records;
 #[cfg(feature = "relay")]
 mod relay;

@@ -78,9 +78,14 @@ fn the_relay_and_the_commands_of_the_outbox_work_in_a_shared_session() {
 fn commands_that_need_settings_refuse_a_shared_session() {
     let shared = Shared::start();
     assert_exit(&run(&["outbox", "install", "--database", &shared.url]), 0);
+    let folder = tempfile::tempdir().unwrap();
     for command in [
         "branch list --database URL",
         "branch finish --all --yes --reason test --database URL --log DIRECT",
+        "backup dump --log DIRECT --database orders=URL --to FOLDER",
+        "backup dump --log URL --database orders=DIRECT --to FOLDER",
+        "backup point monday --log DIRECT --database orders=URL",
+        "demo transfer --postgres URL",
         "log status --log URL",
         "log migrate --log URL",
         "doctor --no-coordinator --log URL",
@@ -90,8 +95,9 @@ fn commands_that_need_settings_refuse_a_shared_session() {
         "conformance --database URL --work true -- true",
     ] {
         let line = command.replace("ANY", "127.0.0.1:0").replace("URL", &shared.url);
-        let output =
-            run(&line.replace("DIRECT", &shared.server.url("orders")).split(' ').collect::<Vec<_>>());
+        let line = line.replace("DIRECT", &shared.server.url("orders"));
+        let line = line.replace("FOLDER", folder.path().to_str().unwrap());
+        let output = run(&line.split(' ').collect::<Vec<_>>());
         assert_eq!(shared.psql(LEFT), "", "{command}");
         let said = stdout(&output) + &stderr(&output);
         assert!(!output.status.success() && said.contains("pooler"), "{command}: {said}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pactum_core::id::PreparedName;
-use pactum_guards::pooler::{postgres_session, shares_sessions};
+use pactum_guards::session::{self, Pooler, SharedSessions};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::{PgPoolOptions, PgRow};
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row as _};
@@ -74,14 +74,15 @@ impl Database {
             }
             found => found.cannot_connect(unreachable)?,
         };
-        // This also reports why there is no connection. The pool would try again until the time is over.
-        let shares = timeout(CONNECT_WITHIN, shares_sessions(&options, postgres_session)).await;
-        if shares.cannot_connect(unreachable)?.cannot_connect(unreachable)? {
-            return Err(Failure::usage("--database is a pooler that shares sessions")
-                .next("connect to the server itself"));
-        }
         let pool = PgPoolOptions::new().max_connections(6).acquire_timeout(CONNECT_WITHIN);
-        let pool = pool.connect_lazy_with(options);
+        let pool = timeout(CONNECT_WITHIN, session::pool(pool, options, Pooler::Refused)).await;
+        let pool = match pool.cannot_connect(unreachable)? {
+            Err(error) if SharedSessions::caused(&error) => {
+                return Err(Failure::usage("--database is a pooler that shares sessions")
+                    .next("connect to the server itself"));
+            }
+            made => made.cannot_connect(unreachable)?,
+        };
         let query = "SELECT (SELECT system_identifier::text FROM pg_control_system()), current_database()::text, \
                      current_setting('max_prepared_transactions')::int, pg_is_in_recovery()";
         let row = sqlx::query(query).fetch_one(&pool).await.cannot_connect(unreachable)?;

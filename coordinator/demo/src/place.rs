@@ -8,6 +8,7 @@ use std::io;
 use std::path::PathBuf;
 
 use pactum_core::id::{Gid, PreparedName};
+use pactum_guards::session::{self, Pooler};
 use pactum_proto::error::ErrorCode;
 use pactum_sandbox::PostgresServer;
 use pactum_terminal::{Context as _, Failure};
@@ -307,12 +308,13 @@ impl Databases {
     }
 
     async fn connect(&self, what: &str) -> Result<PgConnection, sqlx::Error> {
-        self.administration.clone().database(&self.name(what)).connect().await
+        session::open(&self.administration.clone().database(&self.name(what)), Pooler::Refused).await
     }
 
     async fn create(&self, accounts: u32) -> Result<(), Failure> {
         let failed = "the demo's databases cannot be created on that server";
-        let mut connection = self.administration.connect().await.cannot_connect(failed)?;
+        let mut connection =
+            session::open(&self.administration, Pooler::Refused).await.cannot_connect(failed)?;
         let prepared: String = sqlx::query_scalar("SELECT current_setting('max_prepared_transactions')")
             .fetch_one(&mut connection)
             .await
@@ -376,7 +378,7 @@ impl Databases {
         for bank in self.banks {
             self.roll_all_back(bank).await?;
         }
-        let mut connection = self.administration.connect().await?;
+        let mut connection = session::open(&self.administration, Pooler::Refused).await?;
         for what in self.banks.iter().copied().chain(["log"]) {
             // FORCE closes connections that a killed child has left open on the server.
             let drop = AssertSqlSafe(format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", self.name(what)));

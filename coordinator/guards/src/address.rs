@@ -74,6 +74,7 @@ pub struct Address {
     hosts: Vec<Host>,
     values: Values,
     ignored: Vec<String>,
+    protection: Protection,
     /// Without a host.
     options: PgConnectOptions,
 }
@@ -103,11 +104,12 @@ impl Address {
             })?;
         // PgBouncer refuses this startup parameter by default. Supported servers (14 or newer) print floating-point numbers
         // exactly without it.
-        let options = protection.apply(options).extra_float_digits(None);
+        let options = protection.clone().apply(options).extra_float_digits(None);
         Ok(Self {
             hosts: hosts(&values, options.get_host())?,
             ignored: parameters::ignored(url),
             values,
+            protection,
             options,
         })
     }
@@ -145,12 +147,13 @@ impl Address {
             (String::from("PGUSER"), user.to_owned()),
             (String::from("PGDATABASE"), self.options.get_database().unwrap_or(user).to_owned()),
             (String::from("PGOPTIONS"), self.options.get_options().unwrap_or_default().to_owned()),
+            // The host is chosen already.
+            (String::from("PGTARGETSESSIONATTRS"), String::from("any")),
         ];
+        variables.extend(self.protection.variables().map(|(name, value)| (name.to_owned(), value)));
         for (name, value) in &self.values {
-            let name = tls::plain(name).replace("sslca", "sslrootcert");
-            if ["password", "passfile", "sslmode", "sslrootcert", "sslcert", "sslkey", "channelbinding"]
-                .contains(&&*name)
-            {
+            let name = tls::plain(name);
+            if ["password", "passfile", "sslcert", "sslkey", "channelbinding"].contains(&&*name) {
                 variables.push((format!("PG{}", name.to_ascii_uppercase()), value.clone()));
             }
         }

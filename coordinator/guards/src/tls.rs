@@ -151,7 +151,7 @@ fn default_file(name: &str) -> Option<PathBuf> {
 }
 
 /// sqlx also takes certificates in place of their file's name.
-fn is_pem(root: &str) -> bool {
+pub fn is_pem(root: &str) -> bool {
     root.trim_start().starts_with("-----BEGIN")
 }
 
@@ -210,6 +210,25 @@ impl Protection {
         }
         let authorities = own.or_else(|| must_verify.then(openssl_probe::probe)?.cert_file);
         Ok(Self { mode: PgSslMode::VerifyFull, authorities })
+    }
+
+    /// The variables that give a program of libpq this protection, whatever its environment and its version.
+    pub(crate) fn variables(&self) -> [(&'static str, String); 3] {
+        let (mode, authorities) = match self.mode {
+            PgSslMode::Disable => ("disable", None),
+            PgSslMode::Allow => ("allow", None),
+            PgSslMode::Prefer => ("prefer", None),
+            PgSslMode::Require => ("require", None),
+            // libpq has no list of the public authorities.
+            PgSslMode::VerifyCa | PgSslMode::VerifyFull => {
+                ("verify-full", self.authorities.clone().or_else(|| openssl_probe::probe().cert_file))
+            }
+        };
+        // A file that cannot exist. Under `prefer`, libpq would go on in plain text if a file did not fit the server.
+        let authorities =
+            authorities.map_or(String::from("/dev/null/none"), |file| file.display().to_string());
+        // libpq would choose GSSAPI before TLS.
+        [("PGSSLMODE", mode.into()), ("PGSSLROOTCERT", authorities), ("PGGSSENCMODE", "disable".into())]
     }
 
     pub(crate) fn apply(self, options: PgConnectOptions) -> PgConnectOptions {

@@ -9,11 +9,12 @@ use pactum::Resource as _;
 use pactum::participant::StartError;
 use pactum::resource::postgres::LentResource;
 use pactum_guards::address::Address;
+use pactum_guards::session::{self, Pooler};
 use pactum_guards::survey::is_down;
 use pactum_guards::tls::Protection;
 use socket2::{SockRef, TcpKeepalive};
+use sqlx::Connection as _;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
-use sqlx::{ConnectOptions as _, Connection as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
@@ -120,7 +121,7 @@ impl Database {
         let follower = self.resource.follower();
         let connecting = async {
             follower.found().await?;
-            self.options().connect().await?.close().await
+            session::open(&self.options(), Pooler::Tolerated).await?.close().await
         };
         let Ok(tried) = timeout(ANSWER_WITHIN, connecting).await else {
             return Some(String::from("it does not answer"));

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum::BoxError;
+use pactum_guards::session::{self, Pooler};
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
+use sqlx::{Connection as _, PgConnection};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -43,7 +44,8 @@ impl Exporters {
         {
             return Ok(it);
         }
-        let session = Mutex::new(Some(timeout(ANSWER_WITHIN, options.connect()).await??));
+        let session =
+            Mutex::new(Some(timeout(ANSWER_WITHIN, session::open(&options, Pooler::Refused)).await??));
         let exporter = Arc::new(Exporter { session, options, began: Instant::now() });
         exporter.run(|session| Box::pin(async { Ok(sqlx::raw_sql(BEGIN).execute(session).await?) })).await?;
         *newest = Arc::downgrade(&exporter);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pactum_guards::no_time_limits;
 use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
@@ -11,6 +12,13 @@ use crate::statement::{self, Statement, in_time};
 
 /// A relay's lease has this name, followed by its destination.
 pub(crate) const LEASE_PREFIX: &str = "pactum-relay:";
+
+/// The server gives up when the caller does, and not at the limits of the application's role.
+const BEGIN: &str = concat!(
+    "BEGIN ISOLATION LEVEL READ COMMITTED; ",
+    no_time_limits!(is_local = true),
+    "; SET LOCAL statement_timeout = '30s'; SET LOCAL idle_in_transaction_session_timeout = '30s'"
+);
 
 /// Needs the rights of a relay, and changes nothing.
 const CHECK: &str = "UPDATE pactum_participant.outbox SET attempts = attempts WHERE false; \
@@ -208,7 +216,7 @@ impl Outbox {
         let mut connection = in_time(self.pool.acquire()).await?;
         // In a task, so that a caller who hangs up leaves no open transaction in the service's pool.
         let running = tokio::spawn(async move {
-            statement::run(&mut connection, "BEGIN", vec![statement])
+            statement::run(&mut connection, BEGIN, vec![statement])
                 .await
                 .inspect_err(|_| connection.close_on_drop())
         });

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use pactum_guards::no_time_limits;
+use pactum_guards::session::{self, Pooler};
 use sqlx::postgres::{PgConnectOptions, PgRow};
-use sqlx::{Connection as _, PgConnection, Row as _};
+use sqlx::{PgConnection, Row as _};
 
 use crate::encoding::{self, REJECT_UNREADABLE};
 use crate::progress::{Progress, why_unfinished};
@@ -22,12 +24,15 @@ const REASON_MAX: usize = 512;
 /// The table is usually empty, so its statistics are wrong just when it is large. These settings leave the planner only the
 /// plans whose cost does not grow with the backlog. A lost delete causes no more than a repetition. A relay that stands still
 /// must not keep rows locked for its successor.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; \
-     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
+const BEGIN: &str = concat!(
+    "BEGIN ISOLATION LEVEL READ COMMITTED; ",
+    no_time_limits!(is_local = true),
+    "; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
      SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off; SET LOCAL jit = off; \
      SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL max_parallel_workers_per_gather = 0; \
      SET LOCAL synchronous_commit = off; SET LOCAL idle_in_transaction_session_timeout = '5s'; \
-     SET LOCAL statement_timeout = '25s'";
+     SET LOCAL statement_timeout = '25s'"
+);
 
 /// `$1` destination, `$2` rows, `$3` bytes.
 macro_rules! read {
@@ -117,6 +122,7 @@ const HOLD: &str = concat!(
 
 pub(crate) struct Queue {
     connection: PgConnection,
+    options: PgConnectOptions,
     destination: String,
     /// Whether the database has refused a text for its encoding.
     needs_ascii: bool,
@@ -125,8 +131,14 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) async fn open(options: &PgConnectOptions, destination: &str) -> sqlx::Result<Self> {
-        let connection = in_time(PgConnection::connect_with(options)).await?;
-        Ok(Self { connection, destination: destination.to_owned(), needs_ascii: false, sight: NEAR })
+        let connection = connect(options).await?;
+        Ok(Self {
+            connection,
+            options: options.clone(),
+            destination: destination.to_owned(),
+            needs_ascii: false,
+            sight: NEAR,
+        })
     }
 
     /// In one transaction. Without `progress`, no message waits for the other branches of its transaction.
@@ -136,8 +148,8 @@ impl Queue {
         progress: Option<&dyn Progress>,
     ) -> sqlx::Result<Option<Rows>> {
         exchange.deletes.sort_unstable();
-        let (began, statements) = (Instant::now(), self.statements(&exchange));
-        let found = match run(&mut self.connection, BEGIN, statements).await {
+        let began = Instant::now();
+        let found = match self.run(&exchange).await {
             Err(error) if encoding::is_cause_of(&error) => {
                 self.needs_ascii = true;
                 let statements =
@@ -163,6 +175,20 @@ impl Queue {
             self.sight = if is_full { NEAR } else { FAR };
         }
         Ok(Some(Rows { source, due, is_full, took }))
+    }
+
+    /// No transaction can lift `idle_session_timeout`. If the exchange failed for it, a slow receiver would get the same
+    /// messages again and again.
+    async fn run(&mut self, exchange: &Exchange) -> sqlx::Result<Vec<PgRow>> {
+        let statements = self.statements(exchange);
+        match run(&mut self.connection, BEGIN, statements).await {
+            Err(error) if was_closed_while_idle(&error) => {
+                self.connection = connect(&self.options).await?;
+                let statements = self.statements(exchange);
+                run(&mut self.connection, BEGIN, statements).await
+            }
+            found => found,
+        }
     }
 
     fn statements(&self, Exchange { deletes, holds, read }: &Exchange) -> Vec<Statement<'static>> {
@@ -194,6 +220,16 @@ impl Queue {
         }
         all
     }
+}
+
+async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
+    in_time(session::open(options, Pooler::Tolerated)).await
+}
+
+/// On a Unix socket the request fails before the server's reason is read.
+fn was_closed_while_idle(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::BrokenPipe)
+        || error.as_database_error().is_some_and(|error| error.code().as_deref() == Some("57P05"))
 }
 
 fn due(row: &PgRow) -> sqlx::Result<Due> {

@@ -72,6 +72,12 @@ pub(super) trait Purpose: fmt::Debug + Send + Sync + 'static {
     /// What is known of a session.
     type Known: Send + 'static;
 
+    /// Refuses an address at which no session may be set up. After a failover it is not the one that the start has checked.
+    fn admit(options: &Options<Self>) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
+        let _ = options;
+        std::future::ready(Ok(()))
+    }
+
     /// Makes a new session ready.
     fn set_up(
         &self,
@@ -326,6 +332,7 @@ impl<P: Purpose> Connections<P> {
         // The text of declared statements contains their values.
         maker.set_connect_options((*options).clone().disable_statement_logging());
         let connecting = async {
+            P::admit(&options).await?;
             let mut connection = maker.acquire().await?.detach();
             let known = purpose.set_up(&mut connection).await?;
             Ok::<_, sqlx::Error>((connection, known))

@@ -7,7 +7,7 @@
 use std::future::Future;
 
 use pactum_core::id::ResourceName;
-use pactum_guards::pooler::{is_unanswered, shares_sessions};
+use pactum_guards::pooler::is_unanswered;
 use sqlx::Connection;
 
 use super::hooks::HookError;
@@ -17,13 +17,13 @@ pub(super) trait Served: Connection + Sized {
     /// What the user must change.
     const CURE: &'static str;
 
-    /// Sends the statements `before`, and asks for the session in the same message.
-    fn session(&mut self, before: &'static str) -> impl Future<Output = Result<String, sqlx::Error>> + Send;
+    /// Whether these options lead to such a pooler.
+    fn has_pooler(options: &Self::Options) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
 }
 
 /// Looks for such a pooler. If a connection fails, that is ignored: the next one reports the problem.
 pub(super) async fn check<C: Served>(resource: &ResourceName, options: &C::Options) -> Result<(), HookError> {
-    match shares_sessions::<C>(options, |connection, before| Box::pin(connection.session(before))).await {
+    match C::has_pooler(options).await {
         Ok(true) => Err(HookError::new(format!(
             "resource {resource}: two connections share one session of the server: {}",
             C::CURE

@@ -55,3 +55,19 @@ async fn behind_pgbouncer_in_transaction_mode_the_start_asks_for_session_mode() 
         assert_eq!(changed, "0", "settings were left behind");
     }
 }
+
+#[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
+async fn a_pooler_at_the_host_after_a_failover_is_refused_too() {
+    let bank = Bank::open().await;
+    let pool = PgPoolOptions::new().connect_lazy(&bank.url).unwrap();
+    let resource = PostgresResource::new("bank", pool.clone()).unwrap();
+    resource.check().await.unwrap();
+    let pooler = PgBouncer::start(server(), PoolMode::Transaction, &[]).unwrap();
+    pool.set_connect_options(options(&pooler, &bank));
+    let examined = resource.examine_all(&bank.cluster, 10).await;
+    let mut next = options(&pooler, &bank).connect().await.unwrap();
+    let read_only = sqlx::raw_sql("SHOW default_transaction_read_only").fetch_one(&mut next).await.unwrap();
+    assert_eq!(read_only.get::<&str, _>(0), "off");
+    assert!(examined.unwrap_err().to_string().contains("pool_mode = session"));
+}

@@ -1,10 +1,12 @@
 //! `pactum backup`: dumps and restore points in which each transaction is whole or absent. It needs no coordinator.
 
+mod catalog;
 mod database;
 mod dump;
 mod folder;
 mod point;
 mod program;
+mod published;
 mod restore;
 mod system;
 

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use pactum::{idempotency, outbox};
 use pactum_guards::address::{AddressError, explain};
+use pactum_guards::session::{self, Pooler};
 use pactum_proto::error::ErrorCode;
 use pactum_relay::{Backlog, Outbox, OutboxError, Waiting};
 use pactum_terminal::table::{age, cut, render, table};
 use serde_json::{Value, json};
 use sqlx::postgres::PgPoolOptions;
-use sqlx::{Connection as _, PgConnection, PgPool};
+use sqlx::{Connection as _, PgPool};
 use uuid::Uuid;
 
 use super::log::check_reason;
@@ -103,7 +104,7 @@ impl Database {
             let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(global.timeout);
             let pool = pactum::follow_primary(pool, url.reveal()).await?;
             // The pool would try again, and report only a timeout.
-            drop(PgConnection::connect_with(&pool.connect_options()).await?.close().await);
+            drop(session::open(&pool.connect_options(), Pooler::Tolerated).await?.close().await);
             Ok::<_, sqlx::Error>(pool)
         };
         let unreachable = || Failure::new(Exit::CannotConnect, format!("cannot connect to {url}"));

@@ -4,6 +4,7 @@
 use pactum::Context;
 use pactum::resource::PostgresResource;
 use pactum_coordinator::decision_log::postgres::connect_options;
+use pactum_guards::session::{self, Pooler};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::PgPoolOptions;
 
@@ -21,11 +22,9 @@ const CHECK_VIOLATION: &str = "23514";
 impl PostgresBank {
     pub(super) async fn open(name: &str, url: &str, connections: u32) -> Result<Self, Failure> {
         let failed = format!("{name} cannot use its database");
-        let pool = PgPoolOptions::new()
-            .max_connections(connections)
-            .connect_with(connect_options(url).cannot_connect(&failed)?)
-            .await
-            .cannot_connect(&failed)?;
+        let options = connect_options(url).cannot_connect(&failed)?;
+        let pool = PgPoolOptions::new().max_connections(connections);
+        let pool = session::pool(pool, options, Pooler::Refused).await.cannot_connect(&failed)?;
         let resource = PostgresResource::new(name, pool).cannot_connect(&failed)?;
         Ok(Self { resource })
     }

@@ -1,5 +1,6 @@
 //! One database of a backup, with a session on its primary.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum::ResourceName;
@@ -7,8 +8,9 @@ use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::SnapshotError;
 use pactum_guards::address::{Address, explain};
 use pactum_guards::primary::locate_with_rivals;
+use pactum_guards::session::{self, POOLER_CURE, Pooler, SharedSessions};
 use sqlx::postgres::{PgConnectOptions, PgRow};
-use sqlx::{ConnectOptions as _, PgConnection, Row as _};
+use sqlx::{ConnectOptions as _, Executor as _, PgConnection, Row as _};
 
 use super::folder::Origin;
 use crate::exit::Exit;
@@ -16,9 +18,7 @@ use crate::failure::{Context as _, Failure};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(15);
 
-/// The session waits while `pg_dump` or `pg_restore` works.
-const SET_UP: &str = "\
-SET search_path = pg_catalog; SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0;
+const IDENTITY: &str = "\
 SELECT system_identifier || '/' || extract(epoch FROM pg_postmaster_start_time()), current_database()::text, pg_is_in_recovery()
 FROM pg_control_system()";
 
@@ -34,7 +34,7 @@ pub(super) struct Database {
     pub(super) session: PgConnection,
     pub(super) options: PgConnectOptions,
     /// For programs of libpq.
-    pub(super) variables: Vec<(String, String)>,
+    pub(super) variables: BTreeMap<String, String>,
     /// Names its running server, at whatever address.
     pub(super) server: String,
     name_at_server: String,
@@ -49,12 +49,10 @@ impl Database {
         let name = ResourceName::new(name).map_err(|error| invalid(&error))?;
         let connecting = async {
             let (options, rivals) = locate_with_rivals(url.reveal()).await?;
-            let mut session = options.clone().disable_statement_logging().connect().await?;
-            let row = sqlx::raw_sql(SET_UP).fetch_one(&mut session).await?;
-            let host =
-                address.hosts().iter().find(|host| host.is_in(&options)).unwrap_or(&address.hosts()[0]);
-            let (variables, server, name_at_server) =
-                (address.variables(host), row.try_get(0)?, row.try_get(1)?);
+            let mut session = open(&options).await?;
+            let variables = session::variables(&address, &options, &mut session).await?;
+            let row = session.fetch_one(IDENTITY).await?;
+            let (server, name_at_server) = (row.try_get(0)?, row.try_get(1)?);
             let standby =
                 row.try_get::<bool, _>(2)?.then(|| String::from("it is a standby, which may lack commits"));
             Ok((
@@ -62,19 +60,37 @@ impl Database {
                 standby.or(rivals),
             ))
         };
-        let connected = tokio::time::timeout(CONNECT_WITHIN, connecting).await;
-        match connected.unwrap_or_else(|elapsed| Err(sqlx::Error::Io(elapsed.into()))) {
+        match in_time(connecting).await {
             Ok((database, None)) => Ok(database),
             Ok((_, Some(problem))) => {
                 Err(Failure::new(Exit::Refused, format!("{name} at {url} cannot be used"))
                     .cause(problem)
                     .next("give the URL of its primary"))
             }
+            Err(error) if SharedSessions::caused(&error) => {
+                Err(Failure::new(Exit::Refused, format!("{name} at {url} is a pooler that shares sessions"))
+                    .next(POOLER_CURE))
+            }
             Err(error) => {
                 let error = error.to_string();
                 Err(Failure::new(Exit::CannotConnect, format!("cannot connect to {name} at {url}"))
                     .cause(explain(&error).unwrap_or(error)))
             }
+        }
+    }
+
+    /// Replaces its session.
+    pub(super) async fn reconnect(&mut self) -> Result<(), Failure> {
+        let opened = in_time(open(&self.options)).await;
+        self.session = opened.cannot_connect(format!("cannot connect to {} again", self.name))?;
+        Ok(())
+    }
+
+    /// Replaces its session if that has ended. A proxy may have closed it while a program worked.
+    pub(super) async fn revive(&mut self) -> Result<(), Failure> {
+        match in_time(self.session.execute("SELECT")).await {
+            Ok(_) => Ok(()),
+            Err(_) => self.reconnect().await,
         }
     }
 
@@ -112,4 +128,14 @@ impl Database {
     pub(super) fn failed(&self, error: impl std::fmt::Display) -> SnapshotError {
         SnapshotError::Reader(format!("{}: {error}", self.name))
     }
+}
+
+async fn open(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
+    let mut session = session::open(&options.clone().disable_statement_logging(), Pooler::Refused).await?;
+    session.execute("SET search_path = pg_catalog").await?;
+    Ok(session)
+}
+
+async fn in_time<T>(work: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
+    tokio::time::timeout(CONNECT_WITHIN, work).await.map_err(std::io::Error::from)?
 }

@@ -2,30 +2,31 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use futures::future::try_join_all;
 use pactum::ResourceName;
-use pactum_coordinator::decision_log::Access;
 use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError};
+use pactum_coordinator::decision_log::{Access, DecisionLog};
 
+use super::catalog::{Catalog, Stage};
 use super::database::Database;
 use super::folder::{self, Draft, Entry, FORMAT, Manifest};
 use super::program::Program;
 use super::system::{HELP, LOG, Places, System, at_one_moment};
+use crate::command::log::Opened;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Context as _, Failure};
 use crate::output::Output;
 use crate::typed;
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 const EXPORT: &str = "ROLLBACK AND CHAIN; SELECT pg_export_snapshot()";
 
-/// A table that has got another file since the snapshot. After TRUNCATE or ALTER TABLE it would be dumped without rows.
-const REWRITTEN: &str = "\
-SELECT relname::text FROM pg_class
-WHERE relkind = 'r' AND relpersistence <> 't' AND relfilenode <> 0 AND relfilenode IS DISTINCT FROM pg_relation_filenode(oid)
-LIMIT 1; ROLLBACK";
+/// The pauses before the repetitions of a dump that a migration has spoiled. A migration often has several steps.
+const PAUSES: [Duration; 2] = [Duration::ZERO, Duration::from_secs(2)];
 
 const JOURNAL: &str = "SELECT to_regclass('pactum_participant.journal')::text";
 
@@ -49,27 +50,9 @@ impl Dump {
             leave_out_the_log(&mut system, output).await?;
         }
         let to = typed::meant(&self.to);
-        let (draft, mut exports) = (Draft::begin(&to)?, Exports { system, ids: Vec::new() });
-        for database in exports.all() {
-            database.text(BEGIN).await?;
-        }
-        let held = at_one_moment(&log, &mut exports).await?;
-        let (cluster, taken_at) = (log.cluster().to_string(), format!("{:.0}", jiff::Timestamp::now()));
-        drop(log);
-        output.hint(format_args!("took the snapshots; commits were held for {held} ms"));
-        let dumps = std::mem::take(&mut exports.ids).into_iter().zip(exports.all()).map(|(id, database)| {
-            let mut arguments = vec![OsString::from(format!("--snapshot={id}"))];
-            if database.name.as_str() == LOG {
-                arguments.push("--schema=pactum".into());
-            } else if with_log.contains(&database.name) {
-                arguments.push("--exclude-schema=pactum".into());
-            }
-            dump(database, arguments, &draft.incomplete, output)
-        });
-        let (mut logs, databases): (Vec<_>, _) =
-            try_join_all(dumps).await?.into_iter().partition(|it| it.name == LOG);
-        let origins = exports.system.databases.iter().map(Database::origin).collect();
-        let manifest = Manifest { format: FORMAT, cluster, taken_at, log: logs.pop(), databases, origins };
+        let draft = Draft::begin(&to)?;
+        let mut exports = Exports { system, with_log, ids: Vec::new() };
+        let manifest = exports.dump_until_unspoiled(log, &draft.incomplete, output).await?;
         draft.complete(&manifest)?;
         if !output.for_people() {
             return output.document(&manifest);
@@ -101,38 +84,134 @@ async fn leave_out_the_log(system: &mut System, output: &Output) -> Result<(), F
     Ok(())
 }
 
+/// Why an attempt has given no backup.
+enum Spoiled {
+    /// A definition has changed. The text names it.
+    Migrated(String),
+    Failed(Failure),
+}
+
+impl From<Failure> for Spoiled {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+/// The session must be in the transaction that has exported the snapshot.
 async fn dump(
     database: &mut Database,
     mut arguments: Vec<OsString>,
     to: &Path,
     output: &Output,
-) -> Result<Entry, Failure> {
-    arguments.extend([
-        "--format=custom".into(),
-        "--file".into(),
-        folder::file(to, database.name.as_str()).into(),
-    ]);
+) -> Result<Entry, Spoiled> {
+    let not_written = format!("cannot write to {}", to.display());
+    // If `pg_dump` is a script, the program behind it outlives a spoiled attempt. It must not reach the next one's file.
+    let own_folder = tempfile::tempdir_in(to).context(&not_written)?;
+    let file = folder::file(own_folder.path(), database.name.as_str());
+    arguments.extend(["--format=custom".into(), "--file".into(), file.clone().into()]);
     let mut program = Program::start("pg_dump", &arguments, database, output)?;
-    // It then has the snapshot, and has locked all tables.
+    let at_snapshot = read_catalog(database).await?;
+    // It then has the snapshot and all definitions, and has locked all tables.
     program.next_table().await;
-    if let Some(table) = database.text(REWRITTEN).await? {
-        let problem = format!(
-            "the table {table} in {} was truncated, rewritten or dropped as the dump began",
-            database.name
-        );
-        return Err(Failure::new(Exit::Refused, problem).next("run the command again"));
+    database.text("ROLLBACK").await?;
+    compare(database, &at_snapshot, Stage::Definitions).await?;
+
+    let finished = program.finish().await;
+    let compared = compare(database, &at_snapshot, Stage::Rows).await;
+    // A migration can also be why the program has failed.
+    if !matches!(compared, Err(Spoiled::Migrated(_))) {
+        finished?;
     }
-    program.finish().await?;
-    Entry::read(to, database.name.as_str()).await
+    compared?;
+    std::fs::rename(file, folder::file(to, database.name.as_str())).context(not_written)?;
+    Ok(Entry::read(to, database.name.as_str()).await?)
+}
+
+async fn compare(database: &mut Database, at_snapshot: &Catalog, stage: Stage) -> Result<(), Spoiled> {
+    database.revive().await?;
+    database.text(BEGIN).await?;
+    let now = read_catalog(database).await?;
+    database.text("ROLLBACK").await?;
+    match at_snapshot.changed(&now, stage) {
+        Some(object) => Err(Spoiled::Migrated(format!(
+            "{object} in {} was altered, truncated, rewritten or dropped during the dump",
+            database.name
+        ))),
+        None => Ok(()),
+    }
+}
+
+async fn read_catalog(database: &mut Database) -> Result<Catalog, Failure> {
+    let only_schema = (database.name.as_str() == LOG).then_some("pactum");
+    let catalog = Catalog::read(&mut database.session, only_schema).await;
+    catalog.context(format!("cannot read the catalog of {}", database.name))
 }
 
 struct Exports {
     system: System,
+    /// The databases that also contain the log.
+    with_log: Vec<ResourceName>,
     /// In the order of [`all`](Self::all).
     ids: Vec<String>,
 }
 
 impl Exports {
+    /// All databases are dumped again, since they agree only at one moment.
+    async fn dump_until_unspoiled(
+        &mut self,
+        mut log: Arc<dyn DecisionLog>,
+        to: &Path,
+        output: &Output,
+    ) -> Result<Manifest, Failure> {
+        let mut pauses = PAUSES.into_iter();
+        loop {
+            let problem = match self.dump_all(log, to, output).await {
+                Ok(manifest) => return Ok(manifest),
+                Err(Spoiled::Failed(failure)) => return Err(failure),
+                Err(Spoiled::Migrated(problem)) => problem,
+            };
+            let Some(pause) = pauses.next() else {
+                return Err(Failure::new(Exit::Refused, problem)
+                    .next("run the command again when the migration has ended"));
+            };
+            output.note(format_args!("{problem}; beginning again"));
+            // The other dumps were cancelled, perhaps amid a statement.
+            try_join_all(self.all().map(Database::reconnect)).await?;
+            tokio::time::sleep(pause).await;
+            log = Opened::at(self.system.url.clone(), Access::Read).await?.log;
+        }
+    }
+
+    async fn dump_all(
+        &mut self,
+        log: Arc<dyn DecisionLog>,
+        to: &Path,
+        output: &Output,
+    ) -> Result<Manifest, Spoiled> {
+        for database in self.all() {
+            database.text(BEGIN).await?;
+        }
+        let held = at_one_moment(&log, self).await?;
+        let taken_at = format!("{:.0}", jiff::Timestamp::now());
+        let cluster = log.cluster().to_string();
+        drop(log);
+        output.hint(format_args!("took the snapshots; commits were held for {held} ms"));
+        let with_log = self.with_log.clone();
+        let dumps = std::mem::take(&mut self.ids).into_iter().zip(self.all()).map(|(id, database)| {
+            let mut arguments = vec![OsString::from(format!("--snapshot={id}"))];
+            if database.name.as_str() == LOG {
+                arguments.push("--schema=pactum".into());
+            } else if with_log.contains(&database.name) {
+                arguments.push("--exclude-schema=pactum".into());
+            }
+            dump(database, arguments, to, output)
+        });
+        let (mut logs, databases): (Vec<_>, _) =
+            try_join_all(dumps).await?.into_iter().partition(|it| it.name == LOG);
+        let origins = self.system.databases.iter().map(Database::origin).collect();
+        Ok(Manifest { format: FORMAT, cluster, taken_at, log: logs.pop(), databases, origins })
+    }
+
     /// The log comes first. So it calls no commit finished of which a journal lacks the end.
     fn all(&mut self) -> impl Iterator<Item = &mut Database> {
         self.system.logs.iter_mut().chain(&mut self.system.databases)

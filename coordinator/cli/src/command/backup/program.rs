@@ -1,9 +1,12 @@
 //! Runs `pg_dump` or `pg_restore` on one database, and shows its progress.
 
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use pactum_guards::tls::is_pem;
+use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Split};
 use tokio::process::{Child, ChildStderr, Command};
 
@@ -24,6 +27,7 @@ pub(super) struct Program<'a> {
     /// For people: `pg_dump of orders`.
     title: String,
     child: Child,
+    _certificates: Vec<NamedTempFile>,
     lines: Split<BufReader<ChildStderr>>,
     /// From its first error on; or else its last line.
     messages: Vec<String>,
@@ -50,7 +54,8 @@ impl<'a> Program<'a> {
                 "--dbname=application_name=pactum-backup connect_timeout=15",
             ])
             .args(arguments);
-        command.envs(database.variables.iter().cloned()).env_remove("PGSERVICE").env("LC_ALL", "C");
+        let certificates =
+            set_variables(&mut command, database).context("cannot write a certificate to a file")?;
         let started = command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -66,6 +71,7 @@ impl<'a> Program<'a> {
             title: format!("{program} of {}", database.name),
             lines: BufReader::new(child.stderr.take().expect("it is piped")).split(b'\n'),
             child,
+            _certificates: certificates,
             messages: Vec::new(),
             tables: 0,
             table: String::from("the schema"),
@@ -119,4 +125,20 @@ impl<'a> Program<'a> {
             self.began.elapsed().as_secs()
         ));
     }
+}
+
+/// Returns the private files of the certificates and keys that the URL has as text.
+fn set_variables(command: &mut Command, database: &Database) -> io::Result<Vec<NamedTempFile>> {
+    // A service's parameters would replace the variables.
+    command.envs(&database.variables).env_remove("PGSERVICE").env("LC_ALL", "C");
+    let mut files = Vec::new();
+    for (name, text) in
+        database.variables.iter().filter(|(name, value)| name.starts_with("PGSSL") && is_pem(value))
+    {
+        let mut file = NamedTempFile::new()?;
+        file.write_all(text.as_bytes())?;
+        command.env(name, file.path());
+        files.push(file);
+    }
+    Ok(files)
 }

@@ -9,7 +9,7 @@ use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
-use pactum_guards::pooler::{AskSession, shares_sessions};
+use pactum_guards::session::POOLER_CURE;
 use pactum_proto::error::ErrorCode;
 
 use super::mysql::Mysql;
@@ -230,17 +230,16 @@ pub(super) fn unreachable(shown: &dyn std::fmt::Display, trouble: &Trouble) -> F
 }
 
 /// Connects once, and refuses a pooler that would pass this command's settings on to other clients.
-pub(super) async fn refuse_pooler<C: sqlx::Connection>(
+pub(super) async fn refuse_pooler(
     shown: &impl std::fmt::Display,
-    options: &C::Options,
-    ask: AskSession<C>,
+    has_pooler: impl Future<Output = sqlx::Result<bool>>,
     limit: Duration,
     trouble: fn(&sqlx::Error) -> Trouble,
 ) -> Result<(), Failure> {
-    match tokio::time::timeout(limit, shares_sessions(options, ask)).await {
+    match tokio::time::timeout(limit, has_pooler).await {
         Ok(Ok(false)) => Ok(()),
         Ok(Ok(true)) => Err(Failure::new(Exit::Refused, format!("{shown} is a pooler that shares sessions"))
-            .next("connect to the server itself, or use session mode (PgBouncer: pool_mode = session)")),
+            .next(POOLER_CURE)),
         Ok(Err(error)) => Err(unreachable(shown, &trouble(&error))),
         Err(_elapsed) => Err(unreachable(shown, &Trouble::late(limit))),
     }

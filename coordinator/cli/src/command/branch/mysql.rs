@@ -9,7 +9,7 @@ use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
-use pactum_guards::pooler::MYSQL_SESSION;
+use pactum_guards::pooler::{MYSQL_SESSION, shares_sessions};
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions};
 use sqlx::{ConnectOptions as _, MySqlPool, Row as _};
 
@@ -72,7 +72,10 @@ impl Mysql {
         };
         let options = options.clone().disable_statement_logging();
         // This also reports why there is no connection. The pool would try again until its time limit.
-        refuse_pooler(&shown, &options, session, limit, |error| Trouble::Lost(error.to_string())).await?;
+        refuse_pooler(&shown, shares_sessions(&options, session), limit, |error| {
+            Trouble::Lost(error.to_string())
+        })
+        .await?;
         let pool =
             MySqlPoolOptions::new().max_connections(4).acquire_timeout(limit).connect_lazy_with(options);
         let resource = MysqlResource::new("database", pool.clone()).expect("a valid name");

@@ -10,6 +10,7 @@ use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::outcome::Decision;
 use pactum_core::verdict::Fate;
 use pactum_core::vote::Evidence;
+use pactum_guards::session::{self, Pooler};
 use sqlx::postgres::{PgDatabaseError, PgPoolOptions, PgSeverity};
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, PgPool, Row as _};
 
@@ -90,7 +91,7 @@ impl Postgres {
             Err(_elapsed) => return Err(unreachable(url, &Trouble::late(limit))),
         };
         let options = (*pool.connect_options()).clone();
-        refuse_pooler(url, &options, pactum_guards::pooler::postgres_session, limit, trouble).await?;
+        refuse_pooler(url, session::has_pooler(&options), limit, trouble).await?;
         pool.set_connect_options(options.application_name("pactum branch").disable_statement_logging());
         let mut database = Self {
             connection: None,
@@ -187,7 +188,7 @@ impl Postgres {
 }
 
 async fn open(pool: &PgPool) -> Result<PgConnection, sqlx::Error> {
-    let mut connection = pool.connect_options().connect().await?;
+    let mut connection = session::open(&pool.connect_options(), Pooler::Refused).await?;
     connection.execute(SET_UP).await?;
     Ok(connection)
 }

@@ -12,7 +12,7 @@ use pactum_coordinator::decision_log::{
 };
 use pactum_core::majority::majority;
 use pactum_guards::address::{AddressError, explain};
-use pactum_guards::pooler::{postgres_session, shares_sessions};
+use pactum_guards::session::{self, POOLER_CURE, Pooler, SharedSessions};
 use pactum_guards::{is_declared_durable, rights};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _};
@@ -127,18 +127,13 @@ fn unanswered(why: &str) -> Finding {
 }
 
 async fn ask(options: &PgConnectOptions, is_member: bool) -> Result<Vec<Finding>, sqlx::Error> {
-    if shares_sessions(options, postgres_session).await? {
-        let finding = Finding::bad(
-            ABOUT,
-            "URL",
-            "it leads to a pooler that shares sessions, which coordinators refuse",
-        );
-        return Ok(vec![
-            finding
-                .next("connect to the server itself, or use session mode (PgBouncer: pool_mode = session)"),
-        ]);
-    }
-    let mut connection = options.connect().await?;
+    let mut connection = match session::open(options, Pooler::Refused).await {
+        Err(error) if SharedSessions::caused(&error) => {
+            let problem = "it leads to a pooler that shares sessions, which coordinators refuse";
+            return Ok(vec![Finding::bad(ABOUT, "URL", problem).next(POOLER_CURE)]);
+        }
+        opened => opened?,
+    };
     if let Some(withheld) = rights::withheld(&mut connection, rights::OF_LOG).await? {
         // The other checks need them too.
         return Ok(vec![Finding::bad(ABOUT, "withheld", &withheld.names).next(withheld.cure())]);

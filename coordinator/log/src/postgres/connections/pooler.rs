@@ -3,8 +3,8 @@
 //! Under load the check can miss a pooler by chance. Then a session later notices a wrong mark (`session.rs`), and the
 //! check runs again.
 
-use pactum_guards::pooler::{postgres_session, shares_sessions};
-use sqlx::postgres::PgConnectOptions;
+use pactum_guards::session::{self, Pooler, SharedSessions};
+use sqlx::postgres::{PgConnectOptions, PgConnection};
 
 use super::answer::{POOLER, POOLER_REMEDY, SessionError};
 use crate::DecisionLogError;
@@ -17,11 +17,18 @@ pub(crate) fn refused() -> DecisionLogError {
     }
 }
 
-/// Checks for such a pooler.
+/// Opens a session without time limits, unless it is behind such a pooler.
+pub(crate) async fn open_unshared(options: &PgConnectOptions) -> Result<PgConnection, DecisionLogError> {
+    session::open(options, Pooler::Refused).await.map_err(|error| {
+        if SharedSessions::caused(&error) { refused() } else { SessionError::from(error).into() }
+    })
+}
+
+/// Checks for such a pooler, even if there was none before.
 ///
 /// # Errors
 /// There is one; or the first connection fails.
 pub(crate) async fn check(options: &PgConnectOptions) -> Result<(), DecisionLogError> {
-    let shares = shares_sessions(options, postgres_session).await.map_err(SessionError::from)?;
+    let shares = session::has_pooler(options).await.map_err(SessionError::from)?;
     if shares { Err(refused()) } else { Ok(()) }
 }

@@ -149,7 +149,7 @@ impl Session {
     ) -> Result<Self, DecisionLogError> {
         // sqlx would log every statement, which costs time for each batch.
         let options = options.clone().disable_statement_logging();
-        let connection = options.connect().await.map_err(SessionError::from)?;
+        let connection = pooler::open_unshared(&options).await?;
         let mark = format!("{:032x}", rand::random::<u128>());
         let host = options.get_socket().map_or(options.get_host().into(), |socket| socket.to_string_lossy());
         let mut session = Self {
@@ -284,7 +284,7 @@ impl Session {
             Commits::Forced | Commits::Never => self.forced,
         };
         let read_only = if self.reads_only { "SET default_transaction_read_only = on;" } else { "" };
-        // Read committed, so that the fence and floor rows are read again after a wait for their locks. Read-only is
+        // The session is at read committed, so the fence and floor rows are read again after a wait. Read-only is
         // kept as it is, since services that run out of disk space preset it. The search path keeps other schemas from
         // replacing functions. A row policy must make a statement fail instead of hiding records. Generic plans use the
         // keys, even if they were made while a table was small. The JIT is off, since `enable_seqscan = off` raises
@@ -294,13 +294,11 @@ impl Session {
         let sql = format!(
             "SET synchronous_commit = {synchronous_commit};
              {read_only}
-             SET default_transaction_isolation = 'read committed';
              SET search_path = pg_catalog;
              SET row_security = off;
              SET statement_timeout = {server_limit};
              SET lock_timeout = {lock_limit};
              SET idle_in_transaction_session_timeout = {server_limit};
-             SET idle_session_timeout = 0;
              SET plan_cache_mode = force_generic_plan;
              SET enable_seqscan = off;
              SET jit = off;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use pactum_guards::place;
+use pactum_guards::{no_time_limits, place, session};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{PgConnection, Postgres, Row as _};
 
@@ -74,14 +74,10 @@ impl Known {
 }
 
 /// The server's keepalives stop firewalls from dropping the connection, and end the server's side of a dead one.
-/// sqlx cannot set them on our side. `idle_session_timeout` came with version 14.
+/// sqlx cannot set them on our side.
 const SET_UP_ENDING: &str = concat!(
-    "SELECT set_config('statement_timeout', '0', false), \
-    set_config('lock_timeout', '0', false), \
-    set_config('idle_in_transaction_session_timeout', '0', false), \
-    CASE WHEN current_setting('server_version_num')::int >= 140000 \
-         THEN set_config('idle_session_timeout', '0', false) END, \
-    set_config('client_min_messages', 'warning', false), \
+    no_time_limits!(is_local = false),
+    "; SELECT set_config('client_min_messages', 'warning', false), \
     set_config('tcp_keepalives_idle', '30', false), \
     set_config('tcp_keepalives_interval', '5', false), \
     set_config('tcp_keepalives_count', '3', false), ",
@@ -89,10 +85,10 @@ const SET_UP_ENDING: &str = concat!(
 );
 
 /// The server cancels an operator's query after two seconds.
-const SET_UP_LOOKING: &str = "SELECT set_config('statement_timeout', '2000', false), \
-    set_config('lock_timeout', '2000', false), \
-    set_config('idle_in_transaction_session_timeout', '0', false), \
-    set_config('default_transaction_read_only', 'on', false)";
+const SET_UP_LOOKING: &str = concat!(
+    no_time_limits!(is_local = false),
+    "; SET statement_timeout = 2000; SET lock_timeout = 2000; SET default_transaction_read_only = on"
+);
 
 /// Asks which server process answers, after the setup and to test a connection.
 const WHO: &str = concat!(
@@ -101,9 +97,27 @@ const WHO: &str = concat!(
     ", current_setting('is_superuser'), "
 );
 
+/// The pause between two tries to reach a server that is down, starting or full.
+const CONNECT_AGAIN: Duration = Duration::from_millis(200);
+
+fn may_start_soon(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+        || matches!(code(error).as_deref(), Some("53300" | "57P03"))
+}
+
 impl connections::Purpose for Purpose {
     type Database = Postgres;
     type Known = Known;
+
+    async fn admit(options: &PgConnectOptions) -> Result<(), sqlx::Error> {
+        loop {
+            match session::refuse_pooler(options).await {
+                // As a pool of sqlx does. The caller has a time limit.
+                Err(error) if may_start_soon(&error) => tokio::time::sleep(CONNECT_AGAIN).await,
+                checked => return checked,
+            }
+        }
+    }
 
     async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
         let mut statements = session_state::Known::default();

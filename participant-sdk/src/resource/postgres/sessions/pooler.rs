@@ -2,7 +2,7 @@
 
 use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
-use pactum_guards::pooler::{postgres_session, shares_sessions_of};
+use pactum_guards::pooler::shares_sessions_of;
 use sqlx::PgConnection;
 
 use super::sql::{Sql, one_row, run};
@@ -19,8 +19,8 @@ impl Served for PgConnection {
     const CURE: &'static str = "a pooler between here and the database runs in transaction mode, but session mode is \
          required (PgBouncer: pool_mode = session for this database or user, or connect to the server itself)";
 
-    async fn session(&mut self, before: &'static str) -> Result<String, sqlx::Error> {
-        postgres_session(self, before).await
+    async fn has_pooler(options: &Self::Options) -> Result<bool, sqlx::Error> {
+        pactum_guards::session::has_pooler(options).await
     }
 }
 
