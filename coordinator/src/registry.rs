@@ -1,5 +1,6 @@
 //! The attached sessions, by instance and by resource.
 
+mod incidents;
 mod left_prepared;
 mod lock_waits;
 mod reported;
@@ -13,6 +14,7 @@ use pactum_core::id::{Branch, InstanceId, ResourceName};
 use crate::error::ServiceError;
 use crate::session::Session;
 use crate::wire::Registration;
+use incidents::Incidents;
 use left_prepared::LeftPrepared;
 pub(crate) use lock_waits::LockWaited;
 use lock_waits::LockWaits;
@@ -26,6 +28,7 @@ pub(crate) struct Registry {
     pub(crate) left_prepared: LeftPrepared,
     pub(crate) lock_waits: LockWaits,
     pub(crate) reported: Reported,
+    pub(crate) incidents: Incidents,
     participants_max: usize,
 }
 
@@ -282,6 +285,7 @@ impl Registry {
             left_prepared: LeftPrepared::default(),
             lock_waits: LockWaits::default(),
             reported: Reported::default(),
+            incidents: Incidents::default(),
             participants_max,
         }
     }

@@ -208,6 +208,15 @@ impl Shard {
                 }
             }
             Input::Request(request) => self.request(request, now),
+            Input::Unblock(record, branch) => {
+                let id = record.id;
+                // Another coordinator may drive the commit. As for a retry, this one then drives it as well.
+                if !self.core.is_open(id.gid) {
+                    self.gauge.recovering();
+                    self.answered(Event::CommitRecovered { record: *record }, now);
+                }
+                self.core.unblock(id, branch, now);
+            }
             Input::Inspect(inspect) => inspect.answer(&self.core, now),
             Input::InDoubt(gids, reply) => {
                 if reply.send(self.progress.in_doubt(&gids, &self.core, now)).is_err() {
@@ -374,9 +383,10 @@ impl Shard {
     fn report_overtaken(&mut self) {
         while let Some((id, awaited)) = self.core.poll_overtaken() {
             self.gauge.count_out_of_order();
+            self.registry.incidents.out_of_order(id, &awaited.resource);
             tracing::warn!(
                 gid = %id.gid, branch = %awaited.id, resource = %awaited.resource,
-                "a branch has not confirmed its commit in time: the others commit out of order, to free their locks"
+                "a branch has not confirmed its commit: the others commit out of order, which can lose updates"
             );
         }
     }

@@ -134,14 +134,15 @@ fn details(given: Option<v1::Details>) -> Result<Details, ServiceError> {
     given.map_or_else(|| Ok(Details::default()), |given| Ok(Details::try_from(given)?))
 }
 
-/// Adds the listed branches to the commit order that a request names.
-fn nest(details: &mut Details, listed: impl Iterator<Item = u64>) -> Result<(), ServiceError> {
-    if let Some(order) = details.labels.get(CommitOrder::LABEL) {
-        let order = order
-            .parse()
-            .map_err(|error: UnknownOrder| ServiceError::malformed("details.labels", error.to_string()))?;
-        Nesting::new(order, listed.map(BranchId::new)).store(details);
-    }
+/// Adds the listed branches to the commit order that a request names, or else to the default one.
+pub(crate) fn nest(
+    details: &mut Details,
+    listed: impl Iterator<Item = BranchId>,
+) -> Result<(), ServiceError> {
+    let named = details.labels.get(CommitOrder::LABEL).map(|order| order.parse()).transpose();
+    let named =
+        named.map_err(|error: UnknownOrder| ServiceError::malformed("details.labels", error.to_string()))?;
+    Nesting::new(named.unwrap_or_default(), listed).store(details);
     Ok(())
 }
 
@@ -238,7 +239,7 @@ pub(crate) fn call(call: PipelineCall, request: RequestId, limits: &Limits) -> R
         PipelineCall::Commit(commit) => {
             let id = id(commit.id)?;
             let mut details = details(commit.details)?;
-            nest(&mut details, commit.branches.iter().map(|branch| branch.id))?;
+            nest(&mut details, commit.branches.iter().map(|branch| BranchId::new(branch.id)))?;
             let event = Event::CommitRequested {
                 id,
                 branches: branches(commit.branches, limits)?,
@@ -312,7 +313,6 @@ fn one_shot(
         return Err(ServiceError::malformed("operations.payload", "at most 262144 bytes in all are allowed"));
     }
     details.digest = Some(digest(operations));
-    nest(&mut details, operations.iter().map(|operation| operation.branch))?;
     let mut branches: Vec<SubmittedBranch> = Vec::with_capacity(operations.len());
     for operation in operations {
         let resource = name("operations.resource", operation.resource)?;

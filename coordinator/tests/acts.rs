@@ -9,6 +9,7 @@ mod overruling;
 mod performing;
 mod plans;
 mod recovering;
+mod unblocking;
 
 use std::time::Duration;
 

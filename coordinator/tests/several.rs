@@ -197,6 +197,8 @@ async fn g5_two_concurrent_resolves_agree() {
     assert_eq!((record.decision, reason.kind), (Decision::Abort, AbortKind::Resolved));
     assert!(["one", "other"].contains(&&*reason.message), "{reason:?}");
     for node in [&first, &second] {
+        // Otherwise the abort may end between the plan and the act, which changes the plan.
+        until("the end of the abort", async || node.coordinator.transactions_open() == 0).await;
         let again = resolve(node, "again").await.unwrap_err();
         assert_eq!(crate::common::acts::code(&again), ErrorCode::NothingToDo);
         assert_eq!(node.outcome(&id, &[&in_a]).await, OutcomeState::Aborted);

@@ -75,8 +75,8 @@ async fn a_transaction_is_one_trace_from_its_application_to_its_participants() {
     let committed = commit(&node, &id, &[&in_a, &in_b], APPLICATION);
     let asked = [a.vote_commit().await, b.vote_commit().await];
     soon("the outcome", committed).await.unwrap().unwrap();
-    a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
+    a.ack_commit(&id, &in_a).await;
 
     let transaction = &kept.named("pactum transaction", 1).await[0];
     assert_eq!((transaction.id.trace, transaction.parent), (TRACE, Some(SPAN)));

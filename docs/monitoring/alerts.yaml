@@ -88,6 +88,23 @@ groups:
           description: pactum heuristic list shows whether it agrees with the decision. The audit says who did it and why.
           runbook: docs/monitoring/runbooks.md#alert-pactum-branch-overruled
 
+      - alert: PactumCommitOutOfOrder
+        expr: increase(pactum_commits_out_of_order_total[15m]) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "A transaction at {{ $labels.instance }} has committed out of order"
+          description: It freed its locks before all of its databases had committed. An update may be lost.
+          runbook: docs/monitoring/runbooks.md#alert-pactum-commit-out-of-order
+
+      # This metric is at a gateway's monitor_listen, by default port 7603.
+      - alert: PactumBranchEscaped
+        expr: sum by (instance, database) (increase(pactum_gateway_branches_total{result="escaped"}[15m])) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "A client of {{ $labels.instance }} has committed {{ $labels.database }} alone"
+          description: The other branches of its transaction were rolled back. Databases may differ.
+          runbook: docs/monitoring/runbooks.md#alert-pactum-branch-escaped
+
       - alert: PactumLogUnavailable
         expr: pactum_log_available == 0
         for: 1m

@@ -85,7 +85,8 @@
 //! # Strict mode
 //!
 //! **A program has the effect that it would have with nested local transactions, but atomically. Otherwise it gets an error and
-//! has no effect.** Branches commit in the reverse order of their begin ([`CommitOrder`]), and strict mode refuses the rest:
+//! has no effect, or it is told that the outcome is unknown.** Each local transaction lasts until the outermost commit.
+//! Branches commit in the reverse order of their begin ([`CommitOrder`]), and strict mode refuses the rest:
 //!
 //! * a `COMMIT` of your own in a branch;
 //! * work that would not see earlier writes of its transaction;

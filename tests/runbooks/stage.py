@@ -125,7 +125,9 @@ class Stage(unittest.TestCase):
 
     def sell_without_stock(self) -> Sale:
         """A commit that is finished in `orders`, and stays prepared in `stock` until that lets Pactum in again."""
+        self.orders.sql("ALTER DATABASE postgres SET pactum.commit_order = 'none'")
         sale = self.begin(self.one)
+        self.orders.sql("ALTER DATABASE postgres RESET pactum.commit_order")
         self.stock.lock_out()
         self.assertEqual(sale.commit(), "committed")
         until("the root has committed", lambda: sale.number in self.orders.rows())

@@ -19,7 +19,6 @@ class Restore(Stage):
 
     def test_a_commit_that_the_release_rolls_back_is_not_called_aborted(self) -> None:
         """No branch has committed yet, so the operator cannot see that the client was told `committed`."""
-        self.orders.sql("ALTER DATABASE postgres SET pactum.commit_order = 'unlimited'")
         self.start_gateways("--set=finished_bound=100ms")
         backup, sale = self.log.copy(), self.begin()
         self.stock.lock_out()

@@ -26,4 +26,4 @@ macro_rules! runbooks {
     )*};
 }
 
-runbooks!(backup, failover, r#move, outages, replacement, restore, snapshots, tools, two_primaries);
+runbooks!(backup, failover, r#move, order, outages, replacement, restore, snapshots, tools, two_primaries);

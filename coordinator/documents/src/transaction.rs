@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::{Gid, Incarnation};
 use pactum_proto::v1;
 use serde::Serialize;
@@ -91,6 +92,13 @@ impl TransactionView {
     /// Whether a branch may be in doubt.
     pub fn may_be_in_doubt(&self) -> bool {
         matches!(self.state.as_str(), "deciding" | "committing" | "aborting" | "undecided")
+    }
+
+    /// The branch that an operator can unblock, with the coordinator's words on what it waits for and what that risks.
+    pub fn blocked(&self) -> Option<(&BranchView, &str)> {
+        let step = self.steps.last().filter(|step| step.step == CommitOrder::BLOCKED_STEP)?;
+        let branch = self.branches.iter().find(|branch| Some(&branch.branch) == step.branch.as_ref())?;
+        Some((branch, step.detail.as_deref()?))
     }
 
     /// Whether the transaction is finished.

@@ -3,6 +3,7 @@
 
 mod act;
 mod audit;
+mod blocked;
 mod branches;
 mod config;
 mod examine;
@@ -88,6 +89,7 @@ impl AdminService for Admin {
             if examine { self.examined(&found).await } else { self.shown_one(&found).await };
         let steps = self.shards.steps(found.id().gid).await?;
         transaction.steps = steps.into_iter().map(show::step).collect();
+        transaction.steps.extend(blocked::step(&found, &transaction, examine));
         Ok(Response::new(v1::InspectTransactionResponse { transaction: Some(transaction) }))
     }
 

@@ -37,8 +37,14 @@ impl ReportsService for Reports {
         })?;
         extensions.get::<Caller>().map_or(Ok(()), |caller| caller.speaks_for(problems.keys()))?;
         for (resource, problems) in problems {
-            let is_attached = self.registry.sessions().of_instance(instance, &resource).is_some();
-            self.registry.reported.keep(resource, instance, is_attached, problems);
+            let (past, present): (Vec<_>, Vec<_>) = problems.into_iter().partition(|one| one.id.is_some());
+            for incident in past {
+                self.registry.incidents.reported(&resource, incident);
+            }
+            if !present.is_empty() {
+                let is_attached = self.registry.sessions().of_instance(instance, &resource).is_some();
+                self.registry.reported.keep(resource, instance, is_attached, present);
+            }
         }
         Ok(Response::new(v1::ReportResponse { not_ready: not_ready(&self.lifecycle) }))
     }
@@ -56,7 +62,6 @@ fn by_resource(problems: Vec<v1::Waiting>) -> Option<BTreeMap<ResourceName, Vec<
                 count: one.count.min(u32::MAX.into()),
                 text: plain(&one.text)?,
                 next: plain(&one.next)?,
-                id: None,
                 cluster: String::new(),
                 ..one
             });

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pactum_core::coordinator::{Event, RequestId};
-use pactum_core::id::{Gid, InstanceId};
+use pactum_core::id::{BranchId, Gid, InstanceId};
 use pactum_core::outcome::DecisionRecord;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -24,6 +24,8 @@ pub(crate) enum Input {
     Event(Event, InstanceId),
     /// A request.
     Request(Request),
+    /// An operator lets this branch of a commit stop waiting for its turn.
+    Unblock(Box<DecisionRecord>, BranchId),
     /// An operator's query of open transactions.
     Inspect(Inspect),
     /// An operator's query of the steps of a transaction.
@@ -94,6 +96,11 @@ impl Gauge {
     /// A recovered commit has finished, or was known already.
     pub(super) fn recovered(&self) {
         self.recovering.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// A commit from the log is handed over.
+    pub(super) fn recovering(&self) {
+        self.recovering.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn count_violation(&self) {
@@ -236,7 +243,7 @@ impl Shards {
     /// has finished.
     pub(crate) fn recover(&self, record: DecisionRecord) {
         let gid = record.id.gid;
-        self.gauges[self.index(gid)].recovering.fetch_add(1, Ordering::Relaxed);
+        self.gauges[self.index(gid)].recovering();
         self.tell(gid, Event::CommitRecovered { record });
     }
 

@@ -1,14 +1,16 @@
 //! Requests: checks them and passes them to the core.
 
+use std::sync::Arc;
+
 use pactum_core::coordinator::{Event, SubmittedBranch};
-use pactum_core::id::{Gid, InstanceId};
+use pactum_core::id::{BranchId, Gid, InstanceId};
 use pactum_core::time::Timestamp;
 
 use super::{Request, Shard};
 use crate::error::ServiceError;
 use crate::metrics::Shed;
 use crate::reply::Waiting;
-use crate::wire::Registration;
+use crate::wire::{self, Registration};
 
 impl Shard {
     /// Handles a request, unless it is refused or shed.
@@ -18,8 +20,12 @@ impl Shard {
             to.send(Err(error));
             return;
         }
-        if let Event::SubmitRequested { branches, .. } = &mut event {
-            self.choose_instances(branches);
+        if let Event::SubmitRequested { branches, details, .. } = &mut event {
+            let ordered = self.choose_instances(branches);
+            if let Err(error) = wire::nest(Arc::make_mut(details), ordered.into_iter()) {
+                to.send(Err(error));
+                return;
+            }
         }
         self.waiting.insert(name, Waiting { gid, to });
         let was_open = by.is_none() || self.core.is_open(gid);
@@ -35,7 +41,10 @@ impl Shard {
 
     /// Chooses the instance that executes each branch of a one-shot request, in turns. This is done as late as
     /// possible: if no instance is attached now, the event of a later one is still to come, and wakes the branch.
-    fn choose_instances(&mut self, branches: &mut [SubmittedBranch]) {
+    ///
+    /// Returns the branches that have a place in the commit order.
+    fn choose_instances(&mut self, branches: &mut [SubmittedBranch]) -> Vec<BranchId> {
+        let mut ordered = Vec::new();
         self.turn = self.turn.wrapping_add(1);
         let turn = self.turn;
         let sessions = self.registry.sessions();
@@ -43,11 +52,14 @@ impl Shard {
             let chosen = sessions.for_new(&branch.resource, turn);
             branch.instance = chosen.map_or(InstanceId::NIL, |session| session.instance);
             let registration = chosen.and_then(|session| session.resources.get(&branch.resource));
-            self.core.order_operations(
-                &branch.resource,
-                registration.is_some_and(Registration::orders_operations),
-            );
+            // A resource that is away may be a database, which must not lose its place in a restart.
+            let is_ordered = registration.is_none_or(Registration::orders_operations);
+            self.core.order_operations(&branch.resource, is_ordered);
+            if is_ordered {
+                ordered.push(branch.id);
+            }
         }
+        ordered
     }
 
     /// Checks the gid of a request that would start something new. Also checks a gid that would be stored as aborted,

@@ -136,6 +136,7 @@ impl Node {
     }
 
     /// Requests the commit in a separate task.
+    /// All branches get the decision at once, so that a test can let them answer in any order.
     pub fn commit(
         &self,
         id: &v1::TransactionId,
@@ -147,6 +148,7 @@ impl Node {
             id: Some(id.clone()),
             branches: branches.iter().copied().cloned().collect(),
             wait: wait.into(),
+            details: Some(unordered()),
             ..v1::CommitRequest::default()
         };
         tokio::spawn(async move { Ok(application.commit(request).await?.into_inner().outcome.unwrap()) })
@@ -398,4 +400,9 @@ impl Participant {
         })
         .await;
     }
+}
+
+/// The details of a transaction without a commit order.
+pub fn unordered() -> v1::Details {
+    v1::Details { labels: [("pactum.order".to_owned(), "none".to_owned())].into(), ..v1::Details::default() }
 }

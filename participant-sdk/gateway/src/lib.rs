@@ -21,6 +21,7 @@
 #![allow(clippy::wildcard_enum_match_arm, reason = "most types of messages are only passed on")]
 
 mod database;
+mod escapes;
 mod exporter;
 mod gateway;
 mod link;

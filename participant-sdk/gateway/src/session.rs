@@ -140,8 +140,11 @@ impl Session {
                     transaction,
                     "a client has closed the guard of its branch and committed it alone: the databases may disagree"
                 );
-                self.open = None;
+                if let Some(open) = self.open.take() {
+                    self.served.escapes.note(open.context.id());
+                }
                 self.served.metrics.ended(Ending::Escaped);
+                self.shared.report_escapes().await;
                 return Break(refusals::escaped());
             }
             Event::Clear => return self.clear().await,

@@ -351,7 +351,7 @@ async fn a_branch_without_changes_keeps_its_locks_and_cannot_notify() {
 async fn a_setting_of_the_root_chooses_the_commit_order() {
     let stand = Stand::start().await;
     let (mut a, mut b) = stand.both().await;
-    for (setting, stored) in [("", "bounded"), ("unlimited", "unlimited"), ("none", "-")] {
+    for (setting, stored) in [("", "unlimited"), ("bounded", "bounded"), ("none", "-")] {
         a.run(&format!("SET pactum.commit_order = '{setting}'")).await;
         let branch = b.join(&a.begin().await).await;
         b.run("COMMIT").await;

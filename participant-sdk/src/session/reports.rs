@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pactum_core::id::{InstanceId, ResourceName};
+use pactum_core::id::{InstanceId, ResourceName, TransactionId};
 use pactum_core::participant::SessionId;
 use pactum_proto::limits::MESSAGE_BYTES_MAX;
 use pactum_proto::v1;
@@ -37,6 +37,22 @@ impl Connections {
         });
         futures::future::join_all(asked).await.into_iter().min_by_key(Vec::len).unwrap_or_default()
     }
+
+    /// Tells all attached coordinators.
+    pub(crate) async fn report(&self, instance: InstanceId, problem: v1::Waiting) {
+        let all = self.lock().clone().into_values();
+        futures::future::join_all(all.map(|it| report(it, instance, vec![problem.clone()]))).await;
+    }
+}
+
+/// A client has committed its branch alone, so long ago.
+pub(crate) fn escaped(resource: &ResourceName, id: TransactionId, age: Duration) -> v1::Waiting {
+    let text = format!(
+        "a branch of transaction {} has escaped: a client has committed {resource} alone, so the databases may differ",
+        id.gid
+    );
+    let next = "compare the databases and correct the data; the gateway's log names each such transaction";
+    v1::Waiting { id: Some(id.into()), age: age.try_into().ok(), ..of_database(resource, text, next) }
 }
 
 /// A problem of a resource's database that needs an operator now.

@@ -5,8 +5,8 @@
 //!
 //! | Where | Value of `pactum.order` |
 //! |---|---|
-//! | a request | `bounded`, `unlimited` or `none` |
-//! | an event or a record | the same, a colon, and the branches from the outermost on: `bounded:9f3c,71a0` |
+//! | a request | `unlimited`, `bounded` or `none`; without the label it is `unlimited` |
+//! | an event or a record | the same, a colon, and the branches from the outermost on: `unlimited:9f3c,71a0` |
 //!
 //! It is the order of the enlistments, whatever list a caller sends. Participants know nothing of it: they are only told later.
 //! How long to wait is no setting of a coordinator, so that a successor waits as the owner would have.
@@ -24,10 +24,11 @@ use crate::outcome::{DecidedBranch, DecisionRecord, Details};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
 pub enum CommitOrder {
-    /// Up to [`WAIT`](Self::WAIT) for each. So a database that is down does not keep the locks of the others.
-    #[default]
+    /// Up to [`WAIT`](Self::WAIT) for each. So a database that is down does not keep the locks of the others. But other
+    /// transactions can then read its old rows, and lose an update.
     Bounded,
     /// Until they have committed. It keeps its locks meanwhile.
+    #[default]
     Unlimited,
     /// Not at all. This is faster, but a lock in one database guards nothing in another.
     None,
@@ -36,6 +37,9 @@ pub enum CommitOrder {
 impl CommitOrder {
     /// The key of the label.
     pub const LABEL: &'static str = "pactum.order";
+
+    /// The kind of step with which a coordinator shows operators the branch that they can unblock.
+    pub const BLOCKED_STEP: &'static str = "blocked";
 
     /// Less than a caller waits for the branches, so that it still reads its writes in the others.
     pub const WAIT: Duration = Duration::from_secs(4);
@@ -94,7 +98,9 @@ impl Nesting {
     /// Replaces the label. A single branch needs none.
     pub fn store(&self, details: &mut Details) {
         let label = (self.branches.len() > 1).then(|| {
-            let mut value = String::from(self.order.name());
+            // Each branch takes a separator and up to 16 digits.
+            let mut value = String::with_capacity(self.order.name().len() + 17 * self.branches.len());
+            value.push_str(self.order.name());
             for (place, id) in self.branches.iter().enumerate() {
                 write!(value, "{}{:x}", if place == 0 { ':' } else { ',' }, id.number()).ok();
             }

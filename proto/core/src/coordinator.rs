@@ -217,6 +217,12 @@ impl Coordinator {
         }
     }
 
+    /// An operator lets a branch commit before those that it waits for in the [commit order](crate::commit_order). This does
+    /// nothing unless commit is decided and the branch waits.
+    pub fn unblock(&mut self, id: TransactionId, branch: BranchId, now: Timestamp) {
+        self.with_same(id, now, |transaction, step| transaction.unblock(branch, step));
+    }
+
     /// The next order, until there is none.
     pub fn poll_command(&mut self) -> Option<Command> {
         self.commands.pop_front()

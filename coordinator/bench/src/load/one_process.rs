@@ -23,7 +23,7 @@ pub(crate) struct Service {
 impl Service {
     /// Starts the coordinator, and connects to the banks.
     pub(crate) async fn open(work: &OneProcessWork) -> Result<Self, Failure> {
-        let order = if work.is_unordered { CommitOrder::None } else { CommitOrder::Bounded };
+        let order = if work.is_unordered { CommitOrder::None } else { CommitOrder::default() };
         let pactum = Pactum::embedded_with(work.log.as_str())
             .strict()
             .commit_order(order)

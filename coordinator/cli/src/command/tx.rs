@@ -4,6 +4,7 @@ mod acts;
 mod list;
 mod overrule;
 mod show;
+mod unblock;
 mod watch;
 mod watch_list;
 
@@ -32,6 +33,12 @@ pub(crate) enum Tx {
     /// An operator cannot commit a transaction this way: only its owner may propose that. If the log already has
     /// another decision, the command is refused and that decision is carried out.
     Resolve(acts::Resolve),
+    /// Free the locks of committed transactions that wait for a database, by committing out of order
+    ///
+    /// A branch commits only after those that were begun later, so it keeps its locks while their database is down. This
+    /// commits it now. The transaction stays all or nothing. But until the late branch has committed, other transactions
+    /// can read its old rows, and lose an update. If you can wait for the database, wait.
+    Unblock(unblock::Unblock),
     /// End one prepared branch by hand, without the decision or against it
     ///
     /// The result is a heuristic outcome. It is kept next to the real decision, with who, when and why, until it is
@@ -50,6 +57,7 @@ impl Tx {
             Self::Watch(watch) => watch.run(&Admin::connect(global).await?, output).await,
             Self::Retry(retry) => retry.run(global, output).await,
             Self::Resolve(resolve) => resolve.run(global, output).await,
+            Self::Unblock(unblock) => unblock.run(global, output).await,
             Self::Overrule(overrule) => overrule.run(global, output).await,
             Self::Forget(forget) => forget.run(global, output).await,
         }

@@ -83,7 +83,7 @@ fn list(view: &WaitingView) -> Option<String> {
             one.resources.join(", "),
             one.text.clone(),
         ]);
-        if let Some(next) = one.next.as_ref().filter(|_| one.concern != "none") {
+        if let Some(next) = &one.next {
             list.add_row([String::new(), String::new(), String::new(), format!("-> {next}")]);
         }
     }

@@ -6,6 +6,7 @@ use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header;
 use pactum_access::gate::Visitor;
+use pactum_documents::TransactionView;
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act as Kind;
 use serde::Deserialize;
@@ -48,6 +49,7 @@ struct Page {
     examined: bool,
     /// What can be done, the best first.
     acts: Vec<Act>,
+    unblock: Option<Unblock>,
     /// What to do outside of Pactum, or empty.
     advice: String,
     /// Whether a branch could still be ended by hand.
@@ -83,6 +85,21 @@ const FORGET: Act = Act {
     what: "delete its heuristic outcomes, after the data has been corrected",
     on: |gid| Kind::Forget(v1::ForgetAct { gid }),
 };
+
+/// The offer to free the locks of a branch that waits in the commit order.
+struct Unblock {
+    act_query: String,
+    why: String,
+}
+
+impl Unblock {
+    fn new(transaction: &v1::Transaction, branches: &[Branch]) -> Option<Self> {
+        let view = TransactionView::from(transaction.clone());
+        let (blocked, why) = view.blocked()?;
+        let branch = branches.iter().find(|branch| branch.id == blocked.branch)?;
+        Some(Self { act_query: branch.act_query.clone(), why: format!("{} {why}", branch.resource) })
+    }
+}
 
 fn is_unfinished(branch: &v1::BranchStatus) -> bool {
     branch.outcome() == v1::BranchOutcome::Unspecified && branch.vote != "read-only"
@@ -263,6 +280,7 @@ impl Page {
                 .iter()
                 .map(|lock| Lock::new(lock, transaction.id.as_ref().map_or(&[], |id| &id.gid)))
                 .collect(),
+            unblock: Unblock::new(transaction, &branches),
             branches,
             examined,
             acts: acts(transaction),

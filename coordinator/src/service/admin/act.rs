@@ -29,6 +29,7 @@ mod resolve;
 mod retry;
 mod state;
 mod trail;
+mod unblock;
 
 use pactum_access::operator::{Operator, Role};
 use pactum_core::outcome::HeuristicOutcome;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum_core::coordinator::TransactionView;
-use pactum_core::id::{Branch, Gid, TransactionId};
+use pactum_core::id::{Branch, BranchId, Gid, TransactionId};
 use pactum_core::outcome::{DecidedBranch, Details};
 use pactum_proto::v1;
 
@@ -40,6 +40,15 @@ impl Found {
             }),
             (None, None) => None,
         }
+    }
+
+    /// Whether this branch has committed together with the decision.
+    pub(super) fn is_last_branch(&self, id: BranchId) -> bool {
+        let Some(StoredState::Decided { record, .. }) = self.stored.as_ref().map(|stored| &stored.state)
+        else {
+            return false;
+        };
+        record.branch(id).is_some_and(|decided| decided.evidence.is_of_last_branch())
     }
 
     /// Its known branches.

@@ -114,6 +114,7 @@ impl Admin {
             left_prepared: self.left_prepared(&answers, asked_at),
             ..Facts::default()
         };
+        facts.reported.extend(self.registry.incidents.current());
         // All at once, and with a time limit: if the log hangs, people must still see the rest.
         let (prepared, listed, heuristics) = tokio::join!(
             in_time("state of the prepared branches", self.with_verdicts(answers.clone())),

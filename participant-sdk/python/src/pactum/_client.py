@@ -144,7 +144,12 @@ class Transaction:
     """Made by :func:`transaction`, for use with ``with`` or ``async with``."""
 
     def __init__(
-        self, pactum: Pactum, request: t.BeginRequest, timeout: float, join: bool | None, order: CommitOrder = _DEFAULT_ORDER
+        self,
+        pactum: Pactum,
+        request: t.BeginRequest,
+        timeout: float,
+        join: bool | None,
+        order: CommitOrder = _DEFAULT_ORDER,
     ) -> None:
         self._order = order
         self._pactum, self._request, self._timeout, self._join = pactum, request, timeout, join

@@ -101,6 +101,9 @@ pub enum Mutant {
     /// Answers commit to an outer branch of a living owner, as soon as the log has the record (D20).
     #[cfg(pactum_mutants)]
     InquirySkipsTurn,
+    /// Gives up the commit order for an operator, and does not report it (D20).
+    #[cfg(pactum_mutants)]
+    UnblocksInSilence,
     /// Commits without a branch that was not named, whatever it answers (law 9).
     #[cfg(pactum_mutants)]
     AnyVoteWithdraws,

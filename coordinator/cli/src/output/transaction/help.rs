@@ -31,6 +31,12 @@ pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
                     "not attached: start this participant, and the branch ends by itself",
                 );
             }
+            if let Some((branch, why)) = transaction.blocked() {
+                add(
+                    format!("pactum tx unblock {id} --reason \"...\" --dry-run"),
+                    &format!("free its locks: {} {why}", branch.resource),
+                );
+            }
             for branch in unfinished.iter().filter(|branch| !branch.attached || is_stuck(branch)) {
                 let against = if transaction.state == "committing" { "--rollback" } else { "--commit" };
                 add(

@@ -151,7 +151,7 @@ impl Admin {
 
     /// How a branch ended that an operator wanted to end by hand.
     async fn branch_result(&self, commit: bool, by_hand: ByHand) -> Result<String, NotYet> {
-        let ByHand { id, branch, evidence } = by_hand;
+        let ByHand { id, branch, evidence, is_commit_decided } = by_hand;
         let question = wire::question(id, branch.clone(), Some(evidence));
         let mut answers = self.examiner.each(&branch.resource, vec![question]).await;
         let finding = match answers.remove(&(id.gid, branch.id)) {
@@ -175,7 +175,8 @@ impl Admin {
         }
         let failed = |error: DecisionLogError| NotYet::Log(log_failed(&error));
         let kept = self.log.heuristics(&[id.gid]).await.map_err(failed)?;
-        if !kept.iter().any(|record| record.branch.id == branch.id) {
+        let was_unblocked = commit && is_commit_decided;
+        if !was_unblocked && !kept.iter().any(|record| record.branch.id == branch.id) {
             let outcome = if commit { HeuristicOutcome::Committed } else { HeuristicOutcome::Aborted };
             let record = HeuristicRecord { id, branch: branch.clone(), outcome };
             record.report();
@@ -190,6 +191,7 @@ struct ByHand {
     id: TransactionId,
     branch: Branch,
     evidence: Evidence,
+    is_commit_decided: bool,
 }
 
 impl ByHand {
@@ -213,7 +215,8 @@ impl ByHand {
         // The instance that enlisted it is no longer known.
         let instance = InstanceId::NIL;
         let branch = Branch { id: branch, resource: resource.clone(), instance, marker: false };
-        Some(Self { id, branch, evidence })
+        let is_commit_decided = text(&before, "decision").is_some_and(|decision| decision == "commit");
+        Some(Self { id, branch, evidence, is_commit_decided })
     }
 }
 

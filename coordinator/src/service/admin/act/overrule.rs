@@ -20,9 +20,8 @@ use super::super::Admin;
 use super::gather::{Presence, Seen, Subject, Verdict};
 use super::given::Act;
 use super::plan::{Work, in_database, named};
-use super::resolve;
 use super::state::heuristic_name;
-use super::{End, Proposal, Refusal};
+use super::{End, Proposal, Refusal, resolve, unblock};
 use crate::decision_log::HeuristicRecord;
 use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
@@ -93,10 +92,12 @@ pub(super) fn propose(
     let wish = Wish::Overrule { end, without_log: false, close_owned: true };
     let outcome = match known.act(wish, false) {
         verdict::Act::ByHand { .. } => None,
-        verdict::Act::AsDecided(_) => Some((
-            ErrorCode::AgreesWithDecision,
-            "this is the decision already, and it is being carried out".to_owned(),
-        )),
+        verdict::Act::AsDecided(decision) => {
+            let unblocking = unblock::propose(subject, seen).filter(|_| decision == Decision::Commit);
+            let message = "this is the decision already, and it is being carried out";
+            return unblocking
+                .unwrap_or_else(|| Proposal::refused(title, ErrorCode::AgreesWithDecision, message));
+        }
         verdict::Act::Close => {
             let title = format!("{title}: it is undecided, so the whole transaction is aborted");
             return resolve::proposed(subject, title);

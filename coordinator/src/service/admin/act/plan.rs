@@ -45,6 +45,8 @@ pub(super) enum Work {
     Resolve { id: TransactionId, branches: Vec<Branch> },
     /// End that branch by hand.
     Overrule { id: TransactionId, branch: Branch, evidence: Evidence, commit: bool, driven: bool },
+    /// Let that branch commit before its turn.
+    Unblock { record: Box<DecisionRecord>, branch: Branch },
     /// Drop its heuristic outcomes.
     Forget { id: TransactionId },
     /// Release from doubt.

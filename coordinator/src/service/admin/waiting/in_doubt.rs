@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pactum_core::id::{Gid, Incarnation};
+use pactum_core::id::{Branch, Gid, Incarnation};
 use pactum_proto::v1;
 
+use super::super::blocked::{Blocked, InDatabase};
 use super::super::branches::Answer;
 use super::super::find::Found;
 use super::super::{Admin, show};
@@ -28,6 +29,8 @@ pub(super) struct InDoubt {
     /// Transactions for display, and for how long a branch of each may have been in doubt. Databases can know of longer
     /// times.
     pub(super) listed: Vec<(v1::Transaction, Duration)>,
+    /// Those of them that an operator can unblock.
+    pub(super) blocked: BTreeMap<Gid, Blocked>,
     /// The number of others, which have been in doubt for a second at most.
     pub(super) ordinary: u64,
     /// Whether there are more than these.
@@ -98,6 +101,11 @@ impl Admin {
             }
         });
         let (found, ages): (Vec<Found>, Vec<_>) = found.into_values().unzip();
+        for found in &found {
+            let gid = found.id().gid;
+            let blocked = Blocked::innermost(found, |branch| in_database(gid, branch, answers));
+            in_doubt.blocked.extend(blocked.map(|blocked| (gid, blocked)));
+        }
         let shown = self.shown(&found).await;
         let with_age = |((found, since), shown): ((&Found, Option<Duration>), v1::Transaction)| {
             let age = if found.open.is_some() {
@@ -123,10 +131,23 @@ fn is_only_a_record(found: &Found, answers: &[Answer]) -> bool {
     let Some(StoredTransaction { state: StoredState::Undecided { record }, .. }) = &found.stored else {
         return false;
     };
-    record.branches.iter().all(|branch| {
-        let mut of_it = answers.iter().filter(|(resource, _)| *resource == branch.resource).peekable();
-        of_it.peek().is_some() && of_it.all(|(_, answer)| answer.as_ref().is_ok_and(|found| !found.more))
-    })
+    record.branches.iter().all(|branch| in_database(record.id.gid, branch, answers) == InDatabase::Ended)
+}
+
+/// What the lists of prepared branches say about this one.
+fn in_database(gid: Gid, branch: &Branch, answers: &[Answer]) -> InDatabase {
+    let lists = || answers.iter().filter(|(resource, _)| *resource == branch.resource).map(|(_, list)| list);
+    let is_it = |finding: &v1::BranchFinding| {
+        finding.branch == branch.id.number()
+            && finding.id.as_ref().is_some_and(|id| id.gid == gid.as_uuid().as_bytes())
+    };
+    if lists().flatten().any(|list| list.findings.iter().any(is_it)) {
+        InDatabase::Prepared
+    } else if lists().next().is_some() && lists().all(|list| list.as_ref().is_ok_and(|list| !list.more)) {
+        InDatabase::Ended
+    } else {
+        InDatabase::Unknown
+    }
 }
 
 /// How long a transaction of another living coordinator has waited, according to the log. If it is undecided, the log

@@ -221,7 +221,7 @@ fn transactions(facts: &Facts, all: &mut Vec<v1::Waiting>) -> Vec<Duration> {
             count: transaction.branches.iter().filter(|branch| is_unfinished(branch)).count() as u64,
             ..waiting(WaitingKind::Transaction, by_age(Some(age)), Some(age), text)
         };
-        let next = words::transaction_next(transaction);
+        let next = words::transaction_next(transaction, &facts.in_doubt.blocked);
         list(v1::Waiting { next, ..one }, Some(age), &held, all);
     }
     // Branches whose transaction is neither open at a coordinator nor recorded.

@@ -1,11 +1,13 @@
 //! Sentences that tell people what waits, and what they can do about it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum_core::id::Gid;
 use pactum_proto::v1;
 use v1::{BranchVerdict, Concern, ReportKind, WaitingKind};
 
+use super::super::blocked::Blocked;
 use super::judge::Held;
 use crate::decision_log::{ServerState, waits_for_release};
 
@@ -213,7 +215,7 @@ fn gid(id: Option<&v1::TransactionId>) -> Option<Gid> {
 }
 
 /// The next step for a transaction that is open or recorded.
-pub(super) fn transaction_next(transaction: &v1::Transaction) -> String {
+pub(super) fn transaction_next(transaction: &v1::Transaction, blocked: &BTreeMap<Gid, Blocked>) -> String {
     use v1::TransactionState::{Aborting, Active, Committing, Deciding, Preparing, Undecided};
     let Some(gid) = gid(transaction.id.as_ref()) else { return String::new() };
     let mut absent: Vec<&str> = transaction
@@ -243,7 +245,13 @@ pub(super) fn transaction_next(transaction: &v1::Transaction) -> String {
         | v1::TransactionState::Aborted => String::new(),
     };
     let more = format!("`pactum tx show {gid}` has the details");
-    if next.is_empty() { more } else { format!("{next}; {more}") }
+    let next = if next.is_empty() { more } else { format!("{next}; {more}") };
+    let Some(blocked) = blocked.get(&gid) else { return next };
+    format!(
+        "{next}. If {} cannot wait, `pactum tx unblock {gid} --reason TEXT` frees its locks. But {}",
+        blocked.branch.resource,
+        blocked.risk()
+    )
 }
 
 /// The next step for prepared branches without a known transaction, which therefore has no page.

@@ -42,6 +42,8 @@ pub struct Trouble {
     pub lost_instances: u8,
     /// A person ends a prepared branch in its database.
     pub by_hand: u8,
+    /// An operator gives up the commit order, at any coordinator.
+    pub unblocks: u8,
     /// A database loses the end of a branch, which is prepared again.
     pub reappearances: u8,
     /// The log's floor is raised.
@@ -89,6 +91,7 @@ pub enum Action {
     StartParticipant(usize),
     Scan(usize),
     Retry(usize, usize),
+    Unblock(usize, usize),
     LoseInstance(usize, usize),
     EndByHand { place: usize, key: BranchKey, commit: bool },
     Reappear(usize, BranchKey),
@@ -283,6 +286,10 @@ impl State {
         if world.log.doubted.contains(&own) && world.log.live.contains(&own) {
             actions.push(Action::Vouch(place));
         }
+        if left.unblocks > 0 {
+            actions
+                .extend((0..world.transactions.len()).map(|transaction| Action::Unblock(transaction, place)));
+        }
         if left.retries > 0 {
             for transaction in 0..world.transactions.len() {
                 actions.push(Action::Retry(transaction, place));
@@ -331,6 +338,10 @@ impl State {
             Action::EndIncarnation(run, by) => {
                 left.suspicions -= u8::from(suspects);
                 world.end_incarnation(run, by, NOW);
+            }
+            Action::Unblock(transaction, place) => {
+                left.unblocks -= 1;
+                world.unblock(transaction, place, NOW);
             }
             Action::Timeout(place) => {
                 left.timeouts -= 1;

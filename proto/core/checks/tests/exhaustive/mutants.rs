@@ -30,6 +30,7 @@ fn faults_of_the_coordinator_are_caught() {
             Explorer::new(1, PAIR, Trouble { coordinator_crashes: 1, ..NONE }).with(nested),
         ),
         (Fault::InquirySkipsTurn, Explorer::new(2, PAIR, Trouble { scans: 1, ..NONE }).with(nested)),
+        (Fault::UnblocksInSilence, Explorer::new(1, PAIR, Trouble { unblocks: 1, ..NONE }).with(nested)),
         (Fault::DeadlineAfterProposed, Explorer::new(1, PAIR, late)),
         (Fault::UnknownTakenForAborted, Explorer::new(1, PAIR, Trouble { lost_answers: 1, ..late })),
         (Fault::StartsTwice, Explorer::new(1, PAIR, Trouble { retries: 1, refusals: 1, ..late })),

@@ -26,6 +26,7 @@ pub const NONE: Trouble = Trouble {
     retries: 0,
     lost_instances: 0,
     by_hand: 0,
+    unblocks: 0,
     reappearances: 0,
     floor_raises: 0,
     go_backs: 0,
@@ -390,6 +391,11 @@ fn branches_commit_in_order() {
         .with(|scope| scope.commit_order = CommitOrder::Bounded)
         .sees(&sights)
         .explore("nested branches, a bounded wait");
+    let unblocked = Trouble { unblocks: 1, refusals: 1, ..NONE };
+    Explorer::new(2, PAIR, sized(unblocked, Trouble { coordinator_crashes: 1, ..unblocked }))
+        .with(nested)
+        .sees(&sights)
+        .explore("nested branches, an operator unblocks");
 }
 
 /// D20, B19: only the innermost branch commits with the decision.

@@ -100,7 +100,7 @@ impl World {
         self.drain_coordinator(place, now);
     }
 
-    fn drain_coordinator(&mut self, place: usize, now: Timestamp) {
+    pub(super) fn drain_coordinator(&mut self, place: usize, now: Timestamp) {
         loop {
             let Some(core) = self.coordinators[place].core.as_mut() else { return };
             if let Some((id, _)) = core.poll_overtaken() {

@@ -110,6 +110,8 @@ pub struct World {
     consented: BTreeSet<(TransactionId, BranchId)>,
     /// The transactions that have given up their commit order.
     pub overtaken: BTreeSet<TransactionId>,
+    /// The transactions for which an operator has asked for that.
+    unblocked: BTreeSet<TransactionId>,
     /// Which message arrived in which state, if that is counted.
     pub encounters: Encounters,
 }
@@ -129,6 +131,7 @@ impl World {
             pending: BTreeMap::new(),
             consented: BTreeSet::new(),
             overtaken: BTreeSet::new(),
+            unblocked: BTreeSet::new(),
             encounters: Encounters::default(),
             scope: scope.clone(),
         };

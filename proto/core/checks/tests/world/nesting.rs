@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use pactum_core_checked::commit_order::{CommitOrder, Nesting};
+use pactum_core_checked::coordinator::Event;
 use pactum_core_checked::id::{Branch, TransactionId};
 use pactum_core_checked::outcome::Details;
 use pactum_core_checked::participant::BranchKey;
+use pactum_core_checked::time::Timestamp;
 
 use super::{Held, World, place_of};
 
@@ -24,9 +26,23 @@ impl World {
         Arc::new(details)
     }
 
+    /// An operator unblocks the outermost branch. A coordinator that does not drive the commit first takes it from the log.
+    pub fn unblock(&mut self, number: usize, place: usize, now: Timestamp) {
+        let id = self.transactions[number].id;
+        let Some(outermost) = self.begun(number).next().map(|branch| branch.id) else { return };
+        if let Some(record) = self.log.rows.get(&id.gid).filter(|record| record.branch(outermost).is_some()) {
+            self.tell_coordinator(place, Event::CommitRecovered { record: record.clone() }, now);
+            self.unblocked.insert(id);
+        }
+        if let Some(core) = self.coordinators[place].core.as_mut() {
+            core.unblock(id, outermost, now);
+            self.drain_coordinator(place, now);
+        }
+    }
+
     /// A coordinator reports that it has given up the order.
     pub(super) fn note_overtaken(&mut self, id: TransactionId) {
-        if self.scope.commit_order != CommitOrder::Bounded {
+        if self.scope.commit_order != CommitOrder::Bounded && !self.unblocked.contains(&id) {
             self.break_promise("D20: a wait without a limit was given up".into());
         }
         self.overtaken.insert(id);

@@ -1,7 +1,8 @@
 //! Keeps the [commit order](crate::commit_order): a branch is told to commit only when those inside it have ended.
 //!
-//! With a bounded wait, a branch that does not answer is *overtaken*. That is worth its risk only if it frees locks. So if the
-//! outer branch could not commit either, as when one service has both and was down, the order holds again.
+//! A branch that does not answer is *overtaken* when an operator says so, or when a bounded wait is over. That is worth its risk
+//! only if it frees locks. So if the outer branch could not commit either, as when one service has both and was down, the order
+//! holds again.
 
 use std::sync::Arc;
 
@@ -112,6 +113,21 @@ impl Transaction {
             }
         }
         self.pass_turn(step);
+    }
+
+    /// An operator lets this branch overtake all that it waits for.
+    pub(in crate::coordinator) fn unblock(&mut self, id: BranchId, step: &mut Step<'_>) {
+        #[cfg(pactum_mutants)]
+        if step.config.plays(crate::coordinator::Mutant::UnblocksInSilence) {
+            self.has_overtaken = true;
+        }
+        while self.is_blocked(id) {
+            self.overtake(step);
+        }
+    }
+
+    fn is_blocked(&self, id: BranchId) -> bool {
+        self.branches.get(id).is_some_and(|state| state.outcome.is_none() && state.is_outside(self.awaited()))
     }
 
     /// The resource could not commit until now. If it has the outermost branch that is left, nothing was gained, and the

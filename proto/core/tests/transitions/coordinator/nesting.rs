@@ -68,11 +68,25 @@ fn a_silent_branch_is_overtaken_and_named_to_the_caller_d20() {
 }
 
 #[test]
-fn an_unlimited_wait_is_never_given_up() {
+fn by_default_the_wait_is_never_given_up_d20() {
     let mut core = Core::new();
-    decide(&mut core, CommitOrder::Unlimited, &[1, 2].map(branch));
+    decide(&mut core, CommitOrder::default(), &[1, 2].map(branch));
     let orders = core.timeout(after(100_000));
     assert!(tells(&orders, &branch(2)) && !tells(&orders, &branch(1)));
+}
+
+#[test]
+fn an_operator_unblocks_a_branch_and_those_around_it_keep_their_order() {
+    let (id, mut core) = (own(10), Core::new());
+    decide(&mut core, CommitOrder::Unlimited, &[1, 2, 3].map(branch));
+    core.0.unblock(id, branch(3).id, after(0));
+    assert_eq!(core.0.poll_overtaken(), None, "the innermost waits for none");
+
+    core.0.unblock(id, branch(2).id, after(0));
+    assert_eq!(core.0.poll_command(), Some(send_commit(id, &branch(2))));
+    assert_eq!(core.0.poll_command(), None);
+    assert_eq!(core.0.poll_overtaken(), Some((id, branch(3))));
+    assert_eq!(core.finished(id, &branch(2)), [send_commit(id, &branch(1))]);
 }
 
 #[test]

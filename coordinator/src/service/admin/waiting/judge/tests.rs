@@ -50,7 +50,7 @@ fn nothing_waits_where_all_work_is_younger_than_a_second() {
     assert_eq!(told.summary, "log history complete; nothing waits");
     assert_eq!((told.concern(), told.totals.len()), (Concern::None, LABELS.len()));
     let listed = vec![(transaction(1), Duration::from_millis(3))];
-    let in_doubt = InDoubt { listed, ordinary: 2, more: false };
+    let in_doubt = InDoubt { listed, ordinary: 2, ..InDoubt::default() };
     let told = judge(&Facts { in_doubt, ..Facts::default() });
     assert_eq!((told.summary.as_str(), told.waiting.len()), ("log history complete; nothing waits", 0));
     assert_eq!(told.transactions_in_doubt, 3, "they count all the same");

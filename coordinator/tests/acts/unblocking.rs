@@ -1,0 +1,74 @@
+//! D20: an outer branch waits for an inner one until an operator unblocks it.
+
+use pactum_proto::error::ErrorCode;
+use pactum_proto::v1;
+use v1::BranchPresence as Presence;
+
+use super::Scene;
+use crate::common::acts::{self, code, digits, refusal};
+use crate::common::{Node, until};
+
+/// A commit that names no order, as those of the first releases. `bank-a` waits for `bank-b`, which cannot finish.
+async fn blocked(scene: &mut Scene) -> v1::TransactionId {
+    scene.b.habits(|habits| habits.finishes = false);
+    let id = scene.node.draw().await;
+    let branches = vec![scene.a.enlist(&id, 1).await, scene.b.enlist(&id, 2).await];
+    let request = v1::CommitRequest { id: Some(id.clone()), branches, ..v1::CommitRequest::default() };
+    let outcome = scene.node.application().commit(request).await.unwrap().into_inner().outcome.unwrap();
+    assert_eq!((outcome.state(), outcome.unfinished.len()), (v1::OutcomeState::Committed, 2));
+    id
+}
+
+async fn offered(node: &Node, id: &v1::TransactionId) -> Option<u64> {
+    let request = v1::InspectTransactionRequest { gid: digits(&id.gid), examine: true };
+    let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner().transaction?;
+    shown.steps.iter().find(|step| step.step == "blocked").map(|step| step.branch)
+}
+
+async fn waiting(node: &Node) -> Vec<v1::Waiting> {
+    let request = v1::GetWaitingRequest { look_anew: true, ..v1::GetWaitingRequest::default() };
+    node.admin.clone().get_waiting(request).await.unwrap().into_inner().waiting
+}
+
+#[tokio::test]
+async fn any_coordinator_unblocks_an_outer_branch_and_reports_it_d20() {
+    for is_owner in [true, false] {
+        let mut scene = Scene::new().await;
+        let other = scene.another().await;
+        let id = blocked(&mut scene).await;
+        let node = if is_owner { &scene.node } else { &other.node };
+        until("the offer", async || offered(node, &id).await == Some(1)).await;
+        let inner = node.plan(acts::overrule(&id.gid, "bank-b", true)).await.unwrap();
+        assert_eq!(refusal(&inner), Some(ErrorCode::AgreesWithDecision));
+        let plan = node.plan(acts::overrule(&id.gid, "bank-a", true)).await.unwrap();
+        assert!(plan.risk.contains("bank-b") && plan.risk.contains("lose an update"), "{plan:?}");
+        assert_eq!(scene.a.presence(&id, 1), Some(Presence::Prepared));
+
+        let done = node.perform(&plan, "orders must go on").await.unwrap();
+        assert_eq!(done.transaction.unwrap().heuristic(), v1::BranchOutcome::Unspecified);
+        assert_eq!(scene.a.presence(&id, 1), Some(Presence::Committed));
+        assert_eq!(scene.b.presence(&id, 2), Some(Presence::Prepared));
+        assert_eq!(scene.a.overruled(), 0, "not every participant has that hook");
+        assert!(node.audit().await[0].plan.contains(&plan.risk));
+        assert_eq!(offered(&scene.node, &id).await, None);
+
+        scene.b.habits(|habits| habits.finishes = true);
+        until("its end", async || node.coordinator.transactions_open() == 0).await;
+        assert!(node.coordinator.metrics().contains("pactum_commits_out_of_order_total 1\n"));
+        let warns =
+            |one: &v1::Waiting| one.concern() == v1::Concern::Warning && one.text.contains("out of order");
+        assert!(waiting(node).await.iter().any(warns));
+        other.end().await;
+        scene.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_branch_that_cannot_commit_is_not_called_unblocked() {
+    let mut scene = Scene::new().await;
+    let id = blocked(&mut scene).await;
+    scene.a.habits(|habits| habits.finishes = false);
+    let failed = scene.node.act(acts::overrule(&id.gid, "bank-a", true), "why not").await.unwrap_err();
+    assert_eq!(code(&failed), ErrorCode::OutcomeUnknown);
+    scene.end().await;
+}
