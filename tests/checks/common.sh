@@ -5,7 +5,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # The released commits, oldest first.
 # shellcheck disable=SC2034
-releases=(77d2a7687a6368c89e99d527ef2aabd0cd9790bf 9d839cd00edec90bf7bd5ffb16b6c7f8b18460b8 66e5c0ed609cc23dd15b6942ccbbe6d1b5269cd8)
+releases=(
+    77d2a7687a6368c89e99d527ef2aabd0cd9790bf
+    9d839cd00edec90bf7bd5ffb16b6c7f8b18460b8
+    66e5c0ed609cc23dd15b6942ccbbe6d1b5269cd8
+    8966cad9a4ed287305a22c145ac0562199737b6e # 0.2.0
+)
 target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 
 stop() {

@@ -10,6 +10,7 @@
 //! * [`situations`]: what users have done or met, and what must happen then.
 //! * [`random_programs`]: the rows are those that plain local transactions give.
 //! * [`side_by_side`]: so they are if programs run at once, and a lock in one database guards the others.
+//! * [`through_outages`]: and if a database is slow or absent at its commit.
 //! * [`cuts`]: each message of a transaction is lost or held, or its process is killed at it.
 
 mod cuts;
@@ -17,6 +18,7 @@ mod databases;
 pub mod driver;
 mod events;
 mod messages;
+mod outages;
 mod pools;
 mod program;
 mod random;
@@ -33,6 +35,7 @@ mod world;
 use std::io::Write as _;
 
 pub use self::cuts::cuts;
+pub use self::outages::through_outages;
 pub use self::random::random_programs;
 pub use self::side_by_side::side_by_side;
 pub use self::situations::{situations, table};

@@ -39,6 +39,11 @@ suite!(
     sea_orm: SeaOrm #[ignore = "tests/full ways"], diesel: Diesel #[ignore = "tests/full ways"]
 );
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_through_outages() {
+    Box::pin(ways::through_outages()).await;
+}
+
 #[test]
 fn the_manual_has_the_table_of_ways_and_situations() {
     let manual =

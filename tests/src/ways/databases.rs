@@ -1,11 +1,13 @@
 //! The databases of a way, read directly. Their rows and locks are the judge.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::ensure;
 use pactum::Lease;
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer};
+use pactum_process::host_and_port;
 use sqlx::{Connection as _, MySqlConnection, PgConnection, PgPool};
 
 use super::messages;
@@ -91,23 +93,13 @@ pub(super) struct Databases {
 }
 
 impl Databases {
-    /// Returns them, and the login that owns them.
-    pub(super) async fn create(
-        way: Way,
-        server: &PostgresServer,
-        count: usize,
-    ) -> anyhow::Result<(Self, Login)> {
-        let (first_url, mut first) = Database::postgres(server).await?;
-        first.session().send(TENANT).await?;
-        let (second_url, second) =
-            if way == Way::MariaDb { Database::mysql().await? } else { Database::postgres(server).await? };
-        let mut databases = Self {
-            urls: vec![first_url, second_url],
-            all: vec![first, second],
-            has_messages: way == Way::Messages,
-        };
-        for _ in 2..count {
-            let (url, database) = Database::postgres(server).await?;
+    /// Makes one on each of these servers. Returns them, and the login that owns them.
+    pub(super) async fn create(way: Way, servers: &[&PostgresServer]) -> anyhow::Result<(Self, Login)> {
+        let mut databases = Self { urls: Vec::new(), all: Vec::new(), has_messages: way == Way::Messages };
+        for (place, server) in servers.iter().enumerate() {
+            let is_mysql = way == Way::MariaDb && place == 1;
+            let (url, database) =
+                if is_mysql { Database::mysql().await? } else { Database::postgres(server).await? };
             databases.urls.push(url);
             databases.all.push(database);
         }
@@ -162,11 +154,19 @@ impl Databases {
     }
 
     async fn send_to_servers(&mut self, postgres: &str, mysql: &str) -> anyhow::Result<()> {
-        self.all[0].session().send(postgres).await?;
-        let second = &mut self.all[1];
-        if matches!(second, Database::Mysql(_)) {
-            second.session().send(mysql).await?;
+        let mut servers = BTreeSet::new();
+        for (database, url) in self.all.iter_mut().zip(&self.urls) {
+            if servers.insert(host_and_port(url)) {
+                let sql = if matches!(database, Database::Mysql(_)) { mysql } else { postgres };
+                database.session().send(sql).await?;
+            }
         }
+        Ok(())
+    }
+
+    /// Needed after the restart of a server.
+    pub(super) async fn connect_again(&mut self) -> anyhow::Result<()> {
+        self.all = Worker::connect(self).await?.0;
         Ok(())
     }
 
@@ -285,6 +285,7 @@ impl Database {
     async fn postgres(server: &PostgresServer) -> anyhow::Result<(String, Self)> {
         let url = postgres::database(server, "way");
         let mut database = Self::Postgres(PgConnection::connect(&url).await?);
+        database.session().send(TENANT).await?;
         // A custom plan refuses a value that is out of range even if no row gets it, and a generic one does not. So the
         // result of a statement would depend on how often its session has run it.
         let set = "SET plan_cache_mode = force_custom_plan";

@@ -111,7 +111,7 @@ async fn new_login(world: &mut World) -> anyhow::Result<()> {
 
 /// For a while only the wrong databases can be asked to commit.
 async fn twin(world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
-    let (mut others, login) = Databases::create(world.way(), server, 2).await?;
+    let (mut others, login) = Databases::create(world.way(), &[server; 2]).await?;
     let before = others.settled().await?;
     let _twin = world.start_other(others.urls.iter().map(|url| login.url(url)).collect()).await?;
     commit(world, &Program::transfer(1)).await?;

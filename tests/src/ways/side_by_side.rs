@@ -17,26 +17,27 @@ use crate::dice::Dice;
 use crate::postgres;
 
 /// How many programs run at once.
-const CROWD: u64 = 6;
+pub(super) const CROWD: u64 = 6;
 
 /// In one of so many rounds the coordinator is killed, and a second crowd meets its recovery.
 const KILL_EVERY: u64 = 6;
 
-const RESET: &str = "DELETE FROM items WHERE id <> 0; UPDATE items SET amount = 0";
+pub(super) const RESET: &str = "DELETE FROM items WHERE id <> 0; UPDATE items SET amount = 0";
 
 const ROW_LOCK: &str = "SELECT id FROM items WHERE id = 0 FOR UPDATE";
 const LOCKS: [&str; 3] = [ROW_LOCK, "SELECT pg_advisory_xact_lock(7)::text", "LOCK once IN EXCLUSIVE MODE"];
 
 /// What the programs of one round have in common.
 #[derive(Debug)]
-struct Round {
+pub(super) struct Round {
     way: Way,
     /// The databases, from the outermost on.
     nesting: Vec<usize>,
     lock: &'static str,
     /// Otherwise the outer branch only has the lock.
     writes_outside: bool,
-    kills: bool,
+    /// A process is killed or a database fails, so programs may fail too.
+    is_disturbed: bool,
 }
 
 /// Runs rounds of programs on the way. `PACTUM_SEED_BASE` is the first seed.
@@ -45,7 +46,7 @@ struct Round {
 /// The rows differ, a worker sees a job before its rows, or a program fails without a reason.
 pub async fn side_by_side(way: Way) {
     let rounds = if super::is_full_scale() { 10 * KILL_EVERY } else { KILL_EVERY };
-    let mut world = World::start_with(way, postgres::shared(), 3, true).await.expect("the way starts");
+    let mut world = World::start_with(way, &[postgres::shared(); 3], true).await.expect("the way starts");
     for seed in (super::seed_base()..).take(usize::try_from(rounds).expect("they are few")) {
         let mut dice = Dice::new(seed);
         let round = Round::new(way, seed, &mut dice);
@@ -68,17 +69,15 @@ impl Round {
         if !way.declares() {
             nesting.sort_by_cached_key(|_| dice.next());
         }
+        Self::nested(way, nesting, seed, seed % KILL_EVERY == KILL_EVERY - 1)
+    }
+
+    pub(super) fn nested(way: Way, nesting: Vec<usize>, seed: u64, is_disturbed: bool) -> Self {
         let lock = LOCKS[usize::try_from(seed % 3).expect("it is small")];
         let cannot_lock =
             way == Way::MariaDb && nesting[0] == 1 || way.declares() && lock.starts_with("LOCK");
         let lock = if cannot_lock { ROW_LOCK } else { lock };
-        Self {
-            way,
-            nesting,
-            lock,
-            writes_outside: seed.is_multiple_of(2),
-            kills: seed % KILL_EVERY == KILL_EVERY - 1,
-        }
+        Self { way, nesting, lock, writes_outside: seed.is_multiple_of(2), is_disturbed }
     }
 
     /// The databases in which each program adds its row.
@@ -86,7 +85,7 @@ impl Round {
         &self.nesting[usize::from(!self.writes_outside)..]
     }
 
-    fn program(&self, id: u64, dice: &mut Dice) -> Program {
+    pub(super) fn program(&self, id: u64, dice: &mut Dice) -> Program {
         let count = Sql::new(format!("INSERT INTO items (id, amount) SELECT {id}, count(*) FROM items"));
         let mut parts = vec![Part::new(self.nesting[0], [Sql::new(self.lock)])];
         parts.extend(self.written().iter().map(|database| Part::new(*database, [count.clone()])));
@@ -122,12 +121,12 @@ impl Round {
 
     async fn run(&self, world: &mut World, mut dice: Dice) -> anyhow::Result<()> {
         world.tap.delay(dice.fork(0));
-        let crowds = if self.kills { 2 } else { 1 };
+        let crowds = if self.is_disturbed { 2 } else { 1 };
         let programs: Vec<Program> = (1..=crowds * CROWD).map(|id| self.program(id, &mut dice)).collect();
         let (mut worker, is_over) = (Worker::connect(&world.databases).await?, AtomicBool::new(false));
         let running = async {
             let mut answers = Vec::new();
-            if self.kills {
+            if self.is_disturbed {
                 world.tap.lose("COMMIT PREPARED");
             }
             for crowd in programs.chunks(usize::try_from(CROWD)?) {
@@ -152,7 +151,12 @@ impl Round {
         self.judge(world, &programs, &answers).await
     }
 
-    async fn judge(&self, world: &mut World, programs: &[Program], answers: &[Answer]) -> anyhow::Result<()> {
+    pub(super) async fn judge(
+        &self,
+        world: &mut World,
+        programs: &[Program],
+        answers: &[Answer],
+    ) -> anyhow::Result<()> {
         let rows = world.databases.settled().await?;
         world.databases.send(RESET).await?;
         let innermost = &rows[self.nesting[self.nesting.len() - 1]];
@@ -165,10 +169,10 @@ impl Round {
             let can_commit = world.databases.locally(program).await?.is_some();
             match (answer, counted) {
                 (Answer::Committed, Some(counted)) if can_commit => committed.push((counted, program)),
-                (Answer::Unknown(_), Some(counted)) if can_commit && self.kills => {
+                (Answer::Unknown(_), Some(counted)) if can_commit && self.is_disturbed => {
                     committed.push((counted, program));
                 }
-                (Answer::Failed(_) | Answer::Unknown(_), None) if self.kills => {}
+                (Answer::Failed(_) | Answer::Unknown(_), None) if self.is_disturbed => {}
                 (Answer::Failed(why), None) if !can_commit || may_be_split && why.contains("is split") => {}
                 _ => bail!("the answer is {answer:?}, and its row has counted {counted:?}: {program:?}"),
             }

@@ -154,6 +154,13 @@ impl Tap {
         dice.chance(percent).then(|| dice.time(5..60))
     }
 
+    /// Holds back the commits of decided branches at the database with this place, on all connections. Other statements pass.
+    pub(super) fn stall_commits(&self, database: usize) -> Stall {
+        let route = self.routes_of(Link::Database).nth(database).expect("there is such a database");
+        route.commits.send_replace(Commits::Awaited);
+        Stall(route)
+    }
+
     /// Closes the present connections.
     pub(super) fn close(&self, link: Link) {
         self.routes_of(link).for_each(|route| route.go_away(Duration::ZERO));
@@ -189,6 +196,7 @@ impl Tap {
             away_until: watch::Sender::new(Instant::now()),
             silenced: watch::Sender::default(),
             diverted: watch::Sender::default(),
+            commits: watch::Sender::new(Commits::Pass),
             connections: AtomicUsize::new(0),
         });
         self.routes.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&route));
@@ -227,6 +235,29 @@ impl Tap {
     }
 }
 
+/// Commits wait until this is dropped.
+pub(super) struct Stall(Arc<Route>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Commits {
+    Pass,
+    Awaited,
+    Held,
+}
+
+impl Stall {
+    /// Returns when the first commit waits.
+    pub(super) async fn holds(&self) {
+        self.0.commits.subscribe().wait_for(|commits| *commits == Commits::Held).await.ok();
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        self.0.commits.send_replace(Commits::Pass);
+    }
+}
+
 /// What the connections of one forwarder share.
 #[derive(Debug)]
 struct Route {
@@ -239,12 +270,31 @@ struct Route {
     /// A change silences all connections for this time.
     silenced: watch::Sender<Duration>,
     diverted: watch::Sender<Option<u16>>,
+    commits: watch::Sender<Commits>,
     connections: AtomicUsize,
 }
 
 impl Route {
     fn go_away(&self, time: Duration) {
         self.away_until.send_replace(Instant::now() + time);
+    }
+
+    async fn stall(&self, message: &[u8]) {
+        let is_commit = || {
+            let text = String::from_utf8_lossy(message);
+            // The last one is the commit of a last branch.
+            ["COMMIT PREPARED", "XA COMMIT", "EXECUTE pactum_decide"].iter().any(|words| text.contains(words))
+        };
+        let is_held = self.commits.send_if_modified(|commits| {
+            let is_held = *commits != Commits::Pass && is_commit();
+            if is_held {
+                *commits = Commits::Held;
+            }
+            is_held
+        });
+        if is_held {
+            self.commits.subscribe().wait_for(|commits| *commits != Commits::Held).await.ok();
+        }
     }
 
     async fn serve(self: Arc<Self>, client: TcpStream) {
@@ -283,6 +333,9 @@ impl Route {
                 if from_client { (&up[..length], &mut server) } else { (&down[..length], &mut client) };
             if let Some(delay) = self.tap.delay_of(message) {
                 sleep(delay).await;
+            }
+            if from_client {
+                self.stall(message).await;
             }
             let is_numbered = from_client || self.link == Link::Coordinator;
             let Some((cut, done)) = is_numbered.then(|| self.tap.see(self, from_client, message)).flatten()

@@ -57,17 +57,16 @@ impl World {
 
     /// The same with the databases on this server.
     pub(super) async fn start_on(way: Way, server: &PostgresServer) -> anyhow::Result<Self> {
-        Self::start_with(way, server, 2, false).await
+        Self::start_with(way, &[server; 2], false).await
     }
 
-    /// The same with so many databases, and perhaps in strict mode.
+    /// The same with a database on each of these servers, and perhaps in strict mode.
     pub(super) async fn start_with(
         way: Way,
-        server: &PostgresServer,
-        count: usize,
+        servers: &[&PostgresServer],
         is_strict: bool,
     ) -> anyhow::Result<Self> {
-        let (databases, login) = Databases::create(way, server, count).await?;
+        let (databases, login) = Databases::create(way, servers).await?;
         let log_servers = (way == Way::Majority).then(LogServers::start);
         let log = match &log_servers {
             Some(servers) => servers.url(),
@@ -218,11 +217,16 @@ impl World {
 
     /// Runs a transfer again until it commits. A failed one must have changed nothing.
     pub(super) async fn until_committed(&mut self, id: u64) -> anyhow::Result<()> {
-        let (program, deadline) = (Program::transfer(id), Instant::now() + SOON);
+        self.until_it_commits(&Program::transfer(id)).await
+    }
+
+    /// The same for any program.
+    pub(super) async fn until_it_commits(&mut self, program: &Program) -> anyhow::Result<()> {
+        let deadline = Instant::now() + SOON;
         let before = self.databases.settled().await?;
-        let expected = self.databases.locally(&program).await?.context("it cannot commit")?;
+        let expected = self.databases.locally(program).await?.context("it cannot commit")?;
         loop {
-            let answer = self.run(&program, &[]).await?.answer;
+            let answer = self.run(program, &[]).await?.answer;
             if answer == Answer::Committed {
                 return self.expect(&expected).await;
             }
