@@ -183,7 +183,7 @@ components:
     Order:
       type: string
       enum: [bounded, unlimited, none]
-      default: bounded
+      default: unlimited
       description: Branches commit in the reverse order of their begin. Each waits for the one before it up to 4 s, without a limit, or not at all.
     State:
       type: string
