@@ -243,10 +243,8 @@ def by_variable(_, name):
 
 WAYS = {
     "header": lambda request, name: request.META.update(HTTP_X_TENANT_ID=name),
-    "cookie": lambda request, name: request.COOKIES.update(activeOrg=name),
-    "session": lambda request, name: request.session.update(workspace_id=name),
     "attribute": lambda request, name: setattr(request, "tenant", SimpleNamespace(slug=name, loaded=uuid.uuid4())),
-    "any row": lambda request, name: setattr(request, "clinic", SimpleLazyObject(lambda: Row(pk=ord(name)))),
+    "lazy row": lambda request, name: setattr(request, "org", SimpleLazyObject(lambda: Row(pk=ord(name)))),
     "search_path": lambda _, name: setting("search_path", name),
     "router": by_router,
     "variable": by_variable,
@@ -298,14 +296,14 @@ def test_a_project_can_name_the_tenant_itself():
     assert_apart(prepare, idempotent(tenant=lambda request: request.headers["X-Clinic"])(new_order))
 
 
-def test_a_view_that_selects_a_tenant_is_replayed():
-    @idempotent
-    def found(request):
-        request.session["team"] = 7
-        return new_order(request)
+def test_what_other_requests_change_does_not_refuse_a_repetition():
+    def prepare(request):
+        new = uuid.uuid4()
+        request.session["last_project_id"] = request.COOKIES["last_store"] = str(new)
+        request.visit = Row(pk=new.int)
 
-    answers = [post(found, "found", lambda request, team=team: request.session.update(team=team)) for team in (6, 7, 6)]
-    assert len({each.content for each in answers}) == 1
+    view = idempotent(new_order)
+    assert post(view, "changed", prepare).content == post(view, "changed", prepare).content
 
 
 def test_a_variable_with_its_default_is_like_one_that_was_never_set():
@@ -322,7 +320,5 @@ def test_keys_keep_their_released_form():
     where = "WHERE consumer = 'request:user 1' AND id = 'released'"
     ((stored,),) = sql("default", f"SELECT result FROM pactum_participant.inbox {where}")
     assert set(json.loads(stored)) == {"status", "headers", "body"}
-    sql(
-        "default", f"UPDATE pactum_participant.inbox SET result = result::jsonb #- '{{headers,Pactum-Tenants}}' {where}"
-    )
+    sql("default", f"UPDATE pactum_participant.inbox SET result = result::jsonb #- '{{headers,Pactum-Tenant}}' {where}")
     assert post(view, "released", lambda request: WAYS["header"](request, "a")).content == first.content

@@ -35,8 +35,8 @@ REFUSALS = {
     "55P03": (409, "A request with this Idempotency-Key still runs. Send it again later."),
 }
 FORMS = "multipart/form-data", "application/x-www-form-urlencoded"
-#: In a stored response: for which tenants it is. It is among the headers, since 0.2.0 fails on any other new field.
-TENANTS = "Pactum-Tenants"
+#: In a stored response: for which tenant it is. It is among the headers, since 0.2.0 fails on any other new field.
+TENANT = "Pactum-Tenant"
 
 
 def user_of(request: Any) -> str:
@@ -108,13 +108,11 @@ def idempotent(
             if sqlstate(error) in ("3F000", "42883"):
                 raise ImproperlyConfigured(f"Run `pactum outbox install --keys` on database {using!r}.") from error
             raise
-        signs = signs_of(request)
+        for_tenant = _hash(signs_of(request))
         if stored is not None:
-            return _replay(json.loads(stored), _hash(signs))
+            return _replay(json.loads(stored), for_tenant)
         if (response := work()).status_code < 400 and not transaction.get_rollback(using):
-            # A view that founds a tenant may select it too, and the repetition then arrives with that one.
-            later = signs if tenant else signs | tenants.remembered(request, response.cookies)
-            run("store_result(%s::text, %s, %s)", owner, key, _record(response, {_hash(signs), _hash(later)}))
+            run("store_result(%s::text, %s, %s)", owner, key, _record(response, for_tenant))
         return response
 
     @wraps(view)
@@ -167,8 +165,8 @@ def _content(value: object) -> str:
     return f"{digest.hexdigest()} {value.name}"
 
 
-def _record(response: Any, for_tenants: set[str]) -> str:
-    mark = {TENANTS: " ".join(for_tenants)}
+def _record(response: Any, tenant: str) -> str:
+    mark = {TENANT: tenant}
     head = {"status": response.status_code, "headers": {**response.headers, **mark}}
     if response.streaming:
         raise TypeError("A streamed response cannot be stored for an Idempotency-Key.")
@@ -188,7 +186,7 @@ def _refuse(status: int, detail: str) -> JsonResponse:
 
 def _replay(record: dict[str, Any], tenant: str) -> Any:
     # 0.2.0 has stored no tenant, and its clients still need their answers.
-    if tenant not in record["headers"].pop(TENANTS, tenant).split():
+    if record["headers"].pop(TENANT, tenant) != tenant:
         logger.warning("An Idempotency-Key came again for another tenant. If it is the same, give @idempotent tenant=.")
         return _refuse(*REUSED)
     record["headers"]["Idempotent-Replayed"] = "true"

@@ -1,7 +1,8 @@
 """For which tenant a request works. Django has no such notion, so this looks wherever projects keep one.
 
 A sign of the tenant never selects an idempotency key. It only decides whether the stored response may be given out. So
-something that is mistaken for a tenant can refuse a repetition, but cannot make it run twice.
+something that is mistaken for a tenant can refuse a repetition, but cannot make it run twice. Cookies and the
+session are no signs, because other requests change them between two repetitions.
 """
 
 import json
@@ -10,13 +11,11 @@ import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import Context, copy_context
-from http.cookies import Morsel
 from typing import Any
 from uuid import UUID
 
 from django.apps import apps
 from django.db import DEFAULT_DB_ALIAS, connections, router
-from django.db.models import Model
 
 from . import gateway
 
@@ -27,8 +26,8 @@ _TENANT = re.compile(
     r"(^|_)(tenant|schema|org|organi[sz]ation|company|customer|account|workspace|team|project|(?<!fetch_)site|shop"
     r"|store|merchant|brand|realm)(_?(id|pk|uuid|slug|code|name|domain|db|database|alias))?$"
 )
-#: What may be new in a repetition: a client renews its credentials, and an order uses up its basket.
-_RENEWED = re.compile(r"(^|_)(auth|token|jwt|claims|session|api_?key|cart|basket|checkout|order)(_id)?$")
+#: A policy may read credentials, which a client renews between two repetitions.
+_RENEWED = re.compile(r"(^|_)(auth|token|jwt|claims|session|api_?key)(_id)?$")
 _IDENTIFIERS = "pk", "id", "uuid", "schema_name", "slug", "code", "name"
 
 #: PostgreSQL lists no custom settings. These are the ones that policies read, by themselves or in a function.
@@ -54,16 +53,6 @@ def signs(request: Any, using: str) -> Signs:
         "databases": _routed_databases(using),
         "schemas": _schemas(request, using),
         "policies": _settings_of_policies(using),
-        **remembered(request, {}),
-    }
-
-
-def remembered(request: Any, new_cookies: Mapping[str, Morsel[str]]) -> Signs:
-    """The signs that a view can change for its client's next request."""
-    return {
-        "cookies": _tenants_in(request.COOKIES | {name: each.value for name, each in new_cookies.items()}),
-        "session": _tenants_in(getattr(request, "session", {})),
-        "user": _tenants_in(_foreign_keys(getattr(request, "user", None))),
     }
 
 
@@ -115,10 +104,9 @@ def _multitenant() -> Any:
 def _tenants_in(place: Any) -> Signs:
     found: Signs = {}
     for name, value in list(place.items()):
-        words = _words(str(name))
         # A lazy value may fail for a request that has no tenant, and whose view never looks at it.
         with suppress(Exception):
-            if _TENANT.search(words) or not _RENEWED.search(words) and _owns_rows(value):
+            if _TENANT.search(_words(str(name))):
                 found[str(name)] = identity(value)
     return {name: value for name, value in found.items() if value}
 
@@ -128,26 +116,12 @@ def _words(name: str) -> str:
     return re.sub(r"\W|(?<=[a-z])(?=[A-Z])", "_", name).lower()
 
 
-def _owns_rows(value: object) -> bool:
-    """Under any name, a tenant is a row that others point to. So is a user, but the key's scope stands for that."""
-    if not isinstance(value, Model) or hasattr(value, "is_authenticated"):
-        return False
-    return any(field.one_to_many for field in value._meta.get_fields(include_hidden=True))
-
-
 def _fields(value: object) -> Mapping[str, Any]:
     if isinstance(value, Mapping):
         return value
     # `isinstance` has evaluated a lazy object. Private attributes are caches, which only some requests fill.
     attributes = getattr(getattr(value, "_wrapped", value), "__dict__", {})
     return {name: each for name, each in attributes.items() if not name.startswith("_")}
-
-
-def _foreign_keys(user: object) -> Mapping[str, Any]:
-    """Another column, such as `stripe_customer_id`, may be filled between two repetitions."""
-    if not isinstance(user, Model):
-        return _fields(user)
-    return {field.name: getattr(user, field.attname) for field in user._meta.fields if field.is_relation}
 
 
 def _attributes(request: Any) -> Signs:
