@@ -189,11 +189,13 @@ def main(address):
     assert a.quiet() and b.quiet() and not commit.done()
     ok("with one vote missing nothing is decided")
     b.vote_yes(prepare_b, "x2")
-    commit_a, commit_b = a.expect("commit"), b.expect("commit")
+    commit_b = b.expect("commit")
+    assert a.quiet()
+    b.finish(commit_b, types.BRANCH_OUTCOME_COMMITTED)
+    commit_a = a.expect("commit")
     assert commit_a.evidence.execution == "x1" and commit_b.evidence.execution == "x2"
     ok("both get Commit, each for the execution that voted")
     a.finish(commit_a, types.BRANCH_OUTCOME_COMMITTED)
-    b.finish(commit_b, types.BRANCH_OUTCOME_COMMITTED)
     outcome = commit.result(timeout=DEADLINE).outcome
     assert outcome.state == types.OUTCOME_STATE_COMMITTED and not outcome.unfinished, outcome
     ok("the application hears committed")

@@ -63,16 +63,17 @@ async fn a_participant_that_is_slow_to_commit_delays_no_other() {
     b.apply(tx.context(), &Entry::new(&key, "1", 5)).await.unwrap();
     assert!(tx.commit().wait_decision().await.unwrap().is_committed());
     b.role.paused().await;
-    // The other branch ends, and other transactions commit.
-    eventually("the end of the other branch", || async {
-        a.books.ledger().await.ok()?.iter().any(|entry| entry.key == key).then_some(())
-    })
-    .await;
+    // The outer branch waits for its turn, and other transactions commit beside it.
     for account in ["2", "3", "4"] {
         assert_eq!(transfer(&pactum, &a, &d, account, 1).await.told, Told::Committed);
     }
     assert_eq!(b.books.ledger().await.unwrap(), []);
+    assert!(a.books.ledger().await.unwrap().iter().all(|entry| entry.key != key));
     b.role.resume();
+    eventually("the end of the other branch", || async {
+        a.books.ledger().await.ok()?.iter().any(|entry| entry.key == key).then_some(())
+    })
+    .await;
     eventually("the end of the slow branch", || async {
         b.books.ledger().await.ok()?.iter().any(|entry| entry.key == key).then_some(())
     })

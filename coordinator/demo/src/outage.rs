@@ -5,7 +5,7 @@
 //!
 //! | transaction | what happened | state |
 //! |---|---|---|
-//! | `invoice` | bank-b was killed when it received the decision | commit is decided; bank-b's branch is prepared |
+//! | `invoice` | bank-b was killed when it received the decision | commit is decided; bank-b's branch is prepared, and bank-a's waits for it |
 //! | `payroll` | bank-c was killed before its vote | undecided; bank-a's branch is prepared |
 //! | `refund` | bank-d's branch was rolled back by hand | commit was decided; the outcome is mixed |
 //!
@@ -216,13 +216,16 @@ impl Cast {
         Ok(Troubled {
             name: "invoice",
             gid: gid.to_string(),
-            happened: "commit is decided; bank-b was killed when it received the decision; its branch is prepared",
+            happened: "commit is decided; bank-b was killed when it received the decision; its branch is prepared, and bank-a's waits for it",
             exercises: vec![
                 format!("pactum tx show {tail}"),
                 format!(
                     "pactum tx resolve {tail} --reason practice --dry-run   # refused: the log says commit"
                 ),
-                "start bank-b   # type this here: bank-b restarts and commits its branch".to_owned(),
+                format!(
+                    "pactum tx unblock {tail} --dry-run   # how to free bank-a's locks, and at what risk"
+                ),
+                "start bank-b   # type this here: bank-b restarts, and both branches commit".to_owned(),
             ],
         })
     }
@@ -260,8 +263,11 @@ impl Cast {
         place.roll_back_by_hand("bank-d", gid).await?;
         self.banks["bank-d"].again();
         self.banks["bank-d"].up().await?;
-        self.until("the heuristic outcome", gid, |seen| seen.heuristic() != v1::BranchOutcome::Unspecified)
-            .await?;
+        self.until("the heuristic outcome", gid, |seen| {
+            seen.heuristic() == v1::BranchOutcome::HeuristicMixed
+                && seen.branches.iter().all(|branch| branch.outcome() != v1::BranchOutcome::Unspecified)
+        })
+        .await?;
         let tail = gid_end(gid);
         Ok(Troubled {
             name: "refund",
@@ -277,19 +283,14 @@ impl Cast {
         })
     }
 
-    /// Commits a transaction of bank-a and the bank `dies`, which is killed when it receives the decision. Only
-    /// bank-a's branch has then ended.
+    /// Commits a transaction of bank-a and the bank `dies`, which is killed when it receives the decision. Both
+    /// branches then stay prepared, since bank-a's commits last.
     async fn commit(&self, name: &'static str, account: u32, dies: &str) -> Result<Gid, Failure> {
         let tx = self.moved(name, account, ("bank-a", dies)).await?;
         let gid = tx.id().gid;
-        let told = tx.commit().or_fail().await;
+        let told = tx.commit().wait_decision().or_fail().await;
         told.map_err(|error| Failure::failed(format!("{name} was not committed: {error}")))?;
         self.down(dies).await;
-        self.until("bank-a's branch to end", gid, |seen| {
-            seen.state() == v1::TransactionState::Committing
-                && seen.branches.iter().any(|branch| branch.outcome() == v1::BranchOutcome::Committed)
-        })
-        .await?;
         Ok(gid)
     }
 

@@ -67,14 +67,15 @@ async fn main() -> anyhow::Result<()> {
     println!("   the right participant has voted, and is now lost");
     drop(frozen);
     let outcome = timeout(PATIENCE, committing).await.context("no decision came")???;
-    seen(&mut left_ended, gid).await.context("the left file was not published")?;
     let right = FileResource::open("right", &right_root, RIGHT_BYTES_MAX)?;
     show(&outcome, &left, &right)?;
     ensure!(outcome.is_committed() && right.promises()? == 1, "the right file must still be staged");
-    ensure!(menu(&right)? == "soup 4.00", "the right file must not be published yet");
+    // The left branch was begun first, so it commits last.
+    ensure!(both_say(&left, &right, "soup 4.00")?, "no file may be published yet");
 
     let (right_attached, mut right_ended) = attach(&url, &right).await?;
     seen(&mut right_ended, gid).await.context("the right file was not published")?;
+    seen(&mut left_ended, gid).await.context("the left file was not published")?;
     println!("   the participant has restarted, found its vote on disk, and asked for the decision");
     show(&outcome, &left, &right)?;
     ensure!(both_say(&left, &right, "soup 6.00")? && right.promises()? == 0, "both must be published");

@@ -116,8 +116,15 @@ impl Seconds {
 fn flaws_are_noticed() {
     const LEGS: &str = "not every leg was committed exactly once";
     let flaws: [(Flaw, &[&str]); 4] = [
-        // The record of a commit is missing. A later question may then abort the transaction.
-        (Flaw::LogAnswersTooSoon, &["the log has no record of it", "answered Decided(Aborted"]),
+        // The record of a commit is missing. A later question may then abort the transaction, or find no decision.
+        (
+            Flaw::LogAnswersTooSoon,
+            &[
+                "the log has no record of it",
+                "answered Decided(Aborted",
+                "decision can no longer be found out",
+            ],
+        ),
         // All branches may abort, although the application was told that it has committed.
         (
             Flaw::LogDeniesLosing,
