@@ -115,6 +115,9 @@ class Gateway(Program):
         [found] = [line.split()[-1] for line in lines if line.startswith(f"{series} ")]
         return float(found)
 
+    def wait_without_quarantine(self, database: str) -> None:
+        self._wait("/metrics", 200, f'pactum_gateway_branches_quarantined{{database="{database}"}} 0')
+
     def wait_says(self, words: str, *command: str) -> str:
         what = f"`{' '.join(command)}` at {self.name} says {words!r}"
         return until(what, lambda: self.attempt(*command).text, lambda text: words in text)

@@ -17,6 +17,7 @@ class Order(Stage):
         first, second = self.begin(self.one), self.begin(self.two)
         self.stock.stop()
         self.assertEqual([first.commit(), second.commit()], ["committed"] * 2)
+        self.assertIn("not visible in orders and stock", first.warnings[0])
 
         for sale in first, second:
             self.assertIn("lose an update", self.one.wait_says(f"pactum tx unblock {sale.gid}", "status"))
@@ -31,6 +32,7 @@ class Order(Stage):
             lambda answer: answer.code == 0 and self.orders.rows() == {first.number, second.number},
         )
         self.assertIn("stock is down until noon", self.two.pactum("audit", "list"))
+        self.one.wait_says("out of order", "check")
 
         self.stock.start()
         self.settle()

@@ -74,6 +74,9 @@ class Restore(Stage):
         self.expect([*lost, not_asked], "forgotten")
         self.expect([half], "forgotten", "heuristic", "committed")
 
+        # Each gateway reports the heuristic outcome when it next asks about the branch, also after it was forgotten.
+        for gateway in self.gateways:
+            gateway.wait_without_quarantine("stock")
         self.one.forget(half.gid, "both have it")
         self.restart_gateways()
         self.expect([*lost, not_asked], "forgotten")

@@ -200,6 +200,8 @@ impl Admin {
             Code::NotFound => Exit::NotFound,
             Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists => Exit::Refused,
             Code::Unauthenticated | Code::PermissionDenied => Exit::Auth,
+            // The coordinator has answered, and says itself what it does not know.
+            Code::DeadlineExceeded if info.is_some() && matches!(effect, Effect::Change) => Exit::Unknown,
             Code::DeadlineExceeded => return self.deadline(effect).stable_code(code),
             Code::Ok
             | Code::Cancelled

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pactum_core::id::{PreparedName, ResourceName, TransactionId};
-use pactum_core::outcome::{Decision, HeuristicOutcome};
+use pactum_core::outcome::{Decision, HeuristicOutcome, LookUpResult};
 use pactum_core::snapshot::Standing;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -124,12 +124,26 @@ impl Snapshots {
             let standings = self.0.log.standings(&ids(&awaited)).await?;
             match keep_awaited(&mut awaited, standings).or_else(|| stuck(&awaited)) {
                 None => break,
+                Some(cause @ SnapshotError::Stuck(..)) if began.elapsed() >= PATIENCE => {
+                    return Err(self.innermost_stuck(&awaited).await.unwrap_or(cause));
+                }
                 Some(cause) if began.elapsed() >= PATIENCE => return Err(cause),
                 Some(_) => pause(began).await,
             }
             awaited = &awaited & &self.list(reader).await?;
         }
         Ok(())
+    }
+
+    /// Names the branch whose turn it is. The others of its transaction only wait for it, in healthy databases.
+    async fn innermost_stuck(&self, awaited: &Prepared) -> Option<SnapshotError> {
+        let id = awaited.first()?.1.id;
+        let LookUpResult::Stands(record) = self.0.log.look_up_owned(&[id]).await.ok()?.pop()? else {
+            return None;
+        };
+        let branches = awaited.iter().filter(|(_, name)| name.id == id);
+        let (resource, _) = branches.min_by_key(|(_, name)| record.inside(name.branch).count())?;
+        Some(SnapshotError::Stuck(id.gid, resource.clone()))
     }
 
     async fn list(&self, reader: &mut dyn Reader) -> Result<Prepared, SnapshotError> {

@@ -6,16 +6,22 @@ use v1::BranchPresence as Presence;
 
 use super::Scene;
 use crate::common::acts::{self, code, digits, refusal};
+use crate::common::database::Database;
 use crate::common::{Node, until};
 
 /// A commit that names no order, as those of the first releases. `bank-a` waits for `bank-b`, which cannot finish.
-async fn blocked(scene: &mut Scene) -> v1::TransactionId {
+async fn blocked(scene: &mut Scene, around: Option<&mut Database>) -> v1::TransactionId {
     scene.b.habits(|habits| habits.finishes = false);
     let id = scene.node.draw().await;
-    let branches = vec![scene.a.enlist(&id, 1).await, scene.b.enlist(&id, 2).await];
+    let mut branches = Vec::new();
+    if let Some(around) = around {
+        branches.push(around.enlist(&id, 3).await);
+    }
+    branches.extend([scene.a.enlist(&id, 1).await, scene.b.enlist(&id, 2).await]);
+    let count = branches.len();
     let request = v1::CommitRequest { id: Some(id.clone()), branches, ..v1::CommitRequest::default() };
     let outcome = scene.node.application().commit(request).await.unwrap().into_inner().outcome.unwrap();
-    assert_eq!((outcome.state(), outcome.unfinished.len()), (v1::OutcomeState::Committed, 2));
+    assert_eq!((outcome.state(), outcome.unfinished.len()), (v1::OutcomeState::Committed, count));
     id
 }
 
@@ -35,7 +41,7 @@ async fn any_coordinator_unblocks_an_outer_branch_and_reports_it_d20() {
     for is_owner in [true, false] {
         let mut scene = Scene::new().await;
         let other = scene.another().await;
-        let id = blocked(&mut scene).await;
+        let id = blocked(&mut scene, None).await;
         let node = if is_owner { &scene.node } else { &other.node };
         until("the offer", async || offered(node, &id).await == Some(1)).await;
         let inner = node.plan(acts::overrule(&id.gid, "bank-b", true)).await.unwrap();
@@ -64,11 +70,29 @@ async fn any_coordinator_unblocks_an_outer_branch_and_reports_it_d20() {
 }
 
 #[tokio::test]
-async fn a_branch_that_cannot_commit_is_not_called_unblocked() {
+async fn a_branch_that_cannot_commit_is_not_called_unblocked_and_the_next_one_is_offered() {
     let mut scene = Scene::new().await;
-    let id = blocked(&mut scene).await;
+    let mut outermost = Database::attach(&scene.node, "bank-c").await;
+    let id = blocked(&mut scene, Some(&mut outermost)).await;
     scene.a.habits(|habits| habits.finishes = false);
+    until("the offer", async || offered(&scene.node, &id).await == Some(1)).await;
     let failed = scene.node.act(acts::overrule(&id.gid, "bank-a", true), "why not").await.unwrap_err();
     assert_eq!(code(&failed), ErrorCode::OutcomeUnknown);
+
+    until("the next offer", async || offered(&scene.node, &id).await == Some(3)).await;
+    scene.node.act(acts::overrule(&id.gid, "bank-c", true), "again").await.unwrap();
+    assert_eq!(outermost.presence(&id, 3), Some(Presence::Committed));
+    scene.end().await;
+}
+
+#[tokio::test]
+async fn a_blocked_branch_whose_participant_is_silent_is_refused_with_the_other_way_out() {
+    let mut scene = Scene::new().await;
+    let id = blocked(&mut scene, None).await;
+    scene.a.habits(|habits| habits.hears = false);
+    assert_eq!(offered(&scene.node, &id).await, Some(1), "or `--all` would pass it over, and succeed");
+    let plan = scene.node.plan(acts::overrule(&id.gid, "bank-a", true)).await.unwrap();
+    assert_eq!(refusal(&plan), Some(ErrorCode::ParticipantSilent));
+    assert!(plan.refusal.unwrap().message.contains("--out-of-order"));
     scene.end().await;
 }

@@ -307,10 +307,13 @@ async fn decide(commit: Commit, context: &Context) -> (Ending, Result<Option<Rep
             (Ending::Unknown, Err(refusals::unknown(why, &receipt(context))))
         }
         Ok(Outcome::Committed { unfinished, .. }) => {
-            let late = unfinished.first().map(|branch| {
+            let mut names: Vec<&str> = unfinished.iter().map(|branch| branch.resource.as_str()).collect();
+            names.sort_unstable();
+            names.dedup();
+            let late = (!names.is_empty()).then(|| {
                 Report::warning(&format!(
                     "the transaction has committed, but is not visible in {} yet",
-                    branch.resource
+                    names.join(" and ")
                 ))
             });
             (Ending::Committed, Ok(late))

@@ -106,6 +106,9 @@ impl Nesting {
             }
             (CommitOrder::LABEL.into(), value.into())
         });
+        if label.is_none() && details.labels.get(CommitOrder::LABEL).is_none() {
+            return;
+        }
         let others = details.labels.iter().filter(|(key, _)| *key != CommitOrder::LABEL);
         details.labels = others.map(|(key, value)| (key.clone(), value.clone())).chain(label).collect();
     }

@@ -98,8 +98,13 @@ impl Check {
             Ok(items) => items,
             Err(failure) => vec![items::unanswered(&failure)],
         };
-        form::print(form, &items, output)?;
-        Ok(exit(Level::worst(&items)))
+        let mut level = Level::worst(&items);
+        // The usual code of a failure would turn a critical result into a warning.
+        if let Err(failure) = form::print(form, &items, output) {
+            output.failure(&failure);
+            level = level.max(Level::Unknown);
+        }
+        Ok(exit(level))
     }
 }
 

@@ -49,11 +49,18 @@ impl Blocked {
         (!awaited.is_empty()).then_some(Self { branch, awaited })
     }
 
-    /// The one to offer: the innermost that can commit. Those around it then follow in their order.
+    /// The one to offer: the innermost that can commit. Those around it then follow in their order. A branch is passed over if
+    /// its database is silent, or if it was unblocked before and has not committed.
     pub(super) fn innermost(found: &Found, said: impl Fn(&Branch) -> InDatabase) -> Option<Self> {
-        let prepared = found.branches().filter(|branch| said(branch) == InDatabase::Prepared);
-        let blocked = prepared.filter_map(|branch| Self::new(found, branch, &said));
-        blocked.min_by_key(|blocked| blocked.awaited.len())
+        let was_told = |branch: &Branch| {
+            let mut views = found.open.iter().flat_map(|open| &open.branches);
+            views.any(|view| view.branch.id == branch.id && view.attempts > 0)
+        };
+        let left = found.branches().filter(|branch| said(branch) != InDatabase::Ended);
+        left.filter_map(|branch| Self::new(found, branch, &said)).min_by_key(|blocked| {
+            let is_silent = said(&blocked.branch) == InDatabase::Unknown;
+            (is_silent, was_told(&blocked.branch), blocked.awaited.len())
+        })
     }
 
     /// The resources that it waits for.
@@ -87,9 +94,10 @@ pub(super) fn reported(shown: &v1::Transaction, branch: &Branch) -> InDatabase {
 
 /// The step that names the branch to unblock. If the databases were not asked, only the driving coordinator knows it.
 pub(super) fn step(found: &Found, shown: &v1::Transaction, is_examined: bool) -> Option<v1::TransactionStep> {
-    let goes_by_votes = !is_examined && found.open.is_some();
-    let said = |branch: &Branch| if goes_by_votes { InDatabase::Prepared } else { reported(shown, branch) };
-    let blocked = Blocked::innermost(found, said)?;
+    if !is_examined && found.open.is_none() {
+        return None;
+    }
+    let blocked = Blocked::innermost(found, |branch| reported(shown, branch))?;
     Some(v1::TransactionStep {
         at: shown.age,
         step: CommitOrder::BLOCKED_STEP.to_owned(),

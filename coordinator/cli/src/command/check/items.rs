@@ -167,7 +167,9 @@ fn total(waiting: &v1::GetWaitingResponse, kind: impl Into<i32> + Copy) -> v1::W
 /// Describes the worst item of a kind, and says how many more there are.
 fn told(waiting: &v1::GetWaitingResponse, kind: impl Into<i32> + Copy) -> String {
     let mut all = waiting.waiting.iter().filter(|one| one.kind == kind.into());
-    let first = all.next().map(|one| one_line(&one.text)).unwrap_or_default();
+    // The problems of databases differ: an outage must not hide that rows may be wrong.
+    let shown = if kind.into() == ReportKind::Database as i32 { 5 } else { 1 };
+    let first = all.by_ref().take(shown).map(|one| one_line(&one.text)).collect::<Vec<_>>().join("; ");
     match all.count() {
         0 => first,
         more => format!("{first}; and {more} more (pactum status)"),

@@ -42,13 +42,20 @@ impl Unblock {
         let terms = self.doing.terms(output)?;
         let patient = Global { timeout: global.timeout.max(ANSWER_WITHIN), ..global.clone() };
         let admin = Admin::connect(&patient).await?;
-        let ids = if self.all { committing(&admin).await? } else { self.ids };
+        let ids = if self.all { committing(&admin).await.map_err(without_log)? } else { self.ids };
         if ids.is_empty() {
             output.hint("no commit has waited for 5 s: nothing was done");
             return Ok(Exit::Ok);
         }
         each(&ids, output, |id| one(&admin, output, &terms, id, !self.all)).await
     }
+}
+
+fn without_log(failure: Failure) -> Failure {
+    if !failure.is(ErrorCode::LogUnavailable) {
+        return failure;
+    }
+    failure.cause("unblocking needs the log; docs/order.md says how to free the locks without it")
 }
 
 /// The gids of the unfinished commits.
@@ -71,9 +78,9 @@ async fn committing(admin: &Admin) -> Result<Vec<String>, Failure> {
 }
 
 async fn one(admin: &Admin, output: &Output, terms: &Terms, id: &str, is_named: bool) -> Result<(), Failure> {
-    let view = inspect(admin, id, true).await?;
+    let view = inspect(admin, id, true).await.map_err(without_log)?;
     let Some((branch, _)) = view.blocked() else {
-        let why = format!("the coordinator shows no branch of {} that could be unblocked", view.gid);
+        let why = format!("the coordinator shows no branch of {} that waits for another one", view.gid);
         if is_named {
             let next = format!("`pactum tx show {id}` says what it waits for");
             return Err(Failure::new(Exit::Refused, why).code(ErrorCode::NothingToDo).next(next));

@@ -31,7 +31,14 @@ pub(super) fn propose(subject: &Subject, seen: &Seen) -> Option<Proposal> {
         return Some(Proposal::refused(title, ErrorCode::BranchNotPrepared, in_database(seen)));
     }
     if let Presence::Silent(why) = &seen.presence {
-        return Some(Proposal::refused(title, ErrorCode::ParticipantSilent, why.clone()));
+        let message = format!(
+            "{} may still be locked, and its participant cannot commit it: {why}. If its database runs, use `pactum branch \
+             finish {} --database URL --log URL --out-of-order --reason TEXT`. But {}",
+            seen.branch.resource,
+            subject.gid(),
+            blocked.risk()
+        );
+        return Some(Proposal::refused(title, ErrorCode::ParticipantSilent, message));
     }
     let steps = vec![
         format!("commit {} now, and then the branches that wait for it; this frees their locks", named(seen)),
@@ -50,7 +57,10 @@ impl Admin {
         if timeout(CONFIRMED_WITHIN, self.confirms(gid, branch)).await == Ok(true) {
             return End::Done(format!("{name} is unblocked, and its locks are free"));
         }
-        let why = format!("{name} was told to commit, and has not confirmed it: see `pactum tx show {gid}`");
+        let why = format!(
+            "{name} was told to commit, and has not confirmed it. `pactum tx show {gid}` says why, and \
+             `pactum tx unblock {gid}` goes on with the next branch that waits"
+        );
         End::Failed(Refusal::new(ErrorCode::OutcomeUnknown, why))
     }
 

@@ -101,9 +101,13 @@ impl Admin {
             }
         });
         let (found, ages): (Vec<Found>, Vec<_>) = found.into_values().unzip();
-        for found in &found {
+        // No act is possible without the log, which has the audit.
+        let can_act = self.lifecycle.log_problem().is_none();
+        for found in found.iter().filter(|_| can_act) {
             let gid = found.id().gid;
-            let blocked = Blocked::innermost(found, |branch| in_database(gid, branch, answers));
+            let said = |branch: &Branch| in_database(gid, branch, answers);
+            let blocked =
+                Blocked::innermost(found, said).filter(|it| said(&it.branch) == InDatabase::Prepared);
             in_doubt.blocked.extend(blocked.map(|blocked| (gid, blocked)));
         }
         let shown = self.shown(&found).await;
