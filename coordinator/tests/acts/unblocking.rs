@@ -89,7 +89,7 @@ async fn a_branch_that_cannot_commit_is_not_called_unblocked_and_the_next_one_is
 async fn a_blocked_branch_whose_participant_is_silent_is_refused_with_the_other_way_out() {
     let mut scene = Scene::new().await;
     let id = blocked(&mut scene, None).await;
-    scene.a.habits(|habits| habits.hears = false);
+    scene.a.habits(|habits| habits.answers = false);
     assert_eq!(offered(&scene.node, &id).await, Some(1), "or `--all` would pass it over, and succeed");
     let plan = scene.node.plan(acts::overrule(&id.gid, "bank-a", true)).await.unwrap();
     assert_eq!(refusal(&plan), Some(ErrorCode::ParticipantSilent));

@@ -102,6 +102,9 @@ pub(super) fn step(found: &Found, shown: &v1::Transaction, is_examined: bool) ->
         at: shown.age,
         step: CommitOrder::BLOCKED_STEP.to_owned(),
         branch: blocked.branch.id.number(),
-        detail: format!("waits for {}. If it is unblocked, then {}", blocked.awaited(), blocked.risk()),
+        detail: format!(
+            "waits for {}. Without its locks, other transactions can read old rows there, and lose an update",
+            blocked.awaited()
+        ),
     })
 }

@@ -277,7 +277,9 @@ fn live_branch(
         Phase::Active => false,
         Phase::Preparing => view.vote.is_none(),
         Phase::Deciding => open.own_register,
-        Phase::Committing | Phase::Aborting => view.outcome.is_none(),
+        // One that waits for its turn is not tried.
+        Phase::Committing => view.outcome.is_none() && view.attempts > 0,
+        Phase::Aborting => view.outcome.is_none(),
     };
     let next_attempt_in = open.next_attempt_in.filter(|_| is_missing);
     v1::BranchStatus {

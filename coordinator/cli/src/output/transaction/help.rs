@@ -34,7 +34,7 @@ pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
             if let Some((branch, why)) = transaction.blocked() {
                 add(
                     format!("pactum tx unblock {id} --reason \"...\" --dry-run"),
-                    &format!("free its locks: {} {why}", branch.resource),
+                    &format!("commit out of order: {} {why}", branch.resource),
                 );
             }
             for branch in unfinished.iter().filter(|branch| !branch.attached || is_stuck(branch)) {
