@@ -48,6 +48,9 @@ struct Following {
     moved: Moved,
 }
 
+// Released programs rely on this for `Follower`. A panic cannot leave the pool half changed: its options are replaced as a whole.
+impl std::panic::RefUnwindSafe for Following {}
+
 impl Follower {
     /// Makes a pool without connections. With several hosts, this replaces its hook `after_release`.
     ///

@@ -22,7 +22,7 @@ mod port;
 pub mod wait;
 
 pub use child::{Child, send};
-#[doc(hidden)]
+/// The name under which released programs know it.
 pub use forwarder::Forwarder as Relay;
 pub use forwarder::{Forwarder, host_and_port};
 pub use halt::{go_on, halt};
