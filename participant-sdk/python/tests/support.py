@@ -135,7 +135,9 @@ class Relay:
         self.port: int = self._listener.getsockname()[1]
         self._sockets: list[socket.socket] = []
         self._silent: set[socket.socket] = set()
-        threading.Thread(target=self._accept, daemon=True).start()
+        self._copiers: list[threading.Thread] = []
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._acceptor.start()
 
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
@@ -144,7 +146,8 @@ class Relay:
                 self._sockets += ends
                 for source, sink in (ends, ends[::-1]):
                     sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    threading.Thread(target=self._copy, args=[source, sink], daemon=True).start()
+                    self._copiers.append(threading.Thread(target=self._copy, args=[source, sink], daemon=True))
+                    self._copiers[-1].start()
 
     def _copy(self, source: socket.socket, sink: socket.socket) -> None:
         with contextlib.suppress(OSError):
@@ -167,9 +170,14 @@ class Relay:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._sockets.append(self._listener)
+        # A connection that is just being accepted must be cut too, or its client would wait for ever.
+        with contextlib.suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
+            self._acceptor.join()
         self.cut()
-        for end in self._sockets:
+        for copier in self._copiers:
+            copier.join()
+        for end in [self._listener, *self._sockets]:
             end.close()
 
 
