@@ -66,6 +66,10 @@ pub async fn through_outages() {
     }
 }
 
+fn stall_time() -> Duration {
+    ABSENCE + TIMEOUT * if super::is_full_scale() { 4 } else { 1 }
+}
+
 /// The place of the database that fails.
 fn innermost(way: Way, outage: Outage) -> usize {
     match (way, outage) {
@@ -100,7 +104,7 @@ impl Outage {
                 // New programs may find the server before the commit is sent again.
                 sleep(Duration::from_secs(1)).await;
             }
-            Self::Stall => sleep(ABSENCE + TIMEOUT * if super::is_full_scale() { 4 } else { 1 }).await,
+            Self::Stall => sleep(stall_time()).await,
         }
         Ok(())
     }
@@ -137,7 +141,8 @@ impl<'a> Trial<'a> {
     async fn run(&mut self) -> anyhow::Result<Vec<Answer>> {
         let mut answers = Vec::new();
         for crowd in self.programs.chunks(usize::try_from(CROWD)?) {
-            answers.extend(self.world.run_together(crowd).await?);
+            // A program that has waited in vain for the lock may run again, until the outage is over.
+            answers.extend(self.world.run_together_within(crowd, stall_time() + SOON).await?);
         }
         Ok(answers)
     }

@@ -197,10 +197,19 @@ impl World {
 
     /// Runs the programs at once, and returns their answers. If the tap loses a message, the coordinator is killed at it.
     pub(super) async fn run_together(&mut self, programs: &[Program]) -> anyhow::Result<Vec<Answer>> {
+        self.run_together_within(programs, SOON).await
+    }
+
+    /// The same with another limit for the answers.
+    pub(super) async fn run_together_within(
+        &mut self,
+        programs: &[Program],
+        limit: Duration,
+    ) -> anyhow::Result<Vec<Answer>> {
         self.driver.order(&Order::Together(programs.to_vec()))?;
         loop {
             let strike = tokio::select! {
-                told = timeout(SOON, self.driver.report()) => return told??.context("the driver has ended"),
+                told = timeout(limit, self.driver.report()) => return told??.context("the driver has ended"),
                 Some(strike) = self.strikes.recv() => strike,
             };
             super::count("ways", "kills_side_by_side", 1);
