@@ -18,6 +18,7 @@ use pactum_core::coordinator::{Coordinator, Event, RequestId};
 use pactum_core::id::{Branch, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, DecisionRecord, Details, LookUpResult, ProposalResult};
 use pactum_core::proof::Proof;
+use pactum_timers::coordinator::HEURISTICS_RETRY;
 use tokio::sync::mpsc;
 
 use crate::decision_log::causes::chain;
@@ -37,9 +38,6 @@ const LOOK_UPS_MAX: u64 = 65_536;
 /// are more while the log is down, they are not stored, and their commits count as unfinished. A recovery then learns
 /// these outcomes again.
 const HEURISTICS_MAX: usize = 16_384;
-
-/// The pause between attempts to store heuristic outcomes.
-const HEURISTICS_RETRY: Duration = Duration::from_secs(1);
 
 /// The access to the log that all shards share.
 #[derive(Clone, Debug)]
@@ -338,7 +336,7 @@ async fn keep_heuristics(log: Arc<dyn DecisionLog>, finisher: Finisher, mut wait
             && let Err(error) = log.record_heuristics(&records).await
         {
             tracing::warn!(error = %chain(&error), "heuristic outcomes could not be kept yet");
-            tokio::time::sleep(HEURISTICS_RETRY).await;
+            tokio::time::sleep(HEURISTICS_RETRY.get()).await;
         }
         for id in ends {
             finisher.finished(id);

@@ -6,13 +6,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use pactum_core::id::Incarnation;
+use pactum_timers::coordinator::NEWCOMER_WAIT;
 use tokio::sync::{Notify, oneshot};
-
-/// How long a participant's stream waits for that. A log that takes longer cannot close a transaction soon either.
-const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// How many owners are remembered.
 const LOOKED_FOR_MAX: usize = 1024;
@@ -43,7 +40,7 @@ impl Newcomers {
             state.waiting.push(waiting);
         }
         self.asked.notify_one();
-        tokio::time::timeout(WAIT_MAX, looked).await.ok();
+        tokio::time::timeout(NEWCOMER_WAIT.get(), looked).await.ok();
         let mut state = self.lock();
         if state.looked_for.len() >= LOOKED_FOR_MAX {
             state.looked_for.clear();

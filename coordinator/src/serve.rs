@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_access::identities::Identities;
+use pactum_timers::coordinator::LAST_ANSWERS;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout_at};
 use tonic::service::Routes;
@@ -454,7 +455,7 @@ impl Coordinator {
             );
         }
         // Give peers a moment to read their last answers, but do not wait for silent ones.
-        let patience = hard.min(Instant::now() + LET_GO);
+        let patience = hard.min(Instant::now() + LAST_ANSWERS.get());
         if timeout_at(patience, self.ports.ended()).await.is_err() {
             tracing::debug!("closing connections that are still in use");
         }
@@ -499,9 +500,6 @@ impl Drop for Coordinator {
 fn socket<L: Listener>(listener: L) -> Result<Socket, ServeError> {
     Socket::new(listener).map_err(|error| ServeError::Listen(error.into()))
 }
-
-/// How long peers may take to read their last answers.
-const LET_GO: Duration = Duration::from_secs(1);
 
 /// Interval of the checks for open transactions while draining.
 const DRAIN_LOOK: Duration = Duration::from_millis(10);

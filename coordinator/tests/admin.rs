@@ -2,9 +2,11 @@
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
 
-use crate::common::{Node, evidence, soon};
+use crate::common::{Node, config, evidence, soon};
+use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, Release};
+use pactum_core::commit_order::CommitOrder;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 use tonic::Code;
@@ -75,6 +77,7 @@ async fn operators_see_a_branch_that_waits_for_its_turn_and_one_that_has_not_wai
             b.ack_commit(&id, &inner).await;
             a.ack_commit(&id, &outer).await;
         } else {
+            tokio::time::advance(CommitOrder::WAIT).await;
             a.ack_commit(&id, &outer).await;
             b.ack_commit(&id, &inner).await;
         }
@@ -155,7 +158,9 @@ async fn a_listing_pages_through_open_and_finished_transactions_newest_first() {
 
 #[tokio::test]
 async fn g1_resolve_aborts_an_undecided_transaction_and_never_a_committed_one() {
-    let node = Node::start().await;
+    // These participants do not answer the questions of a plan.
+    let examine_timeout = std::time::Duration::from_millis(50);
+    let node = Node::with(Config { examine_timeout, ..config() }, MemoryLog::new()).await;
     let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
     let resolve = async |gid: &[u8]| node.act(crate::common::acts::resolve(gid), "stuck").await;
     let id = node.draw().await;
@@ -231,7 +236,7 @@ async fn b5_a_transaction_of_a_doubted_owner_says_that_it_waits_for_a_release() 
     let log = MemoryLog::new();
     let owner = log.start_incarnation("127.0.0.1:7600").await.unwrap();
     log.go_back(0);
-    let node = Node::with(crate::common::config(), log.clone()).await;
+    let node = Node::with(config(), log.clone()).await;
     let mut a = node.participant("bank-a").await;
     let id = v1::TransactionId { incarnation: owner.as_uuid().as_bytes().to_vec(), ..node.draw().await };
     let branch = a.branch(1);

@@ -1,5 +1,6 @@
 //! Runs the contract suite of decision logs on three PostgreSQL servers, and tests what happens when some of them fail.
 
+mod caught_up;
 mod failures;
 mod fixture;
 mod founding;
@@ -7,10 +8,13 @@ mod growing;
 mod healing;
 mod identity;
 mod records;
+mod servers;
 mod surviving;
+mod timers;
 
+use caught_up::CaughtUp;
 use fixture::Fixture;
 
-pactum_coordinator::decision_log_contract!(several async || Fixture::in_step().await);
-// In step, one locked server would be enough to make a commit wait.
+pactum_coordinator::decision_log_contract!(several async || CaughtUp::new().await);
+// If a write waited for all servers, one locked server would be enough to make it wait.
 pactum_coordinator::decision_log_contract!(async || Fixture::new().await; a_hold_makes_commits_wait_and_lets_heartbeats_pass);

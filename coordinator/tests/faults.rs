@@ -90,7 +90,9 @@ async fn with_the_log_down_new_commits_are_refused_and_later_served() {
 
 #[tokio::test]
 async fn a_participant_that_is_not_attached_aborts_the_transaction_by_the_deadline() {
-    let node = Node::start().await;
+    // The abort waits this long for the absent participant.
+    let finished_bound = Duration::from_millis(300);
+    let node = Node::with(Config { finished_bound, ..config() }, MemoryLog::new()).await;
     let (mut a, b) = (node.participant("bank-a").await, node.participant("bank-b").await);
     let id = node.draw().await;
     let begun = std::time::Instant::now();
@@ -274,7 +276,7 @@ async fn a_one_shot_call_that_waits_its_turn_meets_who_has_attached_meanwhile() 
             name: "debit".to_owned(),
             payload: Vec::new(),
         }],
-        timeout: Some(Duration::from_secs(3).try_into().unwrap()),
+        timeout: Some(crate::common::DEADLINE.try_into().unwrap()),
         ..v1::SubmitRequest::default()
     };
     a.vote_commit().await;

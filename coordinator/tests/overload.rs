@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::common::{Node, Participant, config, evidence, soon, until};
+use crate::common::{Node, Participant, clock, config, evidence, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::error::{ErrorCode, ErrorFacts};
@@ -92,12 +92,12 @@ impl Application {
     /// would be shed.
     async fn submit_at_once(&mut self, node: &Node, count: usize) {
         let (open, begun) = (node.coordinator.transactions_open() + count, std::time::Instant::now());
-        tokio::time::pause();
+        clock::stop();
         self.submit(count).await;
         while node.coordinator.transactions_open() < open && begun.elapsed() < crate::common::DEADLINE {
             tokio::task::yield_now().await;
         }
-        tokio::time::resume();
+        clock::go_on();
     }
 
     /// Submits these transactions, for the first time or again.

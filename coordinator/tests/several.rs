@@ -25,6 +25,8 @@ fn config() -> Config {
 /// The owner continues, loses, and tells its application so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a10_an_owner_that_slept_through_its_end_loses_and_says_aborted() {
+    // Only the test ends the owner, even if its thread is not run for a while.
+    let patient = || Config { lease: pactum_timers::NEVER, ..config() };
     let (asleep, awake) = (tokio::sync::watch::Sender::new(false), Arc::new(Barrier::new(2)));
     let (mut sleeps, waking) = (asleep.subscribe(), Arc::clone(&awake));
     let observer = Observer::new(move |step: &Step| {
@@ -33,8 +35,8 @@ async fn a10_an_owner_that_slept_through_its_end_loses_and_says_aborted() {
         }
     });
     let log = MemoryLog::new();
-    let owner = Node::with(Config { observer, shards: 1, ..config() }, log.clone()).await;
-    let other = Node::with(config(), log.clone()).await;
+    let owner = Node::with(Config { observer, shards: 1, ..patient() }, log.clone()).await;
+    let other = Node::with(patient(), log.clone()).await;
     let (mut a, mut b) = (owner.participant("bank-a").await, owner.participant("bank-b").await);
     let id = owner.draw().await;
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);

@@ -13,14 +13,16 @@ use pactum_coordinator::decision_log::{DecisionLog, HeuristicRecord, UndecidedRe
 use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::{Details, HeuristicOutcome};
 use pactum_proto::v1;
+use pactum_timers::coordinator::{FINISHED_WITHIN, ORDINARY_DOUBT};
+use pactum_timers::log::{IDLE_CHECK, TRY_WRITE_PERIOD};
 use sqlx::{ConnectOptions as _, Connection as _};
 use uuid::Uuid;
 use v1::{Concern, WaitingKind};
 
-/// Aborts wait only briefly for their branches.
+/// Aborts wait only briefly for their branches, and questions for participants that do not answer them.
 fn impatient() -> Config {
     let short = Duration::from_millis(200);
-    Config { finished_bound: short, participant_grace: short, ..config() }
+    Config { finished_bound: short, participant_grace: short, examine_timeout: short, ..config() }
 }
 
 async fn ask(node: &Node, request: v1::GetWaitingRequest) -> v1::GetWaitingResponse {
@@ -92,8 +94,11 @@ async fn a_branch_whose_process_died_before_its_vote_is_told_too() {
 /// The other coordinator knows of it only from the log.
 #[tokio::test]
 async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
+    for timer in [FINISHED_WITHIN, ORDINARY_DOUBT] {
+        timer.set(Duration::from_millis(100));
+    }
     let log = MemoryLog::new();
-    let (owner, other) = (Node::with(config(), log.clone()).await, Node::with(config(), log).await);
+    let (owner, other) = (Node::with(impatient(), log.clone()).await, Node::with(impatient(), log).await);
     let (mut a, mut b) = (owner.participant("bank-a").await, owner.participant("bank-b").await);
     let id = owner.draw().await;
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
@@ -128,7 +133,8 @@ async fn node_b(node: &Node, branch: &v1::Branch) -> crate::common::Participant 
 
 #[tokio::test]
 async fn a_coordinator_that_only_sheds_load_is_a_warning_and_not_out_of_service() {
-    let node = Node::with(Config { transactions_open_max: 1, shards: 1, ..config() }, MemoryLog::new()).await;
+    let node =
+        Node::with(Config { transactions_open_max: 1, shards: 1, ..impatient() }, MemoryLog::new()).await;
     let trial = v1::GetWaitingRequest { try_commit: true, ..Default::default() };
     assert_eq!(ask(&node, trial).await.concern(), Concern::None);
     let mut a = node.participant("bank-a").await;
@@ -213,6 +219,8 @@ async fn an_undecided_transaction_without_a_coordinator_waits_only_if_a_database
 /// The log is a single file, whose disk becomes full.
 #[tokio::test]
 async fn a_running_coordinator_whose_embedded_log_is_full_is_not_ready() {
+    IDLE_CHECK.set(Duration::from_millis(50));
+    TRY_WRITE_PERIOD.set(Duration::from_millis(100));
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log.db");
     pactum_coordinator::decision_log::sqlite::migrate(&path).await.unwrap();

@@ -48,12 +48,12 @@ use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_coordinator::{Coordinator, OpenLogError, ServeError, open_log_with, open_log_with_credentials};
 use pactum_guards::last_branch::LastBranches;
 use pactum_guards::panics::caught;
+use pactum_timers::sdk::{EMBEDDED_READY, EMBEDDED_RESTART};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -66,12 +66,6 @@ use crate::application::Tls;
 use crate::application::here::{Calls, HERE};
 use crate::application::mode::{Mode, mode_options};
 use crate::{ConnectError, Pactum};
-
-/// How long the coordinator may take to register in the log. The log has just answered.
-const READY_WITHIN: Duration = Duration::from_secs(30);
-
-/// The pause before a failed coordinator is started again.
-const START_AGAIN: Duration = Duration::from_secs(1);
 
 impl Pactum {
     /// Starts a coordinator inside this process, in [strict mode](crate#strict-mode).
@@ -227,7 +221,7 @@ impl Settings {
         log.use_last_branches(self.last_branches.clone());
         let coordinator = Coordinator::embed(admin, log, self.config.clone())?;
         tokio::select! {
-            ready = timeout(READY_WITHIN, coordinator.ready()) => {
+            ready = timeout(EMBEDDED_READY.get(), coordinator.ready()) => {
                 ready.map_err(|_elapsed| EmbeddedError::NotReady)?;
             }
             failure = coordinator.failed() => return Err(failure.into()),
@@ -264,7 +258,7 @@ impl Settings {
             tracing::error!(error = %failure, "the embedded coordinator has failed and is started again");
             coordinator = loop {
                 let starting = async {
-                    tokio::time::sleep(START_AGAIN).await;
+                    tokio::time::sleep(EMBEDDED_RESTART.get()).await;
                     caught(self.start()).await?.map_err(|error| error.to_string())
                 };
                 let started = tokio::select! {

@@ -10,10 +10,8 @@ use std::time::Duration;
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::LONE_COMMIT_FINDING;
 use tokio::sync::watch;
-
-/// A little longer than a rollback may take.
-pub(crate) const FINDING_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// How the reason of a lone commit ends. One that quotes a server ends with an SQLSTATE, so no value can be taken for this.
 const ENDING: &str = "committed alone: the local transaction was ended by its user, with COMMIT";
@@ -78,7 +76,7 @@ impl Watch {
 /// Waits for the checks and rollbacks that are due. If branches have committed alone, returns a reason that names them.
 pub(crate) async fn find(watches: impl IntoIterator<Item = Watch>) -> Option<AbortReason> {
     let (mut resources, mut is_certain) = (Vec::new(), true);
-    let until = tokio::time::Instant::now() + FINDING_TIME_MAX;
+    let until = tokio::time::Instant::now() + LONE_COMMIT_FINDING.get();
     for Watch { resource, mut state } in watches {
         drop(tokio::time::timeout_at(until, state.wait_for(|state| *state != State::Unchecked)).await);
         if let found @ (State::Committed | State::Suspected) = *state.borrow() {

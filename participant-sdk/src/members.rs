@@ -19,13 +19,6 @@ use crate::error::ConnectError;
 /// The most coordinators that one process connects to, given and learned. The protocol sets the limit.
 pub(crate) const MEMBERS_MAX: usize = 64;
 
-/// A learned coordinator that cannot be reached is dropped if no other has named it for this long.
-pub(crate) const LET_GO_AFTER: Duration = Duration::from_secs(30);
-
-/// How long to wait before connecting to a coordinator that was named. A given address may lead to it too,
-/// and may just be connecting.
-pub(crate) const DIAL_AFTER: Duration = Duration::from_millis(300);
-
 /// A living coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {

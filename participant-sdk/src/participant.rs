@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use pactum_core::id::{Cluster, Incarnation, InstanceId, NameError, ResourceName};
 use pactum_core::participant as core;
+use pactum_timers::sdk::{DECISION_PATIENCE, OWNER_GRACE, QUARANTINE_INTERVAL, SCAN_INTERVAL, STOP_WAIT};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -69,12 +70,7 @@ const IDENTITY_BYTES_MAX: usize = 256;
 const INPUTS_QUEUE_MAX: usize = 4096;
 
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
-const SCAN_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
-const OWNER_GRACE_DEFAULT: Duration = Duration::from_secs(2);
 const SHUTDOWN_GRACE_DEFAULT: Duration = Duration::from_secs(10);
-
-/// How long tasks may take to end after they were asked to.
-const STOP_WAIT: Duration = Duration::from_secs(3);
 
 /// A running participant. It should end with a call to [`shutdown`](Self::shutdown). Dropping it stops it at
 /// once, like a crash: prepared branches stay prepared until a restart, or until another process with the
@@ -97,11 +93,11 @@ impl Participant {
             tls: None,
             connector: None,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
-            scan_interval: SCAN_INTERVAL_DEFAULT,
+            scan_interval: SCAN_INTERVAL.get(),
             shutdown_grace: SHUTDOWN_GRACE_DEFAULT,
             discovery: true,
             is_strict: false,
-            owner_grace: OWNER_GRACE_DEFAULT,
+            owner_grace: OWNER_GRACE.get(),
             observer: Observer::default(),
             here: None,
             down: None,
@@ -250,7 +246,7 @@ impl Participant {
             warn!("some hooks did not finish in time; their branches are checked at the next start");
         }
         self.shared.stop.cancel();
-        if timeout(STOP_WAIT, self.tasks.ended()).await.is_err() {
+        if timeout(STOP_WAIT.get(), self.tasks.ended()).await.is_err() {
             warn!("some tasks did not end in time");
         }
         info!(instance = %self.shared.instance, "the participant has stopped");
@@ -438,7 +434,11 @@ impl ParticipantBuilder {
         }
         let tasks = Tasks::new(Arc::clone(&shared));
         let clock = Clock::start();
-        let core = core::Participant::new(core::Config::default());
+        let core = core::Participant::new(core::Config {
+            patience: DECISION_PATIENCE.get(),
+            quarantine_interval: QUARANTINE_INTERVAL.get(),
+            ..core::Config::default()
+        });
         let driver = Driver::new(
             core,
             clock,

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::network::Network;
 use crate::script::{Coordinator, Greeting, LONG, Reply, aborted, branch, branches, committed, gid, welcome};
 use pactum::{
     AbortKind, Certainty, CommitError, ConnectError, Gid, Incarnation, Outcome, Pactum, Standing, Transaction,
@@ -19,7 +20,7 @@ use uuid::Uuid;
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn connect(coordinator: &Coordinator) -> Pactum {
-    let builder = Pactum::builder([coordinator.address.as_str()]).grace(SHORT).connect_timeout(LONG);
+    let builder = coordinator.application().grace(SHORT).connect_timeout(LONG);
     builder.connect().await.unwrap()
 }
 
@@ -117,11 +118,11 @@ async fn a_commit_refused_for_now_is_repeated() {
     assert_same(&coordinator.calls());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_always_refused_for_now_did_not_happen() {
     let wait = Some(Duration::from_millis(1));
     let refuse = move |_: usize, _: &Call| Reply::Error(call_error(ErrorCode::LogUnavailable, "", wait));
-    let coordinator = Coordinator::start(refuse).await;
+    let coordinator = Coordinator::simulated(refuse);
     let pactum = connect(&coordinator).await;
     let transaction = pactum.begin().timeout(SHORT).await.unwrap();
     transaction.context().record_enlisted(branch(1));
@@ -144,15 +145,14 @@ async fn a_commit_after_the_deadline_says_that_the_deadline_has_passed() {
     assert_eq!(coordinator.calls(), []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_lost_answer_among_refusals_leaves_the_outcome_unknown() {
     // Law 5: a later "nothing happened" refers only to its own delivery.
     let wait = Some(Duration::from_millis(1));
-    let coordinator = Coordinator::start(move |number, _| match number {
+    let coordinator = Coordinator::simulated(move |number, _| match number {
         0 => Reply::Cut,
         _ => Reply::Error(call_error(ErrorCode::LogUnavailable, "", wait)),
-    })
-    .await;
+    });
     let pactum = connect(&coordinator).await;
     let transaction = pactum.begin().timeout(SHORT).await.unwrap();
     transaction.context().record_enlisted(branch(1));
@@ -160,9 +160,9 @@ async fn one_lost_answer_among_refusals_leaves_the_outcome_unknown() {
     assert!(matches!(error, CommitError::Unknown { .. }), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn past_the_deadline_the_outcome_is_unknown_and_says_what_to_ask() {
-    let coordinator = Coordinator::start(|_, _| Reply::Silence).await;
+    let coordinator = Coordinator::simulated(|_, _| Reply::Silence);
     let pactum = connect(&coordinator).await;
     let transaction = pactum.begin().timeout(SHORT).await.unwrap();
     transaction.context().record_enlisted(branch(1));
@@ -271,7 +271,7 @@ async fn only_the_owner_can_say_that_a_lost_call_enlisted_nothing() {
     let until = tokio::time::Instant::now() + LONG;
     while pactum.begin().await.unwrap().id().incarnation != restarted {
         assert!(tokio::time::Instant::now() < until);
-        tokio::task::yield_now().await;
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let outcome = transaction.commit().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::BranchSetDiffers);
@@ -339,14 +339,13 @@ async fn gids_lie_above_the_floor_also_if_the_clock_does_not() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn begin_waits_for_an_incarnation_and_follows_changes() {
     let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
     let (first, second) = (Incarnation::from_uuid(first), Incarnation::from_uuid(second));
     let none = welcome(None, Gid::NIL);
-    let coordinator = Coordinator::start_with(first, none, |_, _| committed()).await;
-    let address = coordinator.address.as_str();
-    let hasty = Pactum::builder([address]).connect_timeout(SHORT).connect().await.unwrap();
+    let coordinator = Coordinator::listen(&Network::default(), &["one:1"], first, none, |_, _| committed());
+    let hasty = coordinator.application().connect_timeout(SHORT).connect().await.unwrap();
     let error = hasty.begin().await.unwrap_err();
     assert!(error.to_string().contains("takes no new transactions"), "{error}");
 
@@ -358,7 +357,7 @@ async fn begin_waits_for_an_incarnation_and_follows_changes() {
     let until = tokio::time::Instant::now() + LONG;
     while pactum.begin().await.unwrap().id().incarnation != second {
         assert!(tokio::time::Instant::now() < until);
-        tokio::task::yield_now().await;
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -450,23 +449,24 @@ async fn what_breaks_a_limit_is_refused_before_anything_is_sent() {
     assert!(edge.timeout(Duration::from_hours(1)).await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn connecting_fails_with_the_reason() {
-    let refusing =
-        Coordinator::start_with(Incarnation::from_uuid(Uuid::from_u128(1)), Greeting::Refuse, |_, _| {
-            Reply::Silence
-        })
-        .await;
+    let network = Network::default();
+    let incarnation = Incarnation::from_uuid(Uuid::from_u128(1));
+    let listen =
+        |at, greeting| Coordinator::listen(&network, &[at], incarnation, greeting, |_, _| Reply::Silence);
+    let refusing = listen("refusing:1", Greeting::Refuse);
     let malformed = Greeting::Welcome(v1::Welcome { cluster: "NOT ONE".into(), ..Default::default() });
-    let odd = Coordinator::start_with(refusing.incarnation, malformed, |_, _| Reply::Silence).await;
-    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let silent = format!("http://{}", silent.local_addr().unwrap());
+    let odd = listen("odd:1", malformed);
+    let _never_accepted = network.listen(&["silent:1"]);
+    let silent = String::from("http://silent:1");
     for (address, text) in [
         (&refusing.address, "refused by the script"),
         (&odd.address, "Welcome is malformed"),
         (&silent, silent.as_str()),
     ] {
-        let builder = Pactum::builder([address.as_str()]).connect_timeout(SHORT);
+        let builder =
+            Pactum::builder([address.as_str()]).connector(network.connector()).connect_timeout(SHORT);
         let error = builder.connect().await.unwrap_err();
         assert!(matches!(error, ConnectError::Unreachable(_)), "{error}");
         assert!(error.to_string().contains(text), "{error}");

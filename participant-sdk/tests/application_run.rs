@@ -13,7 +13,7 @@ use pactum_proto::v1::pipeline_call::Call;
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn connect(coordinator: &Coordinator) -> Pactum {
-    let builder = Pactum::builder([coordinator.address.as_str()]).grace(SHORT).connect_timeout(LONG);
+    let builder = coordinator.application().grace(SHORT).connect_timeout(LONG);
     builder.connect().await.unwrap()
 }
 
@@ -33,30 +33,29 @@ async fn run(coordinator: &Coordinator) -> (usize, Result<&'static str, Transact
     (runs.into_inner(), end)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_closure_that_returns_ok_commits_and_its_value_comes_back() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
+    let coordinator = Coordinator::simulated(|_, _| committed());
     let (runs, end) = run(&coordinator).await;
     assert_eq!((runs, end.unwrap()), (1, "value"));
     assert!(matches!(&coordinator.calls()[..], [Call::Commit(_)]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_lock_timeout_the_closure_runs_again_as_another_transaction() {
-    let coordinator = Coordinator::start(|number, _| match number {
+    let coordinator = Coordinator::simulated(|number, _| match number {
         0 | 1 => aborted(AbortKind::LockTimeout),
         _ => committed(),
-    })
-    .await;
+    });
     let (runs, end) = run(&coordinator).await;
     assert_eq!((runs, end.unwrap()), (3, "value"));
     let gids: BTreeSet<_> = coordinator.calls().iter().map(gid).collect();
     assert_eq!(gids.len(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_conflict_that_lasts_ends_after_five_runs() {
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::LockTimeout)).await;
+    let coordinator = Coordinator::simulated(|_, _| aborted(AbortKind::LockTimeout));
     let (runs, end) = run(&coordinator).await;
     assert_eq!(runs, 5);
     let error = end.unwrap_err();
@@ -84,9 +83,9 @@ async fn runs_that_lose_a_deadlock_keep_their_age_and_do_not_count() {
     assert_eq!((gids.len(), ages.len()), (13, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deadlocks_without_end_count_after_the_timeout() {
-    let coordinator = Coordinator::start(|_, _| deadlock("it waited")).await;
+    let coordinator = Coordinator::simulated(|_, _| deadlock("it waited"));
     let (_, end) = run(&coordinator).await;
     assert_eq!(end.unwrap_err().certainty(), Certainty::DidNotHappen);
 }
@@ -104,17 +103,17 @@ async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repea
     assert_eq!(coordinator.calls().len(), 6);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_is_not_tried_again() {
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::VotedNo)).await;
+    let coordinator = Coordinator::simulated(|_, _| aborted(AbortKind::VotedNo));
     let (runs, end) = run(&coordinator).await;
     assert_eq!(runs, 1);
     assert!(matches!(end, Err(TransactionError::Aborted { .. })), "{end:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_is_told_and_the_closure_never_runs_again() {
-    let coordinator = Coordinator::start(|_, _| Reply::Silence).await;
+    let coordinator = Coordinator::simulated(|_, _| Reply::Silence);
     let (runs, end) = run(&coordinator).await;
     assert_eq!(runs, 1);
     let error = end.unwrap_err();

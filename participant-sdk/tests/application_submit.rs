@@ -15,7 +15,7 @@ use uuid::Uuid;
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn connect(coordinator: &Coordinator) -> Pactum {
-    let builder = Pactum::builder([coordinator.address.as_str()]).grace(SHORT).connect_timeout(LONG);
+    let builder = coordinator.application().grace(SHORT).connect_timeout(LONG);
     builder.connect().await.unwrap()
 }
 
@@ -138,9 +138,9 @@ async fn a_submit_that_may_have_arrived_asks_the_others_for_the_same_gid() {
     assert_eq!(gids(&other.calls()), gids(&first));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn past_the_deadline_the_outcome_is_unknown() {
-    let coordinator = Coordinator::start(|_, _| Reply::Silence).await;
+    let coordinator = Coordinator::simulated(|_, _| Reply::Silence);
     let pactum = connect(&coordinator).await;
     let submit = pactum.submit().operation("bank-a", "debit", "1").timeout(SHORT);
     let error = submit.await.unwrap_err();

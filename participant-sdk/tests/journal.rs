@@ -14,6 +14,7 @@ use pactum::testing::{self, Fixture, branch_context};
 use pactum::{Cluster, HeuristicOutcome, Pactum, Resource as _, TransactionError};
 use pactum_postgres_server::PostgresServer;
 use pactum_process::wait::eventually;
+use pactum_timers::sdk::SWEEP_PERIOD;
 use sqlx::PgPool;
 
 use self::remote::{Hold, REFUSED, Remote, Trouble};
@@ -47,6 +48,7 @@ impl Shop {
     }
 
     async fn start(&self) -> (Pactum, Payments) {
+        SWEEP_PERIOD.set(Duration::from_millis(200));
         let ((pactum, _), payments) = (testing::start().await.unwrap(), self.payments());
         pactum.attach(payments.clone()).await.unwrap();
         (pactum, payments)
@@ -134,13 +136,15 @@ async fn a_transaction_cannot_commit_without_its_receipt() {
         (Some(Trouble::Panic), 7, "reserve: the closure panicked"),
     ] {
         shop.remote.set("reserve", trouble);
-        let ignoring = pactum.begin().timeout(Duration::from_secs(3)).run(async |tx| {
+        let ignoring = pactum.transaction(async |tx| {
             let error = payments.reserve(&tx, request).await.unwrap_err();
             assert!(error.to_string().contains(words), "{error}");
             Ok(())
         });
         assert_eq!(ignoring.await.unwrap_err().certainty(), pactum::Certainty::DidNotHappen);
     }
+    // A reserve without an answer is watched until its deadline.
+    shop.sql("UPDATE pactum_participant.journal SET deadline = now()").await;
     shop.reaches(&["cancelled"; 3]).await;
     assert_eq!(shop.remote.holds(), []);
 }

@@ -24,6 +24,7 @@ use pactum::{BranchId, Context, Gid, Incarnation, TransactionId};
 use pactum_proto::v1;
 use uuid::Uuid;
 
+use crate::network::Network;
 use crate::participant::coordinator::{Coordinator, Stream};
 use crate::participant::memory::Memory;
 
@@ -66,6 +67,16 @@ impl World {
     pub(crate) async fn with(bank: Memory) -> Self {
         let mut coordinator = Coordinator::start().await;
         let participant = participant(&coordinator, &bank).await;
+        let stream = coordinator.welcome(OWNER).await;
+        Self { coordinator, stream, participant, bank }
+    }
+
+    /// For simulated time, where a short deadline passes only when nothing else can happen.
+    pub(crate) async fn simulated() -> Self {
+        let (network, bank) = (Network::default(), Memory::new("bank-a"));
+        let mut coordinator = Coordinator::listen(&network, &["one:1"]);
+        let builder = Participant::builder([coordinator.address.clone()]).connector(network.connector());
+        let participant = builder.resource(bank.clone()).start().await.unwrap();
         let stream = coordinator.welcome(OWNER).await;
         Self { coordinator, stream, participant, bank }
     }

@@ -65,6 +65,8 @@ pub(crate) struct Coordinator {
     pub(crate) address: String,
     pub(crate) incarnation: Incarnation,
     server: tokio::task::JoinHandle<()>,
+    /// `None` on loopback.
+    network: Option<Network>,
 }
 
 impl Drop for Coordinator {
@@ -125,7 +127,31 @@ impl Coordinator {
         script: impl FnMut(usize, &Call) -> Reply + Send + 'static,
     ) -> Self {
         let address = format!("http://{}", authorities[0]);
-        Self::serve(incarnation, greeting, address, network.listen(authorities), script)
+        let mut coordinator =
+            Self::serve(incarnation, greeting, address, network.listen(authorities), script);
+        coordinator.network = Some(network.clone());
+        coordinator
+    }
+
+    /// As [`start`](Self::start), for simulated time. There a short timeout runs out only when nothing else can happen.
+    pub(crate) fn simulated(script: impl FnMut(usize, &Call) -> Reply + Send + 'static) -> Self {
+        let incarnation = Incarnation::from_uuid(Uuid::now_v7());
+        Self::listen(
+            &Network::default(),
+            &["one:1"],
+            incarnation,
+            welcome(Some(incarnation), Gid::NIL),
+            script,
+        )
+    }
+
+    /// The builder of an application that reaches this server.
+    pub(crate) fn application(&self) -> pactum::application::Builder {
+        let builder = pactum::Pactum::builder([self.address.as_str()]);
+        match &self.network {
+            Some(network) => builder.connector(network.connector()),
+            None => builder,
+        }
     }
 
     fn serve<S>(
@@ -151,7 +177,7 @@ impl Coordinator {
             let server = tonic::transport::Server::builder().add_service(service);
             server.serve_with_incoming(incoming).await.unwrap();
         });
-        Self { shared, address, incarnation, server }
+        Self { shared, address, incarnation, server, network: None }
     }
 
     /// The number of streams so far.

@@ -43,14 +43,17 @@ for crate in json.load(sys.stdin)["packages"]:
             print(crate["name"], feature)'
 }
 
-# Builds the programs of the workspace as the tests do. Another choice of packages would compile everything again.
-build_programs() { run cargo test --locked --workspace --all-features --no-run --quiet; }
+# The features of tests/run. Another choice of packages or features compiles much again.
+features=all-tests
+
+# Builds the programs of the workspace as the tests do.
+build_programs() { run cargo test --locked --workspace --features "$features" --no-run --quiet; }
 
 # run_tests PROGRAM ARGUMENT...: runs and counts tests of one test program. Fails if none matches.
 run_tests() {
     local log=$target/${0##*/}.tests.log passed
     mkdir -p "$target"
-    run cargo test --locked --workspace --all-features --test "$1" -- "${@:2}" | tee "$log"
+    run cargo test --locked --workspace --features "$features" --test "$1" -- "${@:2}" | tee "$log"
     passed=$(sed -n 's/^test result: ok\. \([0-9]*\) passed.*/\1/p' "$log")
     [ "${passed:-0}" -gt 0 ] || stop "no test of $1 matches ${*:2}"
     count tests "$passed"

@@ -1,7 +1,10 @@
 """Temporary PostgreSQL servers, with the settings and accounts of `pactum bench transfer`."""
 
+import base64
 import contextlib
 import glob
+import hashlib
+import hmac
 import os
 import pwd
 import re
@@ -100,6 +103,17 @@ def temporary_directory():
 
 def is_open(directory):
     return all(part.stat().st_mode & 1 for part in (directory, *directory.parents))
+
+
+def scram_secret(password):
+    """Returns the password as PostgreSQL stores it (RFC 5803), with one iteration instead of the 4096 that each client
+    would compute for each connection."""
+    salt = secrets.token_bytes(16)
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 1)
+    stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    server_key = hmac.digest(salted, b"Server Key", "sha256")
+    parts = (base64.b64encode(part).decode() for part in (salt, stored_key, server_key))
+    return "SCRAM-SHA-256$1:{}${}:{}".format(*parts)
 
 
 class Server:

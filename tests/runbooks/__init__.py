@@ -4,7 +4,8 @@ In the repository's root, with a Python that has psycopg:
 
     PACTUM=target/debug/pactum python -m unittest discover -s tests/runbooks -t tests [-k NAME]
 
-The tests share nothing and mostly wait, so several may run at once. A test that fails prints the processes' logs.
+The tests share no server, so several may run at once. A test that fails prints the processes' logs.
+`PACTUM_SCALE=full` adds the repetitions that tests/full makes.
 """
 
 import sys

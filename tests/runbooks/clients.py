@@ -21,15 +21,14 @@ class Sale:
         self.answers: list[str] = []
         self.warnings: list[str] = []
         self.root = root.connect("orders")
-        self.root.add_notice_handler(lambda notice: self.warnings.append(str(notice.message_primary)))
+        self._gateway = root
+        self.root.add_notice_handler(self._warn)
         try:
             self.root.execute("BEGIN")
             self.context: str = value(self.root, "SELECT pactum.begin(%s)", str(2 * LIMIT))
             self.root.execute("INSERT INTO sales VALUES (%s)", [number])
             self.root.execute("SELECT pactum_participant.publish('parcels', 'sold', %s::text)", [number])
-            with branch.connect("stock") as stock, stock.transaction():
-                joined = value(stock, "SELECT pactum.join(%s)", self.context)
-                stock.execute("INSERT INTO sales VALUES (%s)", [number])
+            joined = self._join(branch)
             self.receipt: str = value(self.root, "SELECT pactum.include(%s)", joined)
         except psycopg.Error:
             self.root.close()
@@ -61,6 +60,7 @@ class Sale:
     def lose_answer(self) -> None:
         """Sends COMMIT and hangs up. Either outcome is right."""
         self.root.pgconn.send_query(b"COMMIT")
+        self.root.close()
         self._end("lost")
 
     def note(self, answer: str) -> str:
@@ -68,8 +68,24 @@ class Sale:
         assert not {"committed", "aborted"} <= set(self.answers), f"opposite answers for {self}"
         return answer
 
+    def _join(self, gateway: Gateway) -> str:
+        stock = gateway.connect("stock")
+        try:
+            with stock.transaction():
+                joined: str = value(stock, "SELECT pactum.join(%s)", self.context)
+                stock.execute("INSERT INTO sales VALUES (%s)", [self.number])
+        except psycopg.Error:
+            stock.close()
+            raise
+        gateway.release(stock)
+        return joined
+
+    def _warn(self, notice: psycopg.errors.Diagnostic) -> None:
+        self.warnings.append(str(notice.message_primary))
+
     def _end(self, answer: str) -> str:
-        self.root.close()
+        self.root.remove_notice_handler(self._warn)
+        self._gateway.release(self.root)
         return self.note(answer)
 
 

@@ -8,9 +8,12 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 from .programs import Gateway
 from .servers import Server, value
-from .support import LIMIT, until
+from .support import IS_FULL, LIMIT, until
 
 AMOUNTS = "SELECT amount FROM entries"
+
+#: The seconds between two transfers of a writer.
+PAUSE = 0.005 if IS_FULL else 0.05
 
 
 class Transfers:
@@ -51,7 +54,7 @@ class Transfers:
 
     def _write(self, root: Gateway, branch: Gateway, stop: threading.Event) -> None:
         with root.connect("orders") as orders, branch.connect("stock") as stock:
-            while not stop.wait(0.005):
+            while not stop.wait(PAUSE):
                 amount = next(self._amounts)
                 with orders.transaction():
                     context = value(orders, "SELECT pactum.begin(%s)", str(LIMIT))

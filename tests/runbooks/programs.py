@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -13,6 +14,9 @@ from .servers import Connection, connect
 from .support import ENVIRONMENT, LIMIT, processes, reserve_port, until
 
 PACTUM = os.path.abspath(os.environ["PACTUM"])
+
+#: With more heartbeats, a gateway that stalls for two seconds keeps its lease.
+SETTINGS = ["--set=drain=1s", "--set=heartbeat=500ms", "--set=retry_cap=500ms"]
 
 
 class Answer(NamedTuple):
@@ -87,18 +91,38 @@ class Gateway(Program):
         super().__init__(home, name)
         self.port, self.admin = reserve_port(), reserve_port()
         self._server = f"--server=http://127.0.0.1:{self.admin}"
+        self._idle: dict[str, Connection] | None = None
 
     def start(self, *options: str) -> None:
         ports = {"listen": self.port, "monitor-listen": self.monitor}
         if any(option.startswith("--log") for option in options):
             ports["admin-listen"] = self.admin
         addresses = [f"--{name}=127.0.0.1:{port}" for name, port in ports.items()]
-        self.spawn("gateway", "--set=drain=1s", *addresses, *options)
+        self.spawn("gateway", *SETTINGS, *addresses, *options)
 
     def connect(self, database: str) -> Connection:
+        if self._idle and database in self._idle:
+            return self._idle.pop(database)
         connection = connect(self.port, database, "shop")
         processes.cleanup.callback(connection.close)
         return connection
+
+    def release(self, connection: Connection) -> None:
+        if self._idle is None or connection.closed:
+            connection.close()
+        else:
+            self._idle[connection.info.dbname] = connection
+
+    @contextlib.contextmanager
+    def pooling(self) -> Iterator[None]:
+        """Meanwhile, sales that follow each other use the same connections."""
+        self._idle = {}
+        try:
+            yield
+        finally:
+            for connection in self._idle.values():
+                connection.close()
+            self._idle = None
 
     def attempt(self, *arguments: str) -> Answer:
         return attempt(self._server, *arguments)

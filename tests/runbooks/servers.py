@@ -1,31 +1,24 @@
 """PostgreSQL servers that can be stopped, copied and promoted."""
 
-import functools
 import os
 import re
 import shutil
 import signal
+import threading
 from pathlib import Path
 from typing import Any
 
 import psycopg
 
-from .support import ENVIRONMENT, LIMIT, postgres, processes, reserve_port, until
+from .support import LIMIT, postgres, processes, reserve_port, until
+from .templates import AS_SERVER, BINARIES, PASSWORD, copy_or_make
 
 Connection = psycopg.Connection[tuple[Any, ...]]
-
-PASSWORD: str = postgres.PASSWORD
-SETTINGS = {**postgres.SETTINGS, "shared_buffers": "8MB", "wal_retrieve_retry_interval": "100ms"}
-AS_SERVER = {**postgres.account(), "env": {**ENVIRONMENT, "PGPASSWORD": PASSWORD}, "cwd": "/"}
-
-assert postgres.binaries(), "PostgreSQL is missing. Install it (Debian: apt-get install postgresql)."
-# PATH may have links to only some of the programs.
-BINARIES = Path(postgres.binaries(), "postgres").resolve().parent
 
 
 def connect(port: int, database: str = "postgres", user: str = "postgres") -> Connection:
     address = f"postgres://{user}:{PASSWORD}@127.0.0.1:{port}/{database}"
-    return psycopg.connect(address, autocommit=True, connect_timeout=LIMIT, gssencmode="disable")
+    return psycopg.connect(address, autocommit=True, connect_timeout=LIMIT, gssencmode="disable", sslmode="disable")
 
 
 def value(connection: Connection, statement: str, *arguments: object) -> Any:
@@ -48,35 +41,24 @@ def _directory() -> Path:
     return directory
 
 
-_TEMPLATES = _directory()
-
-
-@functools.cache
-def _template(name: str) -> Path:
-    password, data = _TEMPLATES / "password", _TEMPLATES / name
-    password.write_text(PASSWORD)
-    password.chmod(0o644)
-    options = "--auth=scram-sha-256 --encoding=UTF8 --locale=C --no-sync --username=postgres --wal-segsize=1"
-    _run("initdb", *options.split(), f"--pwfile={password}", data)
-    with open(data / "postgresql.conf", "a") as file:
-        file.writelines(f"{key} = '{setting}'\n" for key, setting in SETTINGS.items())
-    return data
-
-
 class Server:
     def __init__(self) -> None:
         self.home, self.port = _directory(), reserve_port()
         self.data, self.archive = self.home / "data", self.home / "archive"
+        # A new session costs ten times as much as a statement. So there is one, which the test's threads share.
+        self._session: Connection | None = None
+        self._turn = threading.Lock()
+        processes.cleanup.callback(self._disconnect)
 
     @staticmethod
     def empty(name: str) -> "Server":
         """Starts a server. Those with different names have different system identifiers."""
         server = Server()
-        processes.run(["cp", "-a", _template(name), server.data])
-        server.start().sql(f"CREATE ROLE shop LOGIN PASSWORD '{PASSWORD}'; ALTER DATABASE postgres OWNER TO shop")
-        return server
+        copy_or_make(name, server.data)
+        return server.start()
 
     def start(self) -> "Server":
+        self._disconnect()
         log = self.home / "log"
         with open(log, "w") as output:
             command = [f"{BINARIES}/postgres", "-D", self.data, "-p", str(self.port)]
@@ -92,9 +74,17 @@ class Server:
 
     def sql(self, statement: str) -> list[Any]:
         """Runs it as a superuser, and returns the first column."""
-        with connect(self.port) as connection:
-            cursor = connection.execute(statement)
+        with self._turn:
+            if self._session is None or self._session.closed:
+                self._session = connect(self.port)
+            self._session.execute("RESET ROLE; RESET ALL", prepare=False)
+            cursor = self._session.execute(statement, prepare=False)
             return [row[0] for row in cursor] if cursor.description else []
+
+    def _disconnect(self) -> None:
+        with self._turn:
+            if self._session is not None:
+                self._session.close()
 
     def configure(self, name: str, setting: str) -> None:
         self.sql(f"ALTER SYSTEM SET {name} = '{setting}'")
@@ -148,9 +138,10 @@ class Server:
 
     def clear(self) -> None:
         """Drops the database, and creates it again."""
+        self._disconnect()
         with connect(self.port, "template1") as connection:
             connection.execute("DROP DATABASE postgres WITH (FORCE)")
-            connection.execute("CREATE DATABASE postgres OWNER shop TEMPLATE template0")
+            connection.execute("CREATE DATABASE postgres OWNER shop")
 
     def tables(self) -> list[str]:
         return self.sql("SELECT relname FROM pg_stat_user_tables")

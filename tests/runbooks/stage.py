@@ -5,15 +5,25 @@ import itertools
 import signal
 import sys
 import unittest
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
+from unittest import mock
 
 from .clients import Receiver, Sale
 from .programs import Gateway, Relay, pactum
 from .servers import Connection, Server, url, value
-from .support import LIMIT, postgres, processes, retried, until
+from .support import ENVIRONMENT, IS_FULL, LIMIT, postgres, processes, retried, until
 
 ASK_AGAIN = ("pending", "unknown")
+
+#: The runbooks wait for these pauses to end. Each only makes a process look or ask again, so it may end at any time.
+TIMERS = {
+    "log::TRY_WRITE_PERIOD": "2s",
+    "relay::TRY_AGAIN": "300ms",
+    "sdk::DECISION_PATIENCE": "1s",
+    "sdk::QUARANTINE_INTERVAL": "1s",
+    "sdk::SCAN_INTERVAL": "2s",
+}
 
 
 class Stage(unittest.TestCase):
@@ -40,6 +50,7 @@ class Stage(unittest.TestCase):
         signal.signal(signal.SIGALRM, lambda *_: self.fail("the test hangs"))
         signal.alarm(5 * LIMIT)
         self.addCleanup(signal.alarm, 0)
+        self.choose_timers({})
         self.orders, self.stock, self.log = map(Server.empty, ("orders", "stock", "log"))
         for server in (self.orders, self.stock):
             server.sql("SET ROLE shop; CREATE TABLE sales (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
@@ -51,6 +62,11 @@ class Stage(unittest.TestCase):
         self.receiver = Receiver(lambda: self.stock.rows())
         self.sales: list[Sale] = []
         self._numbers = itertools.count(1)
+
+    def choose_timers(self, more: Mapping[str, str]) -> None:
+        """Sets the timers of the processes that this test starts from now on. Only a build for tests follows them."""
+        chosen = ",".join(f"{name}={length}" for name, length in {**TIMERS, **more}.items())
+        processes.cleanup.enter_context(mock.patch.dict(ENVIRONMENT, TEST_TIMERS=chosen))
 
     # The operator
 
@@ -115,12 +131,15 @@ class Stage(unittest.TestCase):
         return until("a sale commits", lambda: self.begin(root), lambda sale: sale.commit() == "committed")
 
     def trade(self) -> None:
-        """Ends a sale in each way at each gateway."""
-        for gateway in self.gateways:
-            self.sell(gateway)
-            self.begin(gateway).lose_answer()
-            self.begin(gateway).roll_back()
-            self.begin(gateway).abort()
+        """Commits a sale at each gateway. They take turns at the other ways to end one. In tests/full each has all."""
+        with contextlib.ExitStack() as stack:
+            for gateway in self.gateways:
+                stack.enter_context(gateway.pooling())
+            for gateway in self.gateways:
+                self.sell(gateway)
+            for end in (Sale.roll_back, Sale.abort, Sale.lose_answer):
+                for _ in range(len(self.gateways) if IS_FULL else 1):
+                    end(self.begin())
         self.settle()
 
     def sell_without_stock(self) -> Sale:
@@ -154,14 +173,18 @@ class Stage(unittest.TestCase):
         self.expect([sale for sale in sales if sale.number not in rows], "aborted", without_record or "aborted")
 
     def expect(self, sales: Sequence[Sale], *right: str) -> None:
-        """Asks each gateway three times. Only its first answer may follow some that say to ask again."""
+        """Asks each gateway, and then the first one again. In tests/full it asks each three times.
+
+        Only a gateway's first answer may follow some that say to ask again.
+        """
         with contextlib.ExitStack() as stack:
             connections = retried(
                 "clients connect", lambda: [stack.enter_context(each.connect("orders")) for each in self.gateways]
             )
-            for turn, connection, sale in itertools.product(range(3), connections, sales):
-                answer = _outcome(connection, sale, set(ASK_AGAIN) - set(right) if turn == 0 else ())
-                self.assertIn(answer, right, sale)
+            for connection, sale in itertools.product(connections, sales):
+                self.assertIn(_outcome(connection, sale, set(ASK_AGAIN) - set(right)), right, sale)
+            for connection, sale in itertools.product(2 * connections if IS_FULL else connections[:1], sales):
+                self.assertIn(_outcome(connection, sale, ()), right, sale)
 
     def all_is_well(self, without_record: str | None = None, but: Collection[Sale] = ()) -> None:
         """The end of a runbook: old answers hold, new sales get definite ones, and no operator is needed."""

@@ -6,6 +6,7 @@ import shutil
 import socket
 import tempfile
 import time
+import unittest
 from collections.abc import Callable, Iterator
 from typing import TypeVar, cast
 
@@ -30,6 +31,9 @@ if os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free > 2**31
 
 IS_FULL = os.environ.get("PACTUM_SCALE") == "full"
 
+#: Marks a test whose rule another test has too.
+repetition = unittest.skipUnless(IS_FULL, "tests/full repetitions")
+
 ENVIRONMENT = {"PATH": os.environ["PATH"], "LC_ALL": "C"}
 
 
@@ -39,7 +43,7 @@ def until(what: str, look: Callable[[], T], is_right: Callable[[T], object] = bo
     while not is_right(found := look()):
         assert time.monotonic() < deadline, f"waited {LIMIT} s in vain until {what}; found: {found}"
         time.sleep(pause)
-        pause = min(1.5 * pause, 0.3)
+        pause = min(1.5 * pause, 0.5)
     return found
 
 

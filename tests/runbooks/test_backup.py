@@ -12,9 +12,10 @@ from unittest import mock
 from .clients import Sale
 from .load import AMOUNTS, Transfers, check_amounts
 from .programs import PACTUM, Answer, Gateway, attempt, pactum
-from .servers import BINARIES, PASSWORD, Server, connect, url, value
+from .servers import Server, connect, url, value
 from .stage import ASK_AGAIN, Stage
-from .support import ENVIRONMENT, IS_FULL, LIMIT, processes, until
+from .support import ENVIRONMENT, IS_FULL, LIMIT, processes, repetition, until
+from .templates import BINARIES, PASSWORD
 
 
 def options(servers: Mapping[str, Server]) -> list[str]:
@@ -39,9 +40,10 @@ class Backups(Stage):
         rows = set(self.orders.sql(AMOUNTS))
         lost = self.transfers.committed() - rows
         self.assertTrue(rows and lost)
+        each_side = 20 if IS_FULL else 5
         for gateway in self.gateways:
             with gateway.connect("orders") as connection:
-                for amount in sorted(rows)[-20:] + sorted(lost)[:20]:
+                for amount in sorted(rows)[-each_side:] + sorted(lost)[:each_side]:
                     ask = partial(value, connection, "SELECT pactum.outcome(%s)", self.transfers.receipts[amount])
                     answer = until("there is an outcome", ask, lambda answer: answer not in ASK_AGAIN)
                     self.assertIn(answer, if_restored if amount in rows else ["forgotten"], f"transfer {amount}")
@@ -73,11 +75,12 @@ class Dumps(Backups):
 
 
 class RestoredDumps(Dumps):
+    @repetition
     def test_each_dump_under_load_has_the_right_sum(self) -> None:
         self.start_gateways()
         earlier = {}
         with self.transfers.running():
-            for number in range(20 if IS_FULL else 3):
+            for number in range(20):
                 folder = self.home / f"backup-{number}"
                 earlier[folder] = self.transfers.committed()
                 pactum(*self.dump(folder))
@@ -88,10 +91,6 @@ class RestoredDumps(Dumps):
             check_amounts(orders.sql(AMOUNTS), stock.sql(AMOUNTS), amounts)
             orders.clear()
             stock.clear()
-
-        calls = self.calls.read_text()
-        self.assertEqual({line.split()[0] for line in calls.splitlines()}, {"pg_dump", "pg_restore"})
-        self.assertNotIn(PASSWORD, calls + (folder / "manifest.json").read_text())
 
     def test_a_replacement_of_a_log_in_the_database_of_a_participant(self) -> None:
         self.urls["log"], self.targets["log"] = self.urls["orders"], self.log
@@ -146,6 +145,9 @@ class RestoredDumps(Dumps):
 
     def start_restored(self, purpose: str) -> None:
         pactum(*self.restore(self.folder, purpose))
+        calls = self.calls.read_text()
+        self.assertEqual({line.split()[0] for line in calls.splitlines()}, {"pg_dump", "pg_restore"})
+        self.assertNotIn(PASSWORD, calls + (self.folder / "manifest.json").read_text())
         self.orders, self.stock = self.targets["orders"], self.targets["stock"]
         self.urls = {name: url(server) for name, server in self.targets.items()}
         self.start()
@@ -157,6 +159,7 @@ class RestoredDumps(Dumps):
 class RefusedDumps(Dumps):
     def setUp(self) -> None:
         super().setUp()
+        self.gateways = [self.one]
         self.start_gateways()
         self.sell()
 
@@ -186,7 +189,8 @@ class RefusedDumps(Dumps):
     def test_damaged_files_and_wrong_targets(self) -> None:
         pactum(*self.dump(self.folder))
         self.refused(attempt(*self.dump(self.folder)), "empty")
-        for name in ("orders.dump", "stock.dump", "decision-log.dump", "manifest.json"):
+        other_dumps = ["orders.dump", "stock.dump"] if IS_FULL else []
+        for name in (*other_dumps, "decision-log.dump", "manifest.json"):
             with self.subTest(name):
                 file = shutil.copytree(self.folder, self.home / f"damaged-{name[:5]}") / name
                 whole = file.read_bytes()

@@ -6,9 +6,10 @@ import psycopg
 
 from .clients import Sale
 from .programs import Program
-from .servers import PASSWORD, value
+from .servers import value
 from .stage import Stage
-from .support import LIMIT, reserve_port, until
+from .support import LIMIT, repetition, reserve_port, until
+from .templates import PASSWORD
 
 
 class Database(Stage):
@@ -52,7 +53,9 @@ class Database(Stage):
         self.stock.sql("ALTER SYSTEM SET superuser_reserved_connections = 25")
         self.stock.stop()
         self.stock.start()
-        self.start()
+        # A commit that takes longer comes with a warning.
+        self.start_gateways(f"--set=finished_bound={LIMIT}s")
+        self.start_relay()
         sales = [self.begin() for _ in range(20)]
         clients = []
         with self.assertRaisesRegex(psycopg.OperationalError, "connection slots|too many"):
@@ -68,6 +71,7 @@ class Database(Stage):
 
 
 class Log(Stage):
+    @repetition
     def test_readiness_with_a_coordinator_inside(self) -> None:
         self.start()
         self.break_the_log()

@@ -5,12 +5,13 @@ from typing import TypeVar
 
 from .servers import Server, url
 from .stage import Stage
-from .support import until
+from .support import repetition, until
 
 Backup = TypeVar("Backup")
 
 
 class Restore(Stage):
+    @repetition
     def test_from_files(self) -> None:
         self.restore(self.log.copy, self.log.restore_files, is_restarted=False)
 

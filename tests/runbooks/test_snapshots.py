@@ -6,13 +6,14 @@ import psycopg
 
 from .load import AMOUNTS, Transfers, check_amounts
 from .programs import Gateway
-from .servers import PASSWORD, Connection, connect, value
+from .servers import Connection, connect, value
 from .stage import Stage
-from .support import until
+from .support import IS_FULL, until
+from .templates import PASSWORD
 
 CALL = "SELECT pactum.snapshot('orders,stock')"
 GRANT = "CREATE ROLE pactum_snapshots; GRANT pactum_snapshots TO shop"
-READS = 15
+READS = 15 if IS_FULL else 5
 
 
 def read(connection: Connection, snapshot: str, query: str = "SELECT number FROM sales") -> list[int]:
@@ -60,10 +61,7 @@ class Snapshots(Stage):
         orders.execute(CALL)
         self.refusal("42501", self.one.connect("stock"), CALL)
 
-    def test_a_revoked_right_is_gone_for_a_new_connection(self) -> None:
-        self.orders.sql(GRANT)
-        self.start_gateways()
-        self.one.connect("orders").execute(CALL)
+        # A revoked right is gone for a new connection.
         self.orders.sql("REVOKE pactum_snapshots FROM shop")
         self.refusal("42501", self.one.connect("orders"), CALL)
 
@@ -92,6 +90,7 @@ class Snapshots(Stage):
         self.orders.sql(GRANT)
         self.stock.sql(f"CREATE ROLE gateway SUPERUSER LOGIN PASSWORD '{PASSWORD}'")
         self.urls["stock"] = self.urls["stock"].replace("shop", "gateway")
+        self.choose_timers({"log::SNAPSHOT_PATIENCE": "3s"})
         self.start_gateways("--set=finished_bound=100ms")
         orders, stock, sale = self.one.connect("orders"), self.one.connect("stock"), self.begin()
         # An undecided branch is no obstacle.

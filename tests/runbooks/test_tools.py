@@ -1,9 +1,9 @@
 """What an operator's tools say about gateways, relays and messages, and what input they accept."""
 
 from .programs import pactum
-from .servers import PASSWORD
 from .stage import Stage
 from .support import for_seconds
+from .templates import PASSWORD
 
 
 class Messages(Stage):
@@ -78,16 +78,15 @@ class Commands(Stage):
 
 
 class DatabaseFile(Stage):
-    def test_comments(self) -> None:
+    def test_comments_and_line_ends(self) -> None:
         self.serve("# the shop\norders={orders} # the root\nstock={stock}\t# a branch\n")
-
-    def test_line_ends(self) -> None:
+        self.stop_gateways()
         self.serve("orders={orders}\rstock={stock}\r\n")
 
     def test_an_ignored_parameter_is_reported_once(self) -> None:
+        self.choose_timers({"command::LOGINS_PERIOD": "200ms"})
         self.serve("orders={orders}\nstock={stock}?keepalives_count=3\n")
-        # The file is read every 2 s.
-        for _ in for_seconds(3):
+        for _ in for_seconds(1):
             lines = self.one.output.read_text().splitlines()
             self.assertEqual(sum("WARN" in line and "keepalives_count" in line for line in lines), 1)
 
@@ -96,5 +95,6 @@ class DatabaseFile(Stage):
 
     def serve(self, lines: str) -> None:
         (self.home / "databases").write_text(lines.format(**self.urls))
+        self.gateways = [self.one]
         self.start_gateways()
         self.sell()

@@ -5,7 +5,7 @@ import psycopg
 from .programs import Gateway
 from .servers import Connection, Server, url, value
 from .stage import Stage
-from .support import for_seconds, until
+from .support import for_seconds, repetition, until
 
 
 def port_of(connection: Connection) -> int | None:
@@ -27,12 +27,14 @@ def port_behind(gateway: Gateway) -> int | None:
 class LogInOrders(Stage):
     """The log, the root's clients and the outbox are on the server that fails over."""
 
+    @repetition
     def test_synchronous_promotion_while_all_run(self) -> None:
         self.stop_the_old_one(self.promote(is_synchronous=True, is_running=True))
 
     def test_asynchronous_promotion_while_all_run(self) -> None:
         self.stop_the_new_one(self.promote(is_synchronous=False, is_running=True))
 
+    @repetition
     def test_synchronous_promotion_before_the_start(self) -> None:
         self.stop_the_new_one(self.promote(is_synchronous=True, is_running=False))
 

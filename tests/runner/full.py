@@ -15,7 +15,7 @@ import workspace
 #: A layer begins a line with this to report a figure. Only a regression makes it fail.
 GOAL_MISSED = "goal missed: "
 
-TEST = f"cargo test {' '.join(workspace.EVERYTHING)} --test"
+TEST = f"cargo test {' '.join(workspace.TESTED)} --test"
 LARGE = "PACTUM_SCALE=full"
 SEEDED = f"{LARGE} PACTUM_SEED=$SEED"
 FROM_SEED = f"{LARGE} PACTUM_SEED_BASE=$SEED"
@@ -30,6 +30,12 @@ class Layer:
     about: str
     #: For the shell. `$SEED` is the seed of this run.
     command: str
+    #: Whether it must reach the full minimums of tests/gate.txt, or only those of tests/run.
+    is_large: bool = True
+
+    def shortened(self) -> "Layer":
+        """The same with the size that it has in tests/run. Its seed is still new."""
+        return Layer(self.about, self.command.replace(f"{LARGE} ", ""), is_large=False)
 
 
 LAYERS = {
@@ -50,6 +56,7 @@ LAYERS = {
         f"{FROM_SEED} {TEST} system ways:: -- --include-ignored --skip ::cuts --test-threads 4",
     ),
     "cuts": Layer("every cut on every way", f"{SEEDED} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
+    "repetitions": Layer("the variants, rounds and seeds that tests/run leaves out", "tests/checks/repetitions"),
     "ways_mutant": Layer("the suite finds faults that are put in", "tests/checks/ways_mutant"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} --seed $SEED -o json"),
     "last_branch_gauntlet": Layer(
@@ -91,7 +98,8 @@ LAYERS = {
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
     "rustdoc": Layer(
-        "the crates' documentation", f"RUSTDOCFLAGS='-D warnings' cargo doc {' '.join(workspace.EVERYTHING)} --no-deps"
+        "the crates' documentation",
+        "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --all-features --locked --no-deps",
     ),
     "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
@@ -99,6 +107,15 @@ LAYERS = {
     "versions": Layer("released programs together with this version", "tests/checks/versions"),
     "upgrade": Layer("a rolling upgrade of gateways and relay under load, and back", "tests/checks/upgrade"),
     "interface": Layer("breaking changes of the libraries", "tests/checks/interface"),
+}
+
+#: What every release must pass besides .ci/run.
+FOR_RELEASE = {
+    **{name: LAYERS[name] for name in ("interface", "versions", "upgrade")},
+    **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
+    **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book")},
+    # At full size, a single gauntlet takes up to an hour.
+    **{name: layer.shortened() for name, layer in LAYERS.items() if name.endswith("gauntlet")},
 }
 
 
@@ -112,7 +129,7 @@ def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[s
     with workspace.scratch(in_memory=False) as environment:
         status = subprocess.call(["bash", "-o", "pipefail", "-c", f'({command}) 2>&1 | tee "$0"', log], env=environment)
         sums = counters.executed(Path(environment["PACTUM_EVIDENCE"]).read_text(), name)
-    problems = counters.judge(name, sums, full=True)
+    problems = counters.judge(name, sums, full=layer.is_large)
     passed, seconds = not status and not problems, round(time.monotonic() - began)
     print(*problems, f"{name}: {'ok' if passed else 'FAILED'} after {seconds} s", sep="\n")
     lines = log.read_text(errors="replace").splitlines()
@@ -132,16 +149,21 @@ def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[s
 
 def main() -> int:
     """Returns the exit status."""
-    layers = "layers:\n" + "\n".join(f"  {name:<22}{layer.about}" for name, layer in LAYERS.items())
+    listed = (f"{'*' if name in FOR_RELEASE else ' '} {name:<22}{layer.about}" for name, layer in LAYERS.items())
+    layers = "layers:\n" + "\n".join(listed)
     parser = argparse.ArgumentParser(
         "tests/full", description=__doc__, epilog=layers, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("layers", nargs="*", metavar="LAYER", help="default: all")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 48), help="that of an earlier run")
-    arguments = parser.parse_args()
-    names = arguments.layers or list(LAYERS)
-    if unknown := [name for name in names if name not in LAYERS]:
-        parser.error(f"there is no layer {unknown[0]}\n\n{layers}")
+    about_release = "what every release must pass: the layers with *, and the gauntlets among them at a small size"
+    parser.add_argument("--for-release", action="store_true", help=about_release)
+    arguments = parser.parse_intermixed_args()
+    offered = FOR_RELEASE if arguments.for_release else LAYERS
+    option = " --for-release" if arguments.for_release else ""
+    names = arguments.layers or list(offered)
+    if unknown := [name for name in names if name not in offered]:
+        parser.error(f"tests/full{option} has no layer {unknown[0]}\n\n{layers}")
     if not 0 <= arguments.seed < 1 << 63:
         parser.error("a seed is a number from 0 to 2^63 - 1")
     if subprocess.call("tests/install"):
@@ -149,13 +171,13 @@ def main() -> int:
     reports = workspace.target_directory() / "tests-full"
     reports.mkdir(exist_ok=True)
     print(f"The seed of this run is {arguments.seed}.")
-    results = {name: run(name, LAYERS[name], arguments.seed, reports) for name in names}
+    results = {name: run(name, offered[name], arguments.seed, reports) for name in names}
     print(f"\nThe output and the report of each layer are in {reports}")
     for name, (_, missed) in results.items():
         for goal in missed:
             print(f"{name}: {GOAL_MISSED}{goal}")
     if failed := [name for name, (passed, _) in results.items() if not passed]:
-        print(f"To repeat what FAILED:  tests/full --seed {arguments.seed}", *failed)
+        print(f"To repeat what FAILED:  tests/full{option} --seed {arguments.seed}", *failed)
         print("A seed that has found a fault becomes a test: see CONTRIBUTING.md.")
     print(f"{len(names) - len(failed)} passed, {len(failed)} failed")
     return 1 if failed else 0

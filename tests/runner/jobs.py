@@ -4,8 +4,10 @@ import contextlib
 import enum
 import os
 import re
+import resource
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -16,26 +18,35 @@ CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os
 #: After so many seconds a job counts as hanging. One that only computes may be starved, and gets four times as long.
 HANGS_AFTER = 900
 
+REAPER = [sys.executable, "-I", "-S", str(Path(__file__).resolve().with_name("reaper.py"))]
+
 
 class Lane(enum.Enum):
     """What a job asks of the machine."""
 
     #: Mostly waits for servers and timers.
     WAITS = enum.auto()
-    #: Puts real processes under load. It would starve the leases and deadlines of others, and they its own.
+    #: Puts real processes under load. On two cores, only jobs that compute run beside it.
     LOADS = enum.auto()
     #: Needs no real time, and so gets the processor time that the others leave.
     COMPUTES = enum.auto()
 
 
-#: The room for jobs that need real time. One that waits takes one place, and one that loads takes two.
-PLACES = min(max(CORES, 2), 8)
+#: The room for jobs that need real time.
+PLACES = min(max(CORES + 1, 3), 8)
+PLACES_TAKEN = {Lane.WAITS: 1, Lane.LOADS: 3, Lane.COMPUTES: 0}
 
 
 def fit(lanes: Sequence[Lane]) -> bool:
-    """Whether jobs of these lanes may run at once. On two cores, only jobs that compute run beside one that loads."""
-    waits, loads = lanes.count(Lane.WAITS), lanes.count(Lane.LOADS)
-    return waits + 2 * loads <= PLACES and loads <= 1 and lanes.count(Lane.COMPUTES) <= 2
+    """Whether jobs of these lanes may run at once."""
+    taken = sum(PLACES_TAKEN[lane] for lane in lanes)
+    return taken <= PLACES and lanes.count(Lane.LOADS) <= 1 and lanes.count(Lane.COMPUTES) <= 2
+
+
+def processor_seconds() -> float:
+    """The processor time of all child processes that have ended and were waited for."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
 @dataclass(frozen=True)
@@ -48,6 +59,15 @@ class Job:
     directory: Path = Path()
     #: How many tests it must report at least.
     tests: int = 0
+    #: Their names, if they are known.
+    names: Sequence[str] = ()
+    #: Which repetition this is, under `--stress`.
+    round: int | None = None
+
+    @property
+    def title(self) -> str:
+        """Tells it from all other jobs of the run."""
+        return f"{self.name}.{self.round}" if self.round else self.name
 
 
 @dataclass(frozen=True)
@@ -58,10 +78,17 @@ class Result:
     status: int
     output: str
     seconds: float = 0.0
+    #: With that of the servers and other processes that it has started.
+    processor_seconds: float = 0.0
 
     def count(self, what: str) -> int:
         """The number of tests that Rust's harness reports as `passed`, `failed` or `ignored`."""
         return sum(map(int, re.findall(rf"^test result: .* (\d+) {what};", self.output, re.MULTILINE)))
+
+    @property
+    def cost(self) -> float:
+        """The seconds that it adds to a run: by its share of the cores or of the places, whichever is more."""
+        return max(self.processor_seconds / CORES, self.seconds * PLACES_TAKEN[self.job.lane] / PLACES)
 
     @property
     def problem(self) -> str | None:
@@ -85,9 +112,9 @@ class _Running:
 
     def __init__(self, job: Job, logs: Path, environment: Mapping[str, str]) -> None:
         self.job, self.began = job, time.monotonic()
-        self.log = logs / f"{job.name.replace('/', '.')}.log"
+        self.log = logs / f"{job.title.replace('/', '.')}.log"
         nice = "10" if job.lane is Lane.COMPUTES else "0"
-        command = ["nice", "-n", nice, *job.command]
+        command = [*REAPER, "nice", "-n", nice, *job.command]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
                 command, cwd=job.directory, env=environment, stdout=log, stderr=log, start_new_session=True
@@ -98,17 +125,28 @@ class _Running:
 
     def result(self) -> Result | None:
         seconds, remark = time.monotonic() - self.began, ""
+        # A process's time is counted at the moment when it is waited for.
+        before = processor_seconds()
         if self.process.poll() is None:
             if seconds < HANGS_AFTER * (4 if self.job.lane is Lane.COMPUTES else 1):
                 return None
             self.kill()
             remark = f"\nkilled, since it had not ended after {seconds:.0f} s\n"
-        return Result(self.job, self.process.returncode, self.log.read_text(errors="replace") + remark, seconds)
+        output = self.log.read_text(errors="replace") + remark
+        return Result(self.job, self.process.returncode, output, seconds, processor_seconds() - before)
 
     def kill(self) -> None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
+
+
+def _next_to_end(running: Sequence[_Running]) -> tuple[_Running, Result]:
+    while True:
+        for one in running:
+            if result := one.result():
+                return one, result
+        time.sleep(0.05)
 
 
 def run(jobs: Sequence[Job], logs: Path, environment: Mapping[str, str]) -> Iterator[Result]:
@@ -121,11 +159,9 @@ def run(jobs: Sequence[Job], logs: Path, environment: Mapping[str, str]) -> Iter
                 if fit([job.lane, *(other.job.lane for other in running)]):
                     waiting.remove(job)
                     running.append(_Running(job, logs, environment))
-            time.sleep(0.1)
-            for one in list(running):
-                if result := one.result():
-                    running.remove(one)
-                    yield result
+            ended, result = _next_to_end(running)
+            running.remove(ended)
+            yield result
     finally:
         for one in running:
             one.kill()

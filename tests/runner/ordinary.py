@@ -1,7 +1,8 @@
-"""Runs the quick tests, or groups of checks and tests. Installs what they need. No test is repeated."""
+"""Runs the quick tests, or groups of checks and tests. Installs what they need. No failed test is tried again."""
 
 import argparse
 import contextlib
+import functools
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
@@ -12,10 +13,14 @@ import counters
 import jobs
 import plan
 import quick
+import stress
 import workspace
 
 #: How much of a failed job's output is printed.
 LINES_SHOWN = 150
+
+#: How many of the most expensive jobs are listed at the end.
+EXPENSIVE_SHOWN = 10
 
 
 @contextlib.contextmanager
@@ -23,8 +28,17 @@ def step(name: str) -> Iterator[None]:
     """Prints what begins, and how long it took."""
     print(f"== {name}")
     began = time.monotonic()
+    used = jobs.processor_seconds()
     yield
-    print(f"== {name}: {time.monotonic() - began:.0f} s")
+    print(f"== {name}: {time.monotonic() - began:.0f} s wall, {jobs.processor_seconds() - used:.0f} s processor")
+
+
+def line(result: jobs.Result) -> str:
+    """How a job has ended, and what it has cost."""
+    verdict = "FAILED" if result.problem else "ok"
+    costs = f"{result.seconds:6.1f} s wall {result.processor_seconds:6.1f} s processor"
+    tests = result.count("passed")
+    return f"{result.job.title:<40} {verdict:<6} {costs}" + (f" {tests:5} tests" if tests else "")
 
 
 def install_rest() -> Path:
@@ -40,21 +54,24 @@ def find_jobs(words: Sequence[str]) -> list[jobs.Job]:
         if "quick" in words:
             found = [job for program in workspace.build(quick.PROGRAMS) for job in plan.tests(program, quick.quick)]
         else:
-            python, choose = beside.submit(install_rest), quick.rest if "rest" in words else None
+            python = beside.submit(install_rest)
+            choose = quick.rest if "rest" in words else functools.partial(plan.asked_for, words)
             programs = [] if all(word.startswith("lints") for word in words) else workspace.build()
             found = plan.checks(python.result()) + [job for program in programs for job in plan.tests(program, choose)]
     for word in words:
-        if not any(plan.is_selected(job.name, word) for job in found):
-            raise SystemExit(f"There is no group or job {word}. `tests/run --list all` shows all.")
-    selected = [job for job in found if any(plan.is_selected(job.name, word) for word in words)]
-    return sorted(selected, key=lambda job: (job.lane is not jobs.Lane.LOADS, not plan.matches(job.name, plan.FIRST)))
+        if not any(plan.answers(job, word) for job in found):
+            raise SystemExit(f"There is no group, job or test {word}. `tests/run --list all` shows all jobs.")
+    return sorted((job for job in found if any(plan.answers(job, word) for word in words)), key=plan.rank)
 
 
 def must_count(layer: str, selected: Sequence[jobs.Job], words: Sequence[str]) -> bool:
     """Whether the run must reach a layer's minimums."""
+    if layer in plan.ONLY_IN_FULL:
+        return False
     if "quick" in words or "rest" in words:
         return (layer in quick.LAYERS) == ("quick" in words)
-    return "all" in words or "tests" in words or any(plan.counts_for(job.name, layer) for job in selected)
+    whole = [job for job in selected if any(plan.is_selected(job.name, word) for word in words)]
+    return "all" in words or "tests" in words or any(plan.counts_for(job.name, layer) for job in whole)
 
 
 def run(selected: Sequence[jobs.Job], logs: Path, words: Sequence[str]) -> tuple[list[jobs.Result], list[str]]:
@@ -64,8 +81,7 @@ def run(selected: Sequence[jobs.Job], logs: Path, words: Sequence[str]) -> tuple
         with step("running"):
             for result in jobs.run(selected, logs, environment):
                 results.append(result)
-                verdict, tests = "FAILED" if result.problem else "ok", result.count("passed")
-                print(f"{result.job.name:<40} {verdict:<6} {result.seconds:4.0f} s" + f" {tests:5} tests" * bool(tests))
+                print(line(result))
         problems = [f"the tests left {name} behind" for name in workspace.left_behind(environment["TMPDIR"])]
         lines = Path(environment["PACTUM_EVIDENCE"]).read_text()
     for layer in counters.minimums(full=False):
@@ -75,14 +91,17 @@ def run(selected: Sequence[jobs.Job], logs: Path, words: Sequence[str]) -> tuple
 
 
 def report(results: Sequence[jobs.Result], problems: Sequence[str], left_out: str = "") -> int:
-    """Prints what has failed, and the closing line. Returns the exit status."""
+    """Prints what has failed, what has cost most, and the closing line. Returns the exit status."""
     bad = [result for result in results if result.problem]
     for result in bad:
-        lines = [line[:1000] for line in result.output.splitlines() if not line.endswith("... ok")]
-        print(f"\n---- {result.job.name}: {result.problem}", *lines[-LINES_SHOWN:], sep="\n")
+        lines = [text[:1000] for text in result.output.splitlines() if not text.endswith("... ok")]
+        print(f"\n---- {result.job.title}: {result.problem}", *lines[-LINES_SHOWN:], sep="\n")
+    if len(results) > EXPENSIVE_SHOWN:
+        expensive = sorted(results, key=lambda result: result.cost, reverse=True)[:EXPENSIVE_SHOWN]
+        print("\nThe most expensive jobs:", *map(line, expensive), sep="\n")
     print("", *problems, sep="\n")
     if bad:
-        print("To repeat what failed:  tests/run", *(result.job.name for result in bad))
+        print("To repeat what failed:  tests/run", *sorted({result.job.name for result in bad}))
     if ignored := sum(result.count("ignored") for result in results):
         print(f"{ignored} tests are left to tests/full.")
     if left_out:
@@ -98,11 +117,17 @@ def main() -> int:
     parser = argparse.ArgumentParser("tests/run", description=__doc__)
     groups = (
         f"quick, the default; rest, which is all else; all; {', '.join(plan.GROUPS)}; tests, which is all but lints; "
-        "or a job such as system/takeover"
+        "a job such as system/takeover; or those of its tests whose names contain a text, as in system/takeover::killed"
     )
     parser.add_argument("words", nargs="*", metavar="GROUP", default=["quick"], help=groups)
     parser.add_argument("--list", action="store_true", help="build, and only show the jobs")
-    arguments = parser.parse_args()
+    parser.add_argument("--stress", action="store_true", help="repeat the jobs while all cores are kept busy")
+    parser.add_argument(
+        "--rounds", type=int, metavar="N", help=f"how often --stress runs each; default: {stress.ROUNDS}"
+    )
+    arguments = parser.parse_intermixed_args()
+    if arguments.rounds is not None and not (arguments.stress and 1 <= arguments.rounds <= 1000):
+        parser.error("--rounds needs --stress, and a number from 1 to 1000")
     for word in arguments.words:
         if word in ("quick", "rest") and len(arguments.words) > 1:
             parser.error(f"{word} cannot be combined with other groups")
@@ -115,7 +140,10 @@ def main() -> int:
     logs = workspace.target_directory() / "tests-run"
     logs.mkdir(exist_ok=True)
     print(f"The output of each job is in {logs}")
-    results, problems = run(selected, logs, arguments.words)
+    if arguments.stress:
+        selected = stress.repeated(selected, arguments.rounds or stress.ROUNDS)
+    with stress.busy_cores() if arguments.stress else contextlib.nullcontext():
+        results, problems = run(selected, logs, arguments.words)
     return report(results, problems, quick.LEFT_OUT if "quick" in arguments.words else "")
 
 

@@ -10,7 +10,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from jobs import Job, Lane
-from workspace import EVERYTHING, Program
+from workspace import TESTED, Program, cargo, clippy
 
 #: A job belongs to the first group that has a pattern for it.
 GROUPS = {
@@ -23,7 +23,7 @@ GROUPS = {
     "console": ["*/console", "console/*", "access/*"],
     "coordinator": ["coordinator/*"],
     "sdk": ["*sdk/*"],
-    "gateway": ["gateway/*", "cli/gateway", "cli/django", "cli/runbooks"],
+    "gateway": ["gateway/*", "cli/gateway", "cli/django", "cli/runbooks.*"],
     "relay": ["relay/*", "cli/relay"],
     "python": ["system/python_sdk", "system/other_language", "cli/plain_http"],
     "conformance": ["*/conformance", "conformance/*"],
@@ -36,22 +36,31 @@ GROUPS = {
     "tools": ["*"],
 }
 
-#: Jobs that load the machine only together, and how many of their tests run at once.
+#: How many tests of a job that waits run at once, if not three.
 THREADS = {
-    "system/ways": 3,
-    "system/console": 2,
-    "system/conformance": 3,
-    "coordinator/decision_log_majority": 3,
-    "sdk/postgres_resource": 3,
+    "system/ways": 4,
+    "system/crash_points": 5,
+    "system/embedded": 5,
+    "system/log_failover": 5,
+    "system/log_full": 5,
 }
 
+#: Modules whose tests are long and share nothing. Each test is a job, such as `cli/runbooks.restore`.
+SPLIT = ["cli/runbooks"]
+
 #: The tests of two lanes. All others wait.
-COMPUTES = ["checks/*", "simulation/full_stack"]
-LOADS = [*GROUPS["gauntlet"], "cli/bench_*", "coordinator/overload", "coordinator/takeover", "system/guest", *THREADS]
+COMPUTES = ["checks/*", "relay/unit", "simulation/full_stack"]
+LOADS = [*GROUPS["gauntlet"], "cli/bench_floors", "cli/bench_transfer"]
+
+#: Variants of the gauntlet that only tests/full runs. Their small minimums in tests/gate.txt are for `--for-release`.
+ONLY_IN_FULL = ["gateway_gauntlet", "last_branch_gauntlet", "majority_gauntlet"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = [
-    "cli/runbooks",
+    "system/ways",
+    "system/conformance",
+    "system/console",
+    "cli/runbooks.*",
     "system/python_sdk",
     "cli/branch",
     "cli/demo",
@@ -73,10 +82,31 @@ def group(name: str) -> str:
 
 
 def is_selected(name: str, word: str) -> bool:
-    """Whether a word of the command line asks for this job."""
+    """Whether a word of the command line asks for this whole job."""
     if word in ("all", "quick", "rest"):
         return True
-    return group(name) != "lints" if word == "tests" else word == group(name) or fnmatchcase(name, word)
+    return (
+        group(name) != "lints"
+        if word == "tests"
+        else word == group(name) or fnmatchcase(name, word) or name.startswith(f"{word}.")
+    )
+
+
+def asked_for(words: Sequence[str], name: str, tests: Sequence[str]) -> list[str]:
+    """The tests of a job that the words ask for. `JOB::TEXT` asks for those whose names contain the text."""
+    texts = [text for job, _, text in (word.partition("::") for word in words) if is_selected(name, job)]
+    return [test for test in tests if any(text in test for text in texts)]
+
+
+def answers(job: Job, word: str) -> bool:
+    """Whether the job runs something that the word asks for."""
+    return is_selected(job.name, word) or bool(asked_for([word], job.name, job.names))
+
+
+def rank(job: Job) -> tuple[bool, int]:
+    """The order in which jobs get their places. Loads run one after the other, so they come first."""
+    listed = (place for place, pattern in enumerate(FIRST) if fnmatchcase(job.name, pattern))
+    return job.lane is not Lane.LOADS, next(listed, len(FIRST))
 
 
 def counts_for(name: str, layer: str) -> bool:
@@ -90,6 +120,8 @@ def checks(python: Path) -> list[Job]:
     ruff, mypy = str(python / "ruff"), [str(python / "mypy"), "--strict", "--cache-dir", str(python.parent / "mypy")]
     interpreter = [str(python / "python"), "-B"]
     return [
+        # It comes before clippy, since it would wait for cargo's lock until that has ended.
+        Job("docs/examples", cargo("test", *TESTED, "--doc", "--no-fail-fast"), tests=1),
         Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),
         Job("lints/ruff", [ruff, "check", "--no-cache"]),
         Job("lints/ruff_format", [ruff, "format", "--check", "--no-cache"]),
@@ -108,21 +140,29 @@ def checks(python: Path) -> list[Job]:
         Job("lints/sessions", [*interpreter, "tests/runner/sessions.py"]),
         Job("lints/shipped", [*interpreter, "tests/runner/shipped.py"]),
         Job("lints/version", [*interpreter, "coordinator/deploy/version.py"]),
-        Job("lints/clippy", ["cargo", "clippy", *EVERYTHING, "--all-targets", "--", "-D", "warnings"]),
-        Job("docs/examples", ["cargo", "test", *EVERYTHING, "--doc", "--no-fail-fast"], tests=1),
+        Job("lints/clippy", clippy()),
         Job("runner/unit", [*interpreter, "-m", "unittest", "--buffer"], directory=Path("tests/runner")),
     ]
 
 
-def tests(program: Program, choose: Callable[[str, Sequence[str]], list[str]] | None = None) -> Iterator[Job]:
-    """The jobs that together run each test of the program once, or those that are chosen for each job."""
+def job_name(program: str, test: str) -> str:
+    """The job that runs a test of this program."""
+    if "/" in program:
+        return program
+    module, _, rest = test.partition("::")
+    name = f"{program}/{module}"
+    return f"{name}.{rest.removeprefix('r#')}" if name in SPLIT else name
+
+
+def tests(program: Program, choose: Callable[[str, Sequence[str]], list[str]]) -> Iterator[Job]:
+    """The jobs that together run each chosen test of the program once."""
     parts = defaultdict(list)
     for test in program.tests():
-        parts[f"{program.name}/{test.split('::')[0]}" if "/" not in program.name else program.name].append(test)
+        parts[job_name(program.name, test)].append(test)
     for name, every in parts.items():
-        if not (names := choose(name, every) if choose else every):
+        if not (names := choose(name, every)):
             continue
         lane = Lane.COMPUTES if matches(name, COMPUTES) else Lane.LOADS if matches(name, LOADS) else Lane.WAITS
         threads = THREADS.get(name, 3 if lane is Lane.WAITS else 1)
         command = [program.path, f"--test-threads={threads}", "--exact", *names]
-        yield Job(name, command, lane, program.directory, len(names))
+        yield Job(name, command, lane, program.directory, len(names), names)

@@ -1,4 +1,4 @@
-"""Checks that nothing shipped needs a crate in the folder `tests`. The examples count as shipped."""
+"""Checks that nothing shipped needs a crate in `tests`, or a feature `test-util`. The examples count as shipped."""
 
 import json
 import subprocess
@@ -15,7 +15,11 @@ def problems(metadata: dict[str, Any]) -> Iterator[str]:
         folder = Path(crate["manifest_path"]).parent
         if crate["publish"] == [] and not folder.is_relative_to(root / "examples"):
             continue
-        needed = [Path(other["path"]) for other in crate["dependencies"] if "path" in other and other["kind"] != "dev"]
+        dependencies = [other for other in crate["dependencies"] if other["kind"] != "dev"]
+        for other in dependencies:
+            if "test-util" in other.get("features", []):
+                yield f"{crate['name']} is shipped, and switches on test-util of {other['name']}"
+        needed = [Path(other["path"]) for other in dependencies if "path" in other]
         for path in folder, *needed:
             if path.is_relative_to(root / "tests"):
                 yield f"{crate['name']} is shipped, and needs {path.relative_to(root)}"

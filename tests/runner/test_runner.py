@@ -1,7 +1,12 @@
 """The runner must fail when something is wrong."""
 
+import contextlib
+import functools
+import io
 import json
 import os
+import re
+import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -12,10 +17,12 @@ import counters
 import full
 import jobs
 import ordinary
+import plan
 import quick
 import references
 import sessions
 import shipped
+import stress
 
 
 def ended(passed, ignored=0, before="", status=0):
@@ -44,14 +51,53 @@ class Runner(unittest.TestCase):
         with mock.patch("jobs.HANGS_AFTER", 0.1):
             self.assertEqual([bool(result.problem) for result in jobs.run(bad, Path(), os.environ)], [True, True])
 
-    def test_on_two_cores_a_load_runs_only_beside_jobs_that_compute(self):
+    def test_a_load_takes_three_places_and_runs_beside_no_other_load(self):
         waits, loads, computes = jobs.Lane
-        with mock.patch("jobs.PLACES", 2):
-            self.assertTrue(jobs.fit([loads, computes, computes]) and jobs.fit([waits, waits, computes]))
-            self.assertFalse(jobs.fit([loads, waits]))
-        with mock.patch("jobs.PLACES", 8):
-            self.assertTrue(jobs.fit([loads, waits]))
-            self.assertFalse(jobs.fit([loads, loads]))
+        with mock.patch("jobs.PLACES", 6):
+            self.assertTrue(jobs.fit([loads, waits, waits, computes, computes]))
+            for too_many in [loads, *[waits] * 4], [loads, loads], [waits] * 7, [computes] * 3:
+                self.assertFalse(jobs.fit(too_many))
+
+    @unittest.skipUnless(sys.platform == "linux", "only Linux hands orphans to the job")
+    def test_the_processor_time_of_a_server_that_outlives_its_test_counts(self):
+        server = "import time\nwhile time.process_time() < 0.3: pass"
+        job = jobs.Job("a", ["sh", "-c", 'setsid "$0" -c "$1" & exit 7', sys.executable, server])
+        [result] = jobs.run([job], Path(), os.environ)
+        self.assertEqual(result.status, 7)
+        self.assertGreaterEqual(result.processor_seconds, 0.3)
+
+    def test_the_report_lists_the_ten_jobs_that_compute_or_wait_most(self):
+        results = [jobs.Result(jobs.Job(f"job/{n}", []), 0, "", 9000, processor_seconds=n) for n in range(12)]
+        results.append(jobs.Result(jobs.Job("job/waits", [], jobs.Lane.WAITS), 0, "", 500))
+        with contextlib.redirect_stdout(io.StringIO()) as printed:
+            ordinary.report(results, [])
+        self.assertEqual(re.findall(r"job/(\w+)", printed.getvalue()), ["waits", *map(str, range(11, 2, -1))])
+
+    def test_one_failed_round_fails_a_stress_run_and_keeps_its_output(self):
+        job = jobs.Job("a", ["sh", "-c", "if mkdir once; then echo unlucky; exit 1; fi"], jobs.Lane.LOADS)
+        with stress.busy_cores():
+            results = list(jobs.run(stress.repeated([job], 3), Path(), os.environ))
+        self.assertEqual([result.status for result in results], [1, 0, 0])
+        self.assertEqual(ordinary.report(results, []), 1)
+        self.assertEqual(Path("a.1.log").read_text(), "unlucky\n")
+
+    def test_words_choose_groups_jobs_or_single_tests(self):
+        program = mock.Mock(tests=lambda: ["log::one", "log::two", "runbooks::r#move", "runbooks::tools"])
+        program.name = "cli"
+        for words, expected in [
+            (["cli/log::tw"], {"cli/log": ["log::two"]}),
+            (["cli/log::tw", "cli"], {"cli/log": ["log::one", "log::two"]}),
+            (["cli/log::tools", "cli/lo"], {}),
+            (["cli/runbooks.move"], {"cli/runbooks.move": ["runbooks::r#move"]}),
+            (["cli/runbooks::tools"], {"cli/runbooks.tools": ["runbooks::tools"]}),
+        ]:
+            chosen = plan.tests(program, functools.partial(plan.asked_for, words))
+            self.assertEqual({job.name: job.names for job in chosen}, expected)
+
+    def test_a_shortened_layer_must_reach_the_ordinary_minimums(self):
+        command = f"""{full.LARGE} sh -c '[ -z "$PACTUM_SCALE" ] && echo layer kills $SEED >>"$PACTUM_EVIDENCE"'"""
+        short = full.Layer("", command).shortened()
+        self.assertEqual([full.run("layer", short, kills, Path())[0] for kills in (1, 2)], [False, True])
 
     def test_a_layer_that_counted_nothing_fails(self):
         for group in "all", "tests", "rest":
@@ -133,3 +179,9 @@ class Runner(unittest.TestCase):
         self.assertEqual(problems("a", None, None), ["a is shipped, and needs tests/tool"])
         self.assertTrue(problems("a", None, "build") and problems("examples", [], None))
         self.assertFalse(problems("a", None, "dev") or problems("tests", [], None))
+
+    def test_only_the_tests_of_a_shipped_crate_may_choose_timers(self):
+        for kind, expected in (None, ["a is shipped, and switches on test-util of timers"]), ("dev", []):
+            needs = [{"name": "timers", "kind": kind, "features": ["test-util"]}]
+            crate = {"name": "a", "manifest_path": "/w/a/Cargo.toml", "publish": None, "dependencies": needs}
+            self.assertEqual(list(shipped.problems({"workspace_root": "/w", "packages": [crate]})), expected)

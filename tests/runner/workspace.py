@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 #: Every call of cargo selects the same packages and features. Others would compile the dependencies again.
-EVERYTHING = ["--workspace", "--all-features", "--locked"]
+#: These are all features but `kafka`, whose C library is built only where a broker tests it.
+TESTED = ["--workspace", "--features=all-tests", "--locked"]
 
 #: How much room the servers need at most.
 ROOM = 4 << 30
@@ -41,9 +42,23 @@ def target_directory() -> Path:
     return Path(json.loads(metadata)["target_directory"])
 
 
+def cargo(*arguments: str) -> list[str]:
+    """A call of cargo that compiles. With huge pages for its allocator, rustc is about a sixth faster."""
+    has_huge_pages = Path("/sys/kernel/mm/transparent_hugepage").exists()
+    settings = ["MALLOC_CONF=thp:always,metadata_thp:always"] if has_huge_pages else []
+    return ["env", *settings, "cargo", *arguments]
+
+
+def clippy() -> list[str]:
+    """Lints all code with all features. It links nothing, so the script that builds librdkafka is overridden."""
+    system = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
+    override = f"--config=target.{system}.rdkafka.rustc-link-lib=[]"
+    return cargo("clippy", override, "--workspace", "--all-features", "--all-targets", "--locked", "--", "-Dwarnings")
+
+
 def build(only: Sequence[str] = ()) -> list[Program]:
     """Builds these test programs or all, and the programs that they start."""
-    command = ["cargo", "test", *EVERYTHING, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
+    command = cargo("test", *TESTED, "--no-run", "--quiet", "--message-format=json-render-diagnostics")
     command += [f"--test={name}" for name in only]
     programs = []
     for message in map(json.loads, subprocess.check_output(command).splitlines()):

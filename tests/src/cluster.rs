@@ -84,6 +84,15 @@ impl Cluster {
         Bank::start(name, &url, &self.coordinator.public_url(), markers).await
     }
 
+    /// An application that stops asking for an outcome soon after the transaction's deadline.
+    ///
+    /// # Panics
+    /// It cannot connect.
+    pub async fn impatient_application(&self) -> Pactum {
+        let builder = Pactum::builder([self.coordinator.public_url()]).grace(Duration::from_millis(500));
+        builder.connect().await.expect("the application connects")
+    }
+
     /// An application.
     ///
     /// # Panics

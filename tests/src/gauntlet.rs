@@ -62,6 +62,8 @@ use self::targets::Targets;
 const WITH_GATEWAYS: &str = "gateway-gauntlet";
 /// How often the counters are compared with their targets.
 const LOOK: Duration = Duration::from_millis(250);
+/// How often the last branches are counted, which takes a new connection to the log.
+const LOOK_AT_LOG: Duration = Duration::from_secs(1);
 /// Between two lines of progress.
 const PROGRESS: Duration = Duration::from_secs(5);
 /// Violations that are printed in full. One fault can cause very many.
@@ -259,17 +261,21 @@ impl Running {
 /// Prints the progress, and returns when the run has done enough.
 async fn follow(stage: &Stage, mut end: End) -> anyhow::Result<()> {
     let (start, mut told) = (Instant::now(), Instant::now());
+    let mut log_read = start;
     let mut journals = Follower::default();
     loop {
         tokio::time::sleep(LOOK).await;
         for application in &stage.applications {
             journals.read_on(&application.directory)?;
         }
+        if log_read.elapsed() >= LOOK_AT_LOG {
+            audit::count_last_branches(stage).await;
+            log_read = Instant::now();
+        }
         stage.tally.lock().committed = journals.committed;
         stage.tally.lock().refusals.clone_from(&journals.refusals);
         let counters = stage.tally.lock().counters(journals.begun, journals.committed);
         if told.elapsed() >= PROGRESS {
-            audit::count_last_branches(stage).await;
             told = Instant::now();
             let counted = counters.iter().filter(|(_, count)| **count > 0);
             let mut parts: Vec<String> = counted.map(|(name, count)| format!("{name} {count}")).collect();

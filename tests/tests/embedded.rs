@@ -13,7 +13,7 @@ use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
 use pactum_tests::postgres;
 use pactum_tests::process::{At, BankProcess, ask_service, coordinator, service};
-use pactum_tests::wait::eventually;
+use pactum_tests::wait::{SOON, eventually};
 
 /// Two databases with their books, and a log in the first one.
 pub(crate) struct Databases {
@@ -350,5 +350,5 @@ async fn mistakes_are_explained() {
     assert!(twice.to_string().contains("added twice"), "{twice}");
     let name = pactum.postgres("Bank A", databases.books[0].pool().clone()).await.unwrap_err();
     assert!(name.to_string().contains("Bank A"), "{name}");
-    tokio::time::timeout(Duration::from_secs(20), pactum.shutdown()).await.unwrap();
+    tokio::time::timeout(SOON, pactum.shutdown()).await.unwrap();
 }

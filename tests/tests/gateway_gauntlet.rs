@@ -3,6 +3,8 @@
 use pactum_tests::gauntlet::Outcome;
 
 #[test]
+#[ignore = "tests/full gateway_gauntlet"]
 fn nothing_is_lost_through_gateways() {
-    Outcome::of(env!("CARGO_BIN_EXE_gauntlet"), &["gateway", "--seed", "7"]);
+    // This seed begins with a phase that has all kinds of faults, so the minimums are reached soon.
+    Outcome::of(env!("CARGO_BIN_EXE_gauntlet"), &["gateway", "--seed", "44"]);
 }

@@ -7,7 +7,8 @@ use pactum_tests::gauntlet::Outcome;
 
 #[test]
 fn nothing_is_lost_done_twice_or_left_in_doubt_whatever_is_killed() {
-    let report = Outcome::of(env!("CARGO_BIN_EXE_gauntlet"), &["--seed", "20"]);
+    // This seed begins with a phase that has all kinds of faults, so the minimums are reached soon.
+    let report = Outcome::of(env!("CARGO_BIN_EXE_gauntlet"), &["--seed", "59"]);
     let definite = report.count("committed") + report.count("aborted");
     assert!(report.count("unknown_answers") * 2 <= definite, "most answers are definite: {report}");
 }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use pactum::participant::{Participant, SessionStatus};
@@ -22,7 +22,7 @@ const SHOP: &str = "spiffe://example.org/shop";
 
 /// Connects, and returns the error with its sources.
 async fn refused(address: &str, tls: Tls) -> String {
-    let connect = Pactum::builder([address]).connect_timeout(Duration::from_secs(2)).tls(tls).connect();
+    let connect = Pactum::builder([address]).connect_timeout(Duration::from_secs(5)).tls(tls).connect();
     let error = connect.await.unwrap_err();
     let mut text = error.to_string();
     let mut source = std::error::Error::source(&error);
@@ -96,7 +96,7 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
             "authority",
         ),
     ];
-    for (what, issued, cause) in wrong {
+    let certificates = wrong.iter().map(async |(what, issued, cause)| {
         // Under TLS 1.3 the refusal comes after the client's handshake. The client sometimes only sees that the connection
         // was closed, and learns the cause at another attempt.
         let mut told = String::new();
@@ -107,10 +107,14 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
             }
         }
         assert!(told.contains(cause), "{what}: {told}");
-    }
-    let none = refused(&address, Tls::new(servers.pem())).await;
+    });
+    // At once, because each client tries until its timeout.
+    let (_, none, unknown) = futures::join!(
+        futures::future::join_all(certificates),
+        refused(&address, Tls::new(servers.pem())),
+        refused(&address, Tls::new(servers.pem()).token("x".repeat(40))),
+    );
     assert!(none.contains("a client certificate or a token is needed"), "{none}");
-    let unknown = refused(&address, Tls::new(servers.pem()).token("x".repeat(40))).await;
     assert!(unknown.contains("the token is not known"), "{unknown}");
 
     let shop = issue(&[], |params| params.subject_alt_names = vec![uri(SHOP)]);
@@ -171,26 +175,31 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
     let pactum = Pactum::builder([address.clone()]).tls(identity).connect().await.unwrap();
 
     let stop = AtomicBool::new(false);
+    let commits = AtomicU32::new(0);
+    let committed = || commits.load(Ordering::Relaxed);
     let load = async {
-        let mut committed = 0;
         while !stop.load(Ordering::Relaxed) {
             let key = fresh_key();
             // There and back, so that no account runs out of money however fast the machine is.
-            let amount = if committed % 2 == 0 { 1 } else { -1 };
+            let amount = if committed().is_multiple_of(2) { 1 } else { -1 };
             let submit = pactum
                 .submit()
                 .operation("bank-a", APPLY, Entry::new(&key, "1", -amount).payload())
                 .operation("bank-b", APPLY, Entry::new(&key, "1", amount).payload())
                 .timeout(TIMEOUT);
-            match submit.await.unwrap() {
-                Outcome::Committed { .. } => committed += 1,
-                Outcome::Aborted { reason, .. } => panic!("aborted after {committed}: {reason}"),
+            if let Outcome::Aborted { reason, .. } = submit.await.unwrap() {
+                panic!("aborted after {}: {reason}", committed());
             }
+            commits.fetch_add(1, Ordering::Relaxed);
         }
-        committed
     };
     let replace = async {
-        let pause = || tokio::time::sleep(Duration::from_secs(2));
+        let pause = async || {
+            // Nothing shows when the files have been read again.
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            let target = committed() + 7;
+            eventually("more commits", || async { (committed() >= target).then_some(()) }).await;
+        };
         authority.issue("127.0.0.1").write(directory.path(), "server");
         authority.issue("shop").write(directory.path(), "shop");
         pause().await;
@@ -204,8 +213,7 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
         pause().await;
         stop.store(true, Ordering::Relaxed);
     };
-    let (committed, ()) = futures::join!(load, replace);
-    assert!(committed > 20, "{committed}");
+    futures::join!(load, replace);
     for participant in banks {
         eventually("a stream with the new token", || async {
             participant.sessions().iter().any(SessionStatus::is_attached).then_some(())

@@ -282,8 +282,9 @@ async fn an_old_primary_that_comes_back_is_refused() {
     tokio::task::block_in_place(|| primary.restart().unwrap());
     primary.wait_for_standbys(&[]).unwrap(); // so that its commits do not wait
     let before = primary.psql(name, "select count(*) from pactum.decisions").unwrap();
+    let impatient = cluster.impatient_application().await;
     proxy.redirect(primary.port());
-    let refused = transfer_within(Duration::from_secs(5), &pactum, &a, &b, "3", 1).await;
+    let refused = transfer_within(Duration::from_secs(5), &impatient, &a, &b, "3", 1).await;
     assert_ne!(refused.told, Told::Committed, "{refused:?}");
     transfers.push(refused);
     let after = primary.psql(name, "select count(*) from pactum.decisions").unwrap();
@@ -319,7 +320,7 @@ async fn a_decision_whose_wait_for_the_standby_was_cancelled_is_told_only_after_
         while cancelled < 3 {
             cancelled += primary.psql("postgres", cancel).unwrap().parse::<i32>().unwrap();
             assert_eq!(a.books.ledger().await.unwrap(), [] as [Entry; 0], "not told before it is replicated");
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
         standby.follow(&primary, "s1").unwrap();
     };

@@ -53,9 +53,10 @@ async fn a_log_that_takes_no_writes(sqlstate: &str) {
     let pactum = cluster.application().await;
     let first = transfer(&pactum, &a, &b, "1", 5).await;
     assert_eq!(first.told, Told::Committed);
+    let impatient = cluster.impatient_application().await;
     refuse_writes(&log, sqlstate).await;
     // The first transfer finds the error.
-    let mut transfers = vec![transfer_within(Duration::from_secs(10), &pactum, &a, &b, "2", 5).await];
+    let mut transfers = vec![transfer_within(Duration::from_secs(6), &impatient, &a, &b, "2", 5).await];
     assert_ne!(transfers[0].told, Told::Committed, "{:?}", transfers[0]);
     // Later ones are refused before any branch prepares.
     let refused = eventually("a commit that is refused", || async {
@@ -137,11 +138,7 @@ async fn a_decision_that_waits_for_a_slow_log_is_unknown_after_the_deadline() {
     let cluster = Cluster::start().await;
     let log = PgPool::connect(&cluster.log_url).await.unwrap();
     let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
-    let pactum = Pactum::builder([cluster.coordinator.public_url()])
-        .grace(Duration::from_millis(500))
-        .connect()
-        .await
-        .unwrap();
+    let pactum = cluster.impatient_application().await;
     let mut blocker = log.begin().await.unwrap();
     sqlx::raw_sql("lock table pactum.decisions in exclusive mode").execute(&mut *blocker).await.unwrap();
     let slow = transfer_within(Duration::from_secs(6), &pactum, &a, &b, "1", 5);

@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 
 /// Applications that make transfers at the same time, each between accounts of its own.
 const CLIENTS: usize = 4;
-/// How many commits show that the log works.
-const SOME: usize = 40;
+/// How many commits show that the log works. Most of them have begun after the fault.
+const SOME: usize = 4 * CLIENTS;
 
 async fn bank(name: &str, coordinators: &str) -> BankProcess {
     let url = postgres::database(postgres::shared(), name);

@@ -8,7 +8,7 @@ use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
 use tempfile::TempDir;
 
 use crate::certificates::{certificates, serve_tls};
-use crate::support::{assert_exit, pactum, run, stderr, stdout};
+use crate::support::{assert_exit, first, pactum, run, stderr, stdout};
 
 const SHOP: &str = "
 CREATE SCHEMA a; CREATE SCHEMA b;
@@ -61,17 +61,32 @@ impl Site {
             .unwrap()
     }
 
-    /// Returns whether the dump was repeated. If so, it must have the database as it is after the migration.
+    /// The dump must then have the database as it is after the migration.
+    fn assert_repeated(&self, migration: &str, script: &str) {
+        assert!(self.is_repeated(migration, script), "{migration}");
+        assert_eq!(self.dumped(), self.current(), "{migration}");
+    }
+
+    /// The dump must then have the database as it was before the migration.
+    fn assert_not_repeated(&self, migration: &str, script: &str) {
+        let before = self.current();
+        assert!(!self.is_repeated(migration, script), "{migration}");
+        assert_eq!(self.dumped(), before, "{migration}");
+    }
+
     fn is_repeated(&self, migration: &str, script: &str) -> bool {
         std::fs::write(self.home.path().join("migration.sql"), migration).unwrap();
-        let url = self.server.url("shop");
-        let before = self.statements("pg_dump", &[&url]);
-        let output = self.dump(&url, script);
+        let output = self.dump(&self.server.url("shop"), script);
         assert_exit(&output, 0);
-        let is_repeated = stderr(&output).contains(REPEATED);
-        let expected = if is_repeated { self.statements("pg_dump", &[&url]) } else { before };
-        assert_eq!(self.statements("pg_restore", &["--file=-", "backup/shop.dump"]), expected, "{migration}");
-        is_repeated
+        stderr(&output).contains(REPEATED)
+    }
+
+    fn current(&self) -> Vec<String> {
+        self.statements("pg_dump", &[&self.server.url("shop")])
+    }
+
+    fn dumped(&self) -> Vec<String> {
+        self.statements("pg_restore", &["--file=-", "backup/shop.dump"])
     }
 
     /// Without comments, and without the commands for `psql`, which have a random key.
@@ -93,7 +108,7 @@ impl Site {
 #[test]
 fn a_migration_after_the_snapshot_repeats_the_dump() {
     let site = Site::start();
-    for migration in [
+    let migrations = [
         "ALTER TABLE a.sales RENAME TO old; CREATE TABLE a.sales AS TABLE a.old",
         "ALTER TABLE items ADD new int8; UPDATE items SET new = price; ALTER TABLE items DROP price; \
          ALTER TABLE items RENAME new TO price",
@@ -102,11 +117,12 @@ fn a_migration_after_the_snapshot_repeats_the_dump() {
         "ALTER SEQUENCE items_id_seq RESTART",
         "CREATE OR REPLACE VIEW prices AS SELECT 2 AS id",
         "DROP TABLE a.old",
-    ] {
-        assert!(site.is_repeated(migration, &format!("{MIGRATE}; {DUMP}")), "{migration}");
+    ];
+    for migration in first(2, migrations) {
+        site.assert_repeated(migration, &format!("{MIGRATE}; {DUMP}"));
     }
     // The names are the old ones again before the command hears of the first table.
-    assert!(site.is_repeated(SWAP_SCHEMAS, &format!("{MIGRATE}; {DUMP} 2>/dev/null; {MIGRATE}")));
+    site.assert_repeated(SWAP_SCHEMAS, &format!("{MIGRATE}; {DUMP} 2>/dev/null; {MIGRATE}"));
 }
 
 #[test]
@@ -114,17 +130,18 @@ fn amid_the_rows_only_what_no_lock_keeps_out_repeats_the_dump() {
     let site = Site::start();
     // The command reads no messages during its first comparison. So that has ended when more than a pipe holds was written.
     let script = format!("{DUMP}; head -c 2000000 /dev/zero >&2; {MIGRATE}");
-    for migration in [
+    let migrations = [
         SWAP_SCHEMAS,
         "ALTER TYPE state RENAME VALUE 'new' TO 'fresh'",
         "ALTER TYPE size ADD ATTRIBUTE height int",
         "ALTER SEQUENCE items_id_seq RENAME TO numbers",
-    ] {
-        assert!(site.is_repeated(migration, &script), "{migration}");
+    ];
+    for migration in first(2, migrations) {
+        site.assert_repeated(migration, &script);
     }
     let harmless = "TRUNCATE items; ALTER TABLE items DROP price; DROP TABLE a.sales; \
         SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'shop' AND pid <> pg_backend_pid()";
-    assert!(!site.is_repeated(harmless, &script));
+    site.assert_not_repeated(harmless, &script);
 }
 
 #[tokio::test]
@@ -141,7 +158,7 @@ async fn daily_work_does_not_repeat_the_dump() {
         UPDATE items SET price = 11; VACUUM (FREEZE, ANALYZE); REINDEX TABLE items; REFRESH MATERIALIZED VIEW notes; \
         SELECT lo_put(7, 0, 'b'); CREATE TEMP TABLE more (); CREATE TABLE later (); CREATE INDEX ON a.sales (id); \
         CREATE TABLE tuesday PARTITION OF days FOR VALUES IN (2); ALTER TYPE state ADD VALUE 'lost'";
-    assert!(!site.is_repeated(work, &format!("{MIGRATE}; {DUMP}")));
+    site.assert_not_repeated(work, &format!("{MIGRATE}; {DUMP}"));
 }
 
 #[test]
@@ -151,14 +168,15 @@ fn pg_dump_gets_the_protection_of_the_url() {
     let [own, other] = folders.each_ref().map(|folder| certificates(folder.path(), 2100));
     serve_tls(&site.server, Path::new(&own[1]), Path::new(&own[2]));
     let as_text = std::fs::read_to_string(&own[0]).unwrap().replace('\n', "%0A").replace(' ', "%20");
-    for (parameters, mode) in [
+    let cases = [
+        (format!("sslmode=require&sslrootcert={as_text}"), "verify-full"),
         (String::from("ssl=true"), "require"),
         (String::from("sslmode=disable&requiressl=1"), "require"),
         (String::from("sslnegotiation=direct"), "require"),
         (format!("ssl=true&ssl-ca={}", own[0]), "verify-full"),
-        (format!("sslmode=require&sslrootcert={as_text}"), "verify-full"),
         (format!("sslrootcert={}", other[0]), "prefer"),
-    ] {
+    ];
+    for (parameters, mode) in first(2, cases) {
         let ask = "SELECT '$PGSSLMODE', ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         let script = format!(r#""$BIN/psql" -XAtc "{ask}" > seen; {DUMP}"#);
         assert_exit(&site.dump(&format!("{}?{parameters}", site.server.url("shop")), &script), 0);

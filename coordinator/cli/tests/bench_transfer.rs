@@ -9,12 +9,30 @@ fn number(row: &Value, name: &str) -> f64 {
     row[name].as_f64().unwrap_or_else(|| panic!("{name} in {row}"))
 }
 
-#[test]
-fn a_small_run_measures_everybody_and_counts_their_round_trips() {
+fn trips(row: &Value) -> f64 {
+    number(row, "sql_round_trips_per_tx")
+}
+
+/// Transactions that were open when counting began or ended are counted in part.
+#[track_caller]
+fn assert_trips(row: &Value, expected: f64) {
+    assert!((trips(row) / expected - 1.0).abs() < 0.08, "about {expected} round trips: {row}");
+}
+
+/// Each of the two branches needs one round trip for its work and the vote, and one for the commit. The decision needs at most
+/// one. The upper bound is the guard of `bench floors`.
+#[track_caller]
+fn assert_trips_of_declared_work(row: &Value) {
+    assert!(trips(row) > 3.8 && trips(row) <= 5.5, "{row}");
+}
+
+/// Runs the bench with these other options, checks what holds for all rows, and returns the report.
+fn small_run(more: &[&str]) -> Value {
     let folder = tempfile::tempdir().unwrap();
     let chart = folder.path().join("chart.svg");
     let options = ["--rounds", "1", "--measure", "100ms", "--in-flight", "4", "-o", "json"];
-    let output = run(&[&["bench", "transfer", "--chart", chart.to_str().unwrap()], &options[..]].concat());
+    let output =
+        run(&[&["bench", "transfer", "--chart", chart.to_str().unwrap()], &options[..], more].concat());
     // Zero also means that after each measurement the total was the same and no branch was still prepared.
     assert_exit(&output, 0);
     let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
@@ -24,6 +42,55 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
         (&Value::from("transfer"), &Value::from(1)),
         "{report}"
     );
+    let drawn = std::fs::read_to_string(&chart).unwrap();
+    let drawn = roxmltree::Document::parse(&drawn).unwrap();
+    let named =
+        drawn.descendants().filter_map(|node| node.text()).any(|text| text.starts_with("hand-written-safe"));
+    assert!(named, "everybody stands in the chart: {drawn:?}");
+    let runs = report["runs"].as_array().unwrap();
+    let beside = report["beside"].as_array().unwrap();
+    for row in runs.iter().chain(beside) {
+        assert_eq!((&row["in_flight"], &row["errors"]), (&Value::from(4), &Value::from(0)), "{row}");
+        for figure in ["tx_per_second", "p50_ms", "p99_ms", "sql_bytes_per_tx"] {
+            assert!(number(row, figure) > 0.0, "{figure} in {row}");
+        }
+    }
+    for row in runs {
+        // There is one round, so the ratio is that of the rates.
+        let baseline = beside.iter().find(|other| other["kind"] == row["compared_with"]).unwrap();
+        let ratio = number(row, "tx_per_second") / number(baseline, "tx_per_second");
+        assert!((number(row, "ratio") - ratio).abs() < 0.001, "{row} {baseline}");
+    }
+    report
+}
+
+#[test]
+fn a_small_run_counts_round_trips_messages_and_forced_writes() {
+    let report = small_run(&["--only", "transfer,one-process-sqlx,hand-written-safe"]);
+    let (own, with_sqlx, safe) = (&report["runs"][0], &report["runs"][1], &report["beside"][0]);
+    // Each branch needs BEGIN, UPDATE, PREPARE, COMMIT PREPARED, and the pool's ping when the connection is returned.
+    // The decision needs one more, and a ping.
+    assert_trips(safe, 12.0);
+    assert_trips_of_declared_work(own);
+    // Begin, work, a check, prepare, returning the connection, and commit.
+    assert!(trips(with_sqlx) > 11.5 && trips(with_sqlx) < 14.0, "{with_sqlx}");
+
+    // The request and its answer, and for each of two branches the prepare, the vote, the decision and the
+    // acknowledgement. Each is at most one message.
+    let messages = number(own, "messages_per_tx");
+    assert!(messages > 0.5 && messages < 12.0, "{own}");
+    assert!(number(own, "bytes_per_tx") > 200.0, "{own}");
+    assert!(number(safe, "messages_per_tx") < f64::EPSILON, "by hand there is no coordinator: {safe}");
+
+    // Each transaction forces the log at most once, and the coordinator's start does so a few times.
+    assert!(number(own, "log_syncs_per_tx") > 0.0 && number(own, "log_syncs_per_tx") < 3.0, "{own}");
+    assert!(number(safe, "log_syncs_per_tx") > 0.0 && number(safe, "log_syncs_per_tx") < 1.5, "{safe}");
+}
+
+#[test]
+#[ignore = "tests/full benches"]
+fn a_small_run_measures_everybody_and_counts_their_round_trips() {
+    let report = small_run(&[]);
     let runs = report["runs"].as_array().unwrap();
     let beside = report["beside"].as_array().unwrap();
     let kinds =
@@ -39,11 +106,6 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
             "readme-at-commit"
         ]
     );
-    let drawn = std::fs::read_to_string(&chart).unwrap();
-    let drawn = roxmltree::Document::parse(&drawn).unwrap();
-    let named =
-        drawn.descendants().filter_map(|node| node.text()).any(|text| text.starts_with("hand-written-safe"));
-    assert!(named, "everybody stands in the chart: {drawn:?}");
     let by_hand = [
         "hand-written-safe",
         "hand-written-grouped",
@@ -53,12 +115,6 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
         "hand-written-in-bank",
     ];
     assert_eq!(kinds(beside), by_hand);
-    for row in runs.iter().chain(beside) {
-        assert_eq!((&row["in_flight"], &row["errors"]), (&Value::from(4), &Value::from(0)), "{row}");
-        for figure in ["tx_per_second", "p50_ms", "p99_ms", "sql_bytes_per_tx"] {
-            assert!(number(row, figure) > 0.0, "{figure} in {row}");
-        }
-    }
     // The run is too small for meaningful ratios, so only check that they exist.
     for ratio in ["ratio_to_safe", "ratio_one_process_to_safe", "ratio_to_unsafe"] {
         assert!(number(&report, ratio) > 0.0, "{report}");
@@ -66,48 +122,16 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
 
     let baselines: Vec<&str> = runs.iter().map(|row| row["compared_with"].as_str().unwrap()).collect();
     assert_eq!(baselines, [by_hand[0], by_hand[0], by_hand[0], by_hand[0], by_hand[4], by_hand[5]]);
-    for row in runs {
-        // There is one round, so the ratio is that of the rates.
-        let baseline = beside.iter().find(|other| other["kind"] == row["compared_with"]).unwrap();
-        let ratio = number(row, "tx_per_second") / number(baseline, "tx_per_second");
-        assert!((number(row, "ratio") - ratio).abs() < 0.001, "{row} {baseline}");
-    }
 
-    let [own, one_process, with_sqlx] = [0, 1, 2].map(|place| &runs[place]);
-    let [safe, grouped, unsafe_, one] = [0, 1, 2, 3].map(|place| &beside[place]);
-    // Each branch needs BEGIN, UPDATE, PREPARE, COMMIT PREPARED, and the pool's ping when the connection is returned.
-    // The decision needs one more, and a ping. Transactions that were open when counting began or ended are counted
-    // in part.
-    let trips = |row: &Value| number(row, "sql_round_trips_per_tx");
-    let about = |row: &Value, expected: f64| {
-        assert!((trips(row) / expected - 1.0).abs() < 0.08, "about {expected} round trips: {row}");
-    };
-    about(unsafe_, 10.0);
-    about(safe, 12.0);
-    about(one, 5.0);
-    about(&beside[4], 12.0);
-    about(&beside[5], 12.0);
+    let [grouped, unsafe_, one] = [1, 2, 3].map(|place| &beside[place]);
+    assert_trips(unsafe_, 10.0);
+    assert_trips(one, 5.0);
+    assert_trips(&beside[4], 12.0);
+    assert_trips(&beside[5], 12.0);
     // The decisions share round trips.
     assert!(trips(grouped) > 9.5 && trips(grouped) < 12.5, "{grouped}");
-    // Each of the two branches needs one for its work and the vote, and one for the commit. The decision needs at most one. The
-    // upper bound is the guard of `bench floors`.
-    for declared in [own, one_process] {
-        assert!(trips(declared) > 3.8 && trips(declared) <= 5.5, "{declared}");
-    }
-    // Begin, work, a check, prepare, returning the connection, and commit.
-    assert!(trips(with_sqlx) > 11.5 && trips(with_sqlx) < 14.0, "{with_sqlx}");
-
-    // The request and its answer, and for each of two branches the prepare, the vote, the decision and the
-    // acknowledgement. Each is at most one message.
-    let messages = number(own, "messages_per_tx");
-    assert!(messages > 0.5 && messages < 12.0, "{own}");
-    assert!(number(own, "bytes_per_tx") > 200.0, "{own}");
-    assert!(number(safe, "messages_per_tx") < f64::EPSILON, "by hand there is no coordinator: {safe}");
-
-    // Each transaction forces the log at most once, and the coordinator's start does so a few times. The unsafe
-    // variant writes no decision, so it forces nothing.
-    assert!(number(own, "log_syncs_per_tx") > 0.0 && number(own, "log_syncs_per_tx") < 3.0, "{own}");
-    assert!(number(safe, "log_syncs_per_tx") > 0.0 && number(safe, "log_syncs_per_tx") < 1.5, "{safe}");
+    assert_trips_of_declared_work(&runs[1]);
+    // The unsafe variant writes no decision, so it forces nothing.
     assert!(number(unsafe_, "log_syncs_per_tx") < 0.1, "{unsafe_}");
 }
 

@@ -10,7 +10,7 @@ mod surviving;
 
 use std::process::Stdio;
 
-use crate::support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until, wait};
+use crate::support::{Coordinator, LONG, assert_exit, pactum, run, serve, stderr, stdout, until, wait};
 use pactum_coordinator::decision_log::AuditKind;
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 use scene::Scene;
@@ -308,10 +308,11 @@ fn killed_in_the_middle_it_is_repeated() {
 fn what_a_living_coordinator_is_at_work_on_is_left_to_it() {
     let mut scene = Scene::new();
     scene.owner_ends();
-    let coordinator = Coordinator::start(serve(&scene.log_url, &[]));
+    let coordinator = Coordinator::start(serve(&scene.log_url, &["--set=heartbeat=100ms"]));
     let status: serde_json::Value =
         serde_json::from_str(&stdout(&coordinator.ask(&["status", "-o", "json"]))).unwrap();
     scene.owner = status["incarnation"].as_str().unwrap().parse().unwrap();
+    scene.heartbeat_wait = LONG;
     let name = scene.name();
     scene.prepare(&name, 1);
     assert_eq!(scene.says(&name), ("nothing-owner-alive".into(), "leave".into()));

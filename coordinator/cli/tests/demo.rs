@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Stdio;
 
-use crate::support::{assert_exit, pactum, run, stderr, stdout};
+use crate::support::{assert_exit, first, pactum, run, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -56,7 +56,7 @@ fn money_is_moved_on_a_machine_without_database_servers() {
 
 #[test]
 fn money_is_moved_over_mutual_tls_also_through_a_crash() {
-    for crash in [&["--secure"][..], &["--secure", "--crash", "coordinator@decided"]] {
+    for crash in first(1, [&["--secure", "--crash", "coordinator@decided"][..], &["--secure"]]) {
         transfer(crash);
     }
 }
@@ -82,6 +82,11 @@ fn money_is_moved_between_postgresql_and_mariadb() {
         (Some(36), Some(4)),
         "{summary}"
     );
+}
+
+#[test]
+#[ignore = "tests/full repetitions"]
+fn crashes_lose_no_money_in_mariadb_either() {
     for crash in ["coordinator@decided", "participant@prepared", "participant@promised"] {
         let summary = transfer(&["--mysql", "--crash", crash]);
         assert_eq!(summary["crash"]["happened"], true, "{crash}");
@@ -122,6 +127,7 @@ fn a_participant_killed_after_its_vote_keeps_its_promise() {
 }
 
 #[test]
+#[ignore = "tests/full repetitions"]
 fn crashes_lose_no_money_in_postgresql_either() {
     for crash in ["coordinator@decided", "participant@prepared"] {
         let summary = transfer(&["--postgres", "--crash", crash]);
@@ -130,6 +136,7 @@ fn crashes_lose_no_money_in_postgresql_either() {
 }
 
 #[test]
+#[ignore = "tests/full repetitions"]
 fn every_other_step_can_be_crashed_at_too() {
     for crash in ["coordinator@vote-received", "participant@prepare-received", "participant@branch-ended"] {
         let summary = transfer(&["--crash", crash]);

@@ -14,7 +14,7 @@ use pactum_postgres_server::PostgresServer;
 use serde_json::Value;
 
 pub(crate) use self::examples::PYTHON;
-use crate::support::{pactum, until};
+use crate::support::{LONG, pactum};
 
 fn example(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/gateway").join(path)
@@ -32,9 +32,9 @@ impl Shop {
         let server = PostgresServer::start_with(settings).unwrap();
         server.psql("postgres", "CREATE ROLE me LOGIN PASSWORD 'secret'").unwrap();
         for name in ["orders", "stock"] {
-            server.psql("postgres", &format!("CREATE DATABASE {name} OWNER me")).unwrap();
+            server.create_database(name).unwrap();
             let tables = std::fs::read_to_string(example(&format!("{name}.sql"))).unwrap();
-            server.psql(name, &format!("SET ROLE me; {tables}")).unwrap();
+            server.psql(name, &format!("ALTER DATABASE {name} OWNER TO me; SET ROLE me; {tables}")).unwrap();
         }
         Self(server)
     }
@@ -54,8 +54,9 @@ impl Shop {
     #[track_caller]
     fn sold(&self) -> u32 {
         let count = |database, table, what| {
-            let sql = format!("LOCK {table} IN EXCLUSIVE MODE NOWAIT; SELECT {what} FROM {table}");
-            until("the end of all locks", || self.0.psql(database, &sql).ok()?.trim().parse::<u32>().ok())
+            let lock = format!("SET lock_timeout = {}; LOCK {table} IN EXCLUSIVE MODE", LONG.as_millis());
+            let counted = self.0.psql(database, &format!("{lock}; SELECT {what} FROM {table}")).unwrap();
+            counted.trim().parse::<u32>().unwrap()
         };
         let (orders, missing) =
             (count("orders", "orders", "count(*)"), count("stock", "items", "2000 - sum(pieces)"));

@@ -239,7 +239,10 @@ fn a_server_that_hangs_or_is_read_only_is_not_shown_as_well() {
     let scene = Scene::start();
     scene.checked(0);
     scene.servers[0].pause().unwrap();
-    let status = json(&scene.with_log(&["log", "status", "-o", "json"]));
+    let mut command = pactum(&["log", "status", "-o", "json"]);
+    // The shipped timers leave out a server that hangs.
+    command.args(logs(&scene.urls)).envs([pactum_timers::variable(&[])]);
+    let status = json(&command.output().unwrap());
     scene.servers[0].resume().unwrap();
     let answers = [0, 1, 2].map(|place| status["servers"][place]["answers"] == true);
     assert_eq!(answers, [false, true, true], "{status}");

@@ -9,12 +9,9 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use pactum_timers::guards::HOST_HEAD_START;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::sleep;
-
-/// The head start of each host before the next one is tried. Longer than a connection usually takes, and too short to
-/// be noticed.
-const HEAD_START: Duration = Duration::from_millis(200);
 
 /// The pause before each repeated attempt.
 const AGAIN: Duration = Duration::from_millis(250);
@@ -70,7 +67,7 @@ where
     let mut running = FuturesUnordered::from_iter([run(start, false)]);
     let (mut begun, mut failed, mut failure) = (1, 0, None);
     loop {
-        match tokio::time::timeout(HEAD_START, running.next()).await {
+        match tokio::time::timeout(HOST_HEAD_START.get(), running.next()).await {
             Ok(Some((host, _, Ok(accepted)))) => {
                 searches.latest.store(host, Ordering::Relaxed);
                 return Ok(accepted);

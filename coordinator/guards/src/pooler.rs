@@ -10,24 +10,16 @@
 
 use std::ops::RangeInclusive;
 use std::pin::pin;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use pactum_timers::guards::{POOLER_CHECK, POOLER_CONNECT, POOLER_ROUNDS};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection, PgConnection, Row as _};
 use tokio::time::{Instant, timeout};
-
-/// How long a connection may wait before the check goes on without it. A pooler in session mode may let the second one wait,
-/// which is no reason to refuse it.
-const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
-
-/// The time limit of the whole check.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How often to compare the two sessions. A busy pooler passes about one round in four by chance. A distant server gets as
 /// many rounds as fit into the time.
 const ROUNDS: RangeInclusive<usize> = 3..=16;
-const ROUNDS_TIME: Duration = Duration::from_secs(2);
 
 /// Sends some statements, and asks in the same message which session of the server serves the connection.
 pub type AskSession<C> = for<'a> fn(&'a mut C, &'static str) -> BoxFuture<'a, Result<String, sqlx::Error>>;
@@ -75,7 +67,7 @@ pub async fn shares_sessions_of<
 ) -> Result<bool, sqlx::Error> {
     let late =
         || std::io::Error::new(std::io::ErrorKind::TimedOut, "the check for a pooler got no answer in time");
-    timeout(CHECK_TIME_MAX, Box::pin(compare(connect, ask, close)))
+    timeout(POOLER_CHECK.get(), Box::pin(compare(connect, ask, close)))
         .await
         .unwrap_or_else(|_| Err(late().into()))
 }
@@ -91,7 +83,7 @@ async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Futur
     close: impl Fn(C) -> Closed,
 ) -> Result<bool, sqlx::Error> {
     // A pooler answers a login by itself, however busy its sessions are.
-    let Ok(one) = timeout(WAIT_TIME_MAX, connect()).await else { return Ok(false) };
+    let Ok(one) = timeout(POOLER_CONNECT.get(), connect()).await else { return Ok(false) };
     let mut one = one?;
     let session = ask(&mut one, "").await?;
     let mut second = pin!(async {
@@ -100,7 +92,7 @@ async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Futur
         // Without a transaction first, since a pooler in statement mode refuses them.
         ask(&mut other, "").await.map(|found| Some((other, found == session)))
     });
-    let second = match timeout(WAIT_TIME_MAX, &mut second).await {
+    let second = match timeout(POOLER_CONNECT.get(), &mut second).await {
         Ok(second) => second?,
         // The first connection overtakes the second only if it has kept its session.
         Err(_) if ask(&mut one, "").await? != session => return Ok(true),
@@ -109,7 +101,7 @@ async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Futur
     let Some((mut other, mut shares)) = second else { return Ok(false) };
     let began = Instant::now();
     for round in 0..*ROUNDS.end() {
-        if shares || round >= *ROUNDS.start() && began.elapsed() > ROUNDS_TIME {
+        if shares || round >= *ROUNDS.start() && began.elapsed() > POOLER_ROUNDS.get() {
             break;
         }
         shares = ask(&mut other, "BEGIN; ").await? == session || ask(&mut one, "").await? != session;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use pactum_timers::guards::AFTER_MOVE;
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use tokio::task::AbortHandle;
@@ -18,10 +19,6 @@ use crate::survey::{Login, RIVALS_CURE, Survey};
 
 /// How often the pool's options are checked, since the service may set them with the host of an earlier moment.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
-
-/// A connection to the former host that was being made during a move can join the pool after it. For this long, each
-/// connection that returns to the pool is asked where it leads.
-const AFTER_MOVE: Duration = Duration::from_secs(10);
 
 /// The hosts of one database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,7 +151,7 @@ fn closing_strays(pool: PgPoolOptions, moved: Moved) -> PgPoolOptions {
             else {
                 return Ok(true);
             };
-            Ok(known.age < since && (since > AFTER_MOVE || survey.accepts(connection).await))
+            Ok(known.age < since && (since > AFTER_MOVE.get() || survey.accepts(connection).await))
         })
     })
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pactum_timers::guards::{HOST_ANSWER, HOST_CONNECT};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, Row as _};
 use tokio::sync::watch;
@@ -20,11 +21,6 @@ use crate::session::{self, Pooler};
 
 /// The pause between two questions to a host.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
-
-/// How long a host may be silent. The first choice waits as long for all hosts.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
-
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 const STATE: &str = "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('default_transaction_read_only') = 'on'";
 
@@ -162,7 +158,7 @@ impl Survey {
 
     /// Waits until each host has had its time to answer for the first time.
     pub async fn heard_all(&self) {
-        timeout_at(self.started + ANSWER_TIME_MAX, self.until(|view| !view.seen.contains(&Seen::NotYet)))
+        timeout_at(self.started + HOST_ANSWER.get(), self.until(|view| !view.seen.contains(&Seen::NotYet)))
             .await
             .ok();
     }
@@ -223,7 +219,7 @@ impl Survey {
 
     /// Whether a connection leads to a server like the chosen one.
     pub(crate) async fn accepts(&self, connection: &mut PgConnection) -> bool {
-        let seen = limited(ANSWER_TIME_MAX, look(connection, &mut None)).await;
+        let seen = limited(HOST_ANSWER.get(), look(connection, &mut None)).await;
         let view = self.view.borrow();
         seen.is_ok_and(|seen| view.chosen.is_some_and(|host| view.seen[host] == seen))
     }
@@ -250,10 +246,10 @@ async fn watch_host(host: Host, login: Login, note: impl Fn(Seen) + Sync) {
             let options =
                 login(host.clone()).await?.application_name("pactum primary").disable_statement_logging();
             let mut connection =
-                limited(CONNECT_TIME_MAX, session::open(&options, Pooler::Tolerated)).await?;
+                limited(HOST_CONNECT.get(), session::open(&options, Pooler::Tolerated)).await?;
             let mut timeline = None;
             loop {
-                note(limited(ANSWER_TIME_MAX, look(&mut connection, &mut timeline)).await?);
+                note(limited(HOST_ANSWER.get(), look(&mut connection, &mut timeline)).await?);
                 sleep(LOOK_AGAIN).await;
             }
         };

@@ -614,9 +614,6 @@ pub enum DecisionLogError {
 /// can look at them that long.
 const UNDECIDED_KEPT: Duration = Duration::from_hours(1);
 
-/// How often an idle connection makes a forced write, to notice a log that refuses writes. Each costs one disk flush.
-const TRY_WRITE_PERIOD: Duration = Duration::from_secs(10);
-
 /// The most heuristic outcomes that one call clears.
 const CLEARED_MAX: u32 = 1000;
 

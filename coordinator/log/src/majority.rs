@@ -54,6 +54,7 @@ use pactum_core::majority::{Reading, read};
 use pactum_core::outcome::{DecisionRecord, LookUpResult};
 use pactum_core::proof::History;
 use pactum_core::snapshot::Standing;
+use pactum_timers::majority::{EVERY_ANSWER, NEEDED_ANSWER, SETTLING};
 
 pub use self::founding::servers_together;
 pub use self::growing::found;
@@ -69,13 +70,6 @@ use super::{
     StoredHeuristic, StoredTransaction, UndecidedRecord,
 };
 use crate::postgres::member::votes::{Asked, Vote};
-
-/// How long to wait for more answers when a majority has answered and they do not agree. The write of a live owner needs
-/// less.
-const SETTLING: Duration = Duration::from_millis(100);
-
-/// How long a command waits for the state of the last server. A server's own limits end sooner.
-const EVERY_ANSWER: Duration = Duration::from_secs(15);
 
 /// The decision log on several servers.
 #[derive(Debug)]
@@ -104,14 +98,6 @@ impl MajorityLog {
         })
     }
 
-    /// Lets no call return before the slowest server has answered. The contract's claims name exact pages and counts, which
-    /// may differ while a server is behind. No part of the interface.
-    #[cfg(feature = "contract")]
-    #[doc(hidden)]
-    pub fn keep_servers_in_step(&self) {
-        self.servers.are_in_step.store(true, std::sync::atomic::Ordering::Relaxed);
-    }
-
     /// What the servers hold of each transaction, one list of votes for each.
     async fn votes(&self, asked: Vec<Asked>) -> Result<Vec<Vec<Vote>>, DecisionLogError> {
         let count = asked.len();
@@ -130,7 +116,8 @@ impl MajorityLog {
             })
         };
         // A reader cannot settle what stays unclear.
-        let settling = if self.servers.access() == Access::Read { closing::MORE } else { SETTLING };
+        let settling =
+            if self.servers.access() == Access::Read { NEEDED_ANSWER.get() } else { SETTLING.get() };
         let told = self.servers.read(ask, || Some(vec![Some(Vote::NONE); count]), is_clear, settling).await?;
         Ok(by_transaction(count, told.into_iter().map(|told| told.answer)))
     }
@@ -213,7 +200,7 @@ impl DecisionLog for MajorityLog {
         let voters = self.owners.voters(incarnation);
         let beat =
             move |server: Arc<PostgresLog>, _| async move { server.heartbeat(incarnation).await.map(Some) };
-        let told = self.servers.read(beat, || Some(None), |_| true, closing::MORE).await?;
+        let told = self.servers.read(beat, || Some(None), |_| true, NEEDED_ANSWER.get()).await?;
         let told: Vec<_> = told
             .into_iter()
             .filter_map(|Told { place, answer }| Some(Told { place, answer: answer? }))
@@ -359,10 +346,10 @@ impl DecisionLog for MajorityLog {
         };
         let ask = |server: Arc<PostgresLog>, _| async move { server.status().await.map(Some) };
         let told = match self.servers.access() {
-            Access::Serve => self.servers.read(ask, || None, agree, closing::MORE).await?,
+            Access::Serve => self.servers.read(ask, || None, agree, NEEDED_ANSWER.get()).await?,
             // A command has no heartbeats that would tell how each server is.
             Access::Change | Access::Read => {
-                self.servers.read(ask, || Some(None), |_| false, EVERY_ANSWER).await?
+                self.servers.read(ask, || Some(None), |_| false, EVERY_ANSWER.get()).await?
             }
         };
         let told = merging::with_empty(told);

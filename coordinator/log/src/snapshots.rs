@@ -16,17 +16,12 @@ use async_trait::async_trait;
 use pactum_core::id::{PreparedName, ResourceName, TransactionId};
 use pactum_core::outcome::{Decision, HeuristicOutcome, LookUpResult};
 use pactum_core::snapshot::Standing;
+use pactum_timers::log::{SNAPSHOT_PATIENCE, SNAPSHOT_TIME_MAX};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::error::SnapshotError;
 use self::holder::Holder;
 use crate::DecisionLog;
-
-/// For how long attempts are made. The commits of a coordinator that has died are finished sooner.
-const PATIENCE: Duration = Duration::from_secs(8);
-
-/// When an attempt that hangs is given up.
-const TIME_MAX: Duration = Duration::from_secs(15);
 
 /// How many heuristic outcomes are read at once.
 const PAGE: u32 = 1000;
@@ -78,7 +73,7 @@ impl Snapshots {
         let attempts = async {
             loop {
                 match self.attempt(reader, began).await {
-                    Err(error) if began.elapsed() >= PATIENCE => return Err(error),
+                    Err(error) if began.elapsed() >= SNAPSHOT_PATIENCE.get() => return Err(error),
                     // Servers disagree for a moment about each commit that is under way.
                     Err(error) if error.is_temporary() || matches!(error, SnapshotError::Unclear(..)) => {
                         pause(began).await;
@@ -87,7 +82,7 @@ impl Snapshots {
                 }
             }
         };
-        timeout(TIME_MAX, attempts).await.unwrap_or(Err(SnapshotError::TimedOut))
+        timeout(SNAPSHOT_TIME_MAX.get(), attempts).await.unwrap_or(Err(SnapshotError::TimedOut))
     }
 
     /// Waits until another process may hold the log. A process that ends sooner lets the next holder in at once.
@@ -124,10 +119,10 @@ impl Snapshots {
             let standings = self.0.log.standings(&ids(&awaited)).await?;
             match keep_awaited(&mut awaited, standings).or_else(|| stuck(&awaited)) {
                 None => break,
-                Some(cause @ SnapshotError::Stuck(..)) if began.elapsed() >= PATIENCE => {
+                Some(cause @ SnapshotError::Stuck(..)) if began.elapsed() >= SNAPSHOT_PATIENCE.get() => {
                     return Err(self.innermost_stuck(&awaited).await.unwrap_or(cause));
                 }
-                Some(cause) if began.elapsed() >= PATIENCE => return Err(cause),
+                Some(cause) if began.elapsed() >= SNAPSHOT_PATIENCE.get() => return Err(cause),
                 Some(_) => pause(began).await,
             }
             awaited = &awaited & &self.list(reader).await?;

@@ -4,16 +4,11 @@
 //! *Live* means that all necessary tasks are running. If one has ended, only a restart helps. *Ready* means that new
 //! transactions are accepted: there is an incarnation, the log can be written, and recovery is not behind.
 
-use std::time::Duration;
-
+use pactum_timers::coordinator::BEHIND_AFTER;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::lifecycle::Lifecycle;
-
-/// How long recovery may take before it counts as behind. A takeover of a few thousand commits takes less, so readiness
-/// does not change with each.
-pub(crate) const BEHIND_AFTER: Duration = Duration::from_secs(10);
 
 /// The state of recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +24,7 @@ pub(crate) struct Recovery {
 impl Recovery {
     /// When recovery will count as behind, unless it catches up before.
     pub(crate) fn is_behind_at(&self) -> Option<Instant> {
-        self.behind_since.map(|since| since + BEHIND_AFTER)
+        self.behind_since.map(|since| since + BEHIND_AFTER.get())
     }
 
     fn is_behind(&self) -> bool {

@@ -7,13 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_proto::v1;
+use pactum_timers::coordinator::SAMPLE_PERIOD;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::histogram::{Counts, Histogram};
 use super::{Ended, Metrics, Phase};
-
-/// The time of each sample.
-const PERIOD: Duration = Duration::from_secs(10);
 
 /// An hour.
 const SAMPLES_MAX: usize = 360;
@@ -69,7 +67,7 @@ impl Seen {
 impl History {
     /// Takes samples until the coordinator stops.
     pub(crate) async fn follow(self, metrics: Metrics) {
-        let mut ticks = interval(PERIOD);
+        let mut ticks = interval(SAMPLE_PERIOD.get());
         // If the process was stopped for a while, the next sample covers that time.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.tick().await;
@@ -86,7 +84,7 @@ impl History {
     /// For the admin service.
     pub(crate) fn response(&self) -> v1::GetHistoryResponse {
         v1::GetHistoryResponse {
-            period: PERIOD.try_into().ok(),
+            period: SAMPLE_PERIOD.get().try_into().ok(),
             samples: self.samples().iter().copied().collect(),
         }
     }

@@ -2,13 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use pactum_timers::coordinator::SCRAPE_PATIENCE;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry as Registered;
@@ -50,10 +50,6 @@ pub(crate) fn routes(monitoring: Monitoring, admin: Admin) -> Router {
         .with_state(Arc::new(monitoring))
 }
 
-/// How long a scrape waits for the current list of what waits. After that it shows the previous one, so that a
-/// participant that hangs cannot make it fail.
-const PATIENCE: Duration = Duration::from_secs(3);
-
 async fn metrics(
     State(monitoring): State<Arc<Monitoring>>,
     Extension(admin): Extension<Admin>,
@@ -61,7 +57,7 @@ async fn metrics(
 ) -> Response {
     // A separate task, so that the look is completed for the next scrape even if this one gives up.
     let look = admin.tasks.clone().spawn(async move { admin.refresh_waiting().await });
-    drop(tokio::time::timeout(PATIENCE, look).await);
+    drop(tokio::time::timeout(SCRAPE_PATIENCE.get(), look).await);
     let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let is_open = accepts.into_iter().any(exposition::wants_open_metrics);
     match monitoring.open_metrics() {

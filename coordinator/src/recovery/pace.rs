@@ -2,18 +2,14 @@
 //! not delay the recovery of others (F5, F6).
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
+use pactum_timers::coordinator::RECOVERY_MOVING;
 use tokio::time::Instant;
 
 /// The most recovered commits that the shards hold and that may finish soon. At this number thousands wait at each
 /// database, so more would not keep them busier, but would wait beyond the first retry delay and be sent again. With
 /// fewer, databases would idle between pages, and a resource that hangs would delay the others for longer.
 const IN_FLIGHT_MAX: usize = 4_000;
-
-/// A commit that has not finished after this time waits for a resource in trouble, and no longer counts against the
-/// limit. A longer time delays the commits behind it. With a shorter one, more of them pile up at a slow resource.
-const MOVING: Duration = Duration::from_secs(3);
 
 /// The commits that were recently handed to the shards.
 #[derive(Debug, Default)]
@@ -29,7 +25,7 @@ impl Pace {
 
     /// Whether another page may follow. `unfinished`: recovered commits that the shards hold.
     pub(super) fn has_room(&mut self, unfinished: usize, now: Instant) -> bool {
-        while self.told.front().is_some_and(|(at, _)| now.duration_since(*at) >= MOVING) {
+        while self.told.front().is_some_and(|(at, _)| now.duration_since(*at) >= RECOVERY_MOVING.get()) {
             self.told.pop_front();
         }
         let lately: usize = self.told.iter().map(|(_, count)| count).sum();
@@ -54,7 +50,7 @@ mod tests {
     fn f6_what_is_stuck_holds_up_nobody_for_long() {
         let (mut pace, now) = (Pace::default(), Instant::now());
         pace.told(IN_FLIGHT_MAX, now);
-        assert!(!pace.has_room(IN_FLIGHT_MAX, now + MOVING / 2));
-        assert!(pace.has_room(IN_FLIGHT_MAX, now + MOVING), "all of them are stuck");
+        assert!(!pace.has_room(IN_FLIGHT_MAX, now + RECOVERY_MOVING.get() / 2));
+        assert!(pace.has_room(IN_FLIGHT_MAX, now + RECOVERY_MOVING.get()), "all of them are stuck");
     }
 }

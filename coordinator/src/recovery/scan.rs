@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::rendezvous;
+use pactum_timers::coordinator::RECOVERY_ROOM;
 use tokio::time::Instant;
 
 use super::Membership;
@@ -40,10 +41,6 @@ const PAGE: u32 = 1000;
 
 /// How often to check whether the shards have room for another page.
 const ROOM_LOOK: Duration = Duration::from_millis(10);
-
-/// How long listing waits for room before it goes on without handing over. A longer wait delays the mark and the log's
-/// floor. After a shorter one, commits may be read a second time that could soon have been handed over.
-const ROOM_WAIT: Duration = Duration::from_millis(500);
 
 /// Reading everything again takes at most this fraction of the time: one part in 20.
 const LOOK_PART: u32 = 20;
@@ -251,7 +248,7 @@ impl Scan {
             let page = log.unfinished_commits(incarnation, after, PAGE).await?;
             let Some(last) = page.last() else { break };
             after = Some(last.number);
-            hands_over = hands_over && self.wait_for_room(changed, Some(ROOM_WAIT)).await;
+            hands_over = hands_over && self.wait_for_room(changed, Some(RECOVERY_ROOM.get())).await;
             let (share, others): (Vec<_>, Vec<_>) =
                 page.into_iter().partition(|commit| hands_over && self.falls_to_us(commit));
             if !others.is_empty() {

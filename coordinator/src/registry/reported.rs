@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_proto::v1;
-
-/// How long a report of a resource that cannot attach is shown.
-const KEPT: Duration = Duration::from_secs(15);
+use pactum_timers::coordinator::REPORT_KEPT;
 
 const REPORTS_MAX: usize = 1024;
 
@@ -32,7 +30,7 @@ impl Reported {
         problems: Vec<v1::Waiting>,
     ) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, report| report.at.elapsed() < KEPT);
+        all.retain(|_, report| report.at.elapsed() < REPORT_KEPT.get());
         if all.len() < REPORTS_MAX {
             all.insert((resource, is_attached), Report { instance, at: Instant::now(), problems });
         }
@@ -49,7 +47,7 @@ impl Reported {
             if *was_attached {
                 report.at >= asked_at
             } else {
-                report.at.elapsed() < KEPT && !is_attached(report.instance, resource)
+                report.at.elapsed() < REPORT_KEPT.get() && !is_attached(report.instance, resource)
             }
         });
         current.flat_map(|(_, report)| report.problems.clone()).collect()

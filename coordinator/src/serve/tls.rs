@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use pactum_access::saved_text::Stamp;
+use pactum_timers::coordinator::{TLS_ALERT, TLS_FILES_PERIOD};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor};
 use rustls::server::WebPkiClientVerifier;
@@ -29,15 +30,8 @@ use crate::metrics::Metrics;
 use crate::seldom::Seldom;
 use crate::service::http::Authorities;
 
-/// How often to look whether the files have changed.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-
 /// How often to warn again of certificates that expire soon, in looks: once a day.
 const WARN_AGAIN: u32 = 24 * 60 * 60;
-
-/// How long a refused client may take to read why. If the connection were closed at once, the system could drop the
-/// alert.
-const LAST_WORD: Duration = Duration::from_secs(1);
 
 /// The content of the TLS files, checked.
 pub(super) struct Files {
@@ -121,7 +115,7 @@ impl Current {
         warn_of(&self.now(), &metrics);
         let (mut seen, mut failures, mut looks) = (self.stamps(), 0_u32, 0_u32);
         loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(TLS_FILES_PERIOD.get()).await;
             looks += 1;
             let stamps = self.stamps();
             if stamps == seen {
@@ -226,7 +220,7 @@ async fn shake_hands(
                 while connection.read(&mut rest).await? > 0 {}
                 io::Result::Ok(())
             };
-            tokio::spawn(tokio::time::timeout(LAST_WORD, last_word));
+            tokio::spawn(tokio::time::timeout(TLS_ALERT.get(), last_word));
             Err(error)
         }
     }

@@ -14,6 +14,7 @@ use pactum_core::id::{Branch, BranchId, Gid, InstanceId, ResourceName, Transacti
 use pactum_core::outcome::Decision;
 use pactum_core::time::Timestamp;
 use pactum_core::vote::Evidence;
+use pactum_timers::coordinator::IN_HAND_MAX;
 use tokio::time::Instant;
 
 use crate::registry::Sessions;
@@ -30,10 +31,6 @@ const LOOK: Duration = Duration::from_millis(5);
 /// With this many unfinished recovered commits, a participant cannot end all its branches within the first retry
 /// delays. Repeated orders would only slow it down. With fewer, repeating costs little and needs no memory.
 const STORM_MIN: usize = 256;
-
-/// How long a participant may work on a decision before it is resent. If this is shorter, slow participants get
-/// decisions twice. If it is longer, a branch waits longer when a participant has dropped its decision.
-const IN_HAND_MAX: Duration = Duration::from_secs(30);
 
 /// A decision for one branch.
 #[derive(Clone, Debug)]
@@ -88,7 +85,7 @@ struct Holder {
 impl Holder {
     fn new(session: &Session, now: Timestamp) -> Self {
         let Session { instance, attached_at, .. } = *session;
-        Self { instance, attached_at, until: now + IN_HAND_MAX }
+        Self { instance, attached_at, until: now + IN_HAND_MAX.get() }
     }
 
     /// Whether this is the session, and it may still be working on the order.
@@ -275,9 +272,9 @@ mod tests {
         assert!(!in_hand(&backlog, 6, STORM_MIN));
         // A participant that drops an order does not block the branch for ever.
         backlog.taken(&order(6), &registry.sessions(), STORM_MIN, now);
-        let nearly = now + IN_HAND_MAX * 9 / 10;
+        let nearly = now + IN_HAND_MAX.get() * 9 / 10;
         assert!(in_hand_at(&backlog, 7, STORM_MIN, nearly));
-        assert!(!in_hand_at(&backlog, 7, STORM_MIN, now + IN_HAND_MAX));
+        assert!(!in_hand_at(&backlog, 7, STORM_MIN, now + IN_HAND_MAX.get()));
         // Unanswered orders are forgotten when the storm is over.
         backlog.taken(&order(6), &registry.sessions(), STORM_MIN, now);
         backlog.taken(&order(6), &registry.sessions(), STORM_MIN - 1, now);

@@ -2,6 +2,7 @@
 
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
+use pactum_timers::coordinator::UNBLOCK_CONFIRMED;
 use v1::BranchPresence as Presence;
 
 use super::Scene;
@@ -71,6 +72,7 @@ async fn any_coordinator_unblocks_an_outer_branch_and_reports_it_d20() {
 
 #[tokio::test]
 async fn a_branch_that_cannot_commit_is_not_called_unblocked_and_the_next_one_is_offered() {
+    UNBLOCK_CONFIRMED.set(std::time::Duration::from_millis(500));
     let mut scene = Scene::new().await;
     let mut outermost = Database::attach(&scene.node, "bank-c").await;
     let id = blocked(&mut scene, Some(&mut outermost)).await;

@@ -7,6 +7,7 @@
 )]
 
 pub mod acts;
+pub mod clock;
 pub mod database;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -97,6 +98,7 @@ impl Node {
 
     /// Starts a coordinator whose log is `around`, a wrapper of `log`.
     pub async fn over(config: Config, around: Arc<dyn DecisionLog>, log: MemoryLog) -> Self {
+        clock::leave_out_stalls();
         let listeners = Listeners::bind(&config).await.unwrap();
         let coordinator = Coordinator::start(listeners, around, config).unwrap();
         soon("an incarnation", coordinator.ready()).await;

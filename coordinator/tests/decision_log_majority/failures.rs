@@ -1,24 +1,25 @@
 //! Servers that are away, that come back, and that were replaced.
 
 use pactum_coordinator::decision_log::contract::{abort, commit, gid};
-use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, LogView};
+use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate};
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::{Decision, LookUpResult, ProposalResult};
+use pactum_timers::majority::LATE_ANSWER;
 
-use crate::decision_log_majority::fixture::{Fixture, holds, look_up, new_databases, open, settled, write};
+use super::fixture::{Fixture, PAUSE, holds, look_up, settled, write, write_once};
 
 #[tokio::test]
 async fn any_one_server_may_be_away() {
     let fixture = Fixture::new().await;
     let (own, _) = fixture.started().await;
     for place in 0..3_u64 {
-        fixture.away(usize::try_from(place).unwrap());
+        fixture.away(usize::try_from(place).unwrap()).await;
         let (committed, closed) =
             (commit(own, gid(2 * place + 1), place + 1), abort(own, gid(2 * place + 2)));
         assert_eq!(write(&fixture.log, own, &committed).await, ProposalResult::Won);
         assert_eq!(write(&fixture.log, own, &closed).await, ProposalResult::Won);
         assert!(fixture.beat_until(own, |_| true).await.live);
-        fixture.back(usize::try_from(place).unwrap());
+        fixture.back(usize::try_from(place).unwrap()).await;
         fixture.whole(own).await;
     }
     let ids: Vec<_> = (1..=6).map(|number| TransactionId { incarnation: own, gid: gid(number) }).collect();
@@ -28,15 +29,34 @@ async fn any_one_server_may_be_away() {
     }
 }
 
+/// The other tests wait for every answer.
+#[tokio::test]
+async fn a_majority_goes_on_without_a_server_that_hangs() {
+    let fixture = Fixture::new().await;
+    let (own, mut writer) = fixture.started().await;
+    LATE_ANSWER.set(PAUSE);
+    // A prepared transaction keeps its lock without a session.
+    fixture.sql(2, "BEGIN; LOCK TABLE pactum.decisions; PREPARE TRANSACTION 'hangs'").await;
+    let batch = [commit(own, gid(1), 1), abort(own, gid(2))];
+    assert_eq!(writer.write(own, &batch).await, vec![ProposalResult::Won; 2]);
+    let found = fixture.log.look_up(&[gid(1), gid(2)]).await.unwrap();
+    assert_eq!(found, batch.map(|proposal| LookUpResult::Stands(Box::new(proposal.record))));
+    assert_eq!(fixture.log.servers()[2].down_since, None, "no call has waited until its statement failed");
+
+    fixture.sql(2, "ROLLBACK PREPARED 'hangs'").await;
+    let has_the_commit = "SELECT count(*) = 1 FROM pactum.decisions WHERE decision = 'commit'";
+    fixture.beat_until_true(own, &[2], has_the_commit).await;
+}
+
 /// A server that was away when an incarnation started gets its start later, and then its vote counts.
 #[tokio::test]
 async fn a_server_hears_later_of_an_incarnation_that_started_without_it() {
     let fixture = Fixture::new().await;
-    fixture.away(2);
+    fixture.away(2).await;
     let (own, _) = fixture.started().await;
-    fixture.back(2);
+    fixture.back(2).await;
     fixture.whole(own).await;
-    fixture.away(0);
+    fixture.away(0).await;
     assert_eq!(write(&fixture.log, own, &commit(own, gid(1), 1)).await, ProposalResult::Won);
 }
 
@@ -46,20 +66,20 @@ async fn a_commit_on_one_server_is_settled_for_good() {
     let fixture = Fixture::new().await;
     let (dead, _) = fixture.started().await;
     let alone = commit(dead, gid(1), 1);
-    fixture.away(1);
+    fixture.away(1).await;
     assert_eq!(write(&fixture.log, dead, &alone).await, ProposalResult::Won);
     // The third server loses the row, as if the insert had never reached it.
-    fixture.sql(2, "DELETE FROM pactum.decisions");
-    fixture.back(1);
-    fixture.away(2);
+    fixture.sql(2, "DELETE FROM pactum.decisions").await;
+    fixture.back(1).await;
+    fixture.away(2).await;
     let found = look_up(&fixture.log, &[alone.record.id]).await;
     assert_eq!(
         found,
         [LookUpResult::Stands(Box::new(alone.record.clone()))],
         "one of the two that answer has it"
     );
-    fixture.back(2);
-    fixture.away(0);
+    fixture.back(2).await;
+    fixture.away(0).await;
     let (own, _) = fixture.started().await;
     let result = write(&fixture.log, own, &abort(dead, gid(1))).await;
     assert_eq!(result, ProposalResult::Lost(Box::new(alone.record)), "it was written to the others");
@@ -72,30 +92,24 @@ async fn a_recovery_finds_all_commits_without_any_one_server() {
     let (dead, _) = fixture.started().await;
     for number in 1..=6_u64 {
         let away = usize::try_from(number % 3).unwrap();
-        fixture.away(away);
+        fixture.away(away).await;
         assert_eq!(write(&fixture.log, dead, &commit(dead, gid(number), number)).await, ProposalResult::Won);
-        fixture.back(away);
+        fixture.back(away).await;
         fixture.whole(dead).await;
     }
-    fixture.away(0);
+    fixture.away(0).await;
     let update = FinishUpdate { mark: Some((dead, 2)), ..FinishUpdate::default() };
     settled(async || fixture.log.record_finished(&update).await).await;
     settled(async || fixture.log.end_incarnation(dead).await).await;
-    fixture.back(0);
+    fixture.back(0).await;
     let (own, _) = fixture.started().await;
     // The first server gets the mark that it has missed.
-    let marked = |_: &LogView| {
-        fixture.sql(0, "SELECT count(*) FROM pactum.progress WHERE finished_through = 2") == "1"
-    };
-    fixture.beat_until(own, marked).await;
-    // Only two servers know of the end. If one of them answers late, a later look of the coordinator finds it.
-    let look = async || {
-        let found = fixture.log.unrecovered_incarnations().await?;
-        holds(!found.is_empty()).map(|()| found)
-    };
-    assert_eq!(settled(look).await, [dead]);
+    fixture
+        .beat_until_true(own, &[0], "SELECT count(*) = 1 FROM pactum.progress WHERE finished_through = 2")
+        .await;
+    assert_eq!(fixture.log.unrecovered_incarnations().await.unwrap(), [dead]);
     for away in 0..3 {
-        fixture.away(away);
+        fixture.away(away).await;
         let mut numbers = Vec::new();
         while let page =
             settled(async || fixture.log.unfinished_commits(dead, numbers.last().copied(), 2).await).await
@@ -104,7 +118,7 @@ async fn a_recovery_finds_all_commits_without_any_one_server() {
             numbers.extend(page.iter().map(|commit| commit.number));
         }
         assert_eq!(numbers, [3, 4, 5, 6], "without server {away}");
-        fixture.back(away);
+        fixture.back(away).await;
         fixture.beat_until(own, |_| fixture.log.servers()[away].down_since.is_none()).await;
     }
 }
@@ -115,20 +129,18 @@ async fn an_empty_server_joins_and_does_not_speak_for_the_old_one() {
     let fixture = Fixture::new().await;
     let (old, _) = fixture.started().await;
     assert_eq!(write(&fixture.log, old, &commit(old, gid(1), 1)).await, ProposalResult::Won);
-    fixture.replace(2);
+    fixture.replace(2).await;
     // The coordinator takes a new incarnation, which all servers vote on.
     fixture.beat_until(old, |view| !view.live).await;
     let (own, _) = fixture.started().await;
     fixture.whole(own).await;
     assert_eq!(write(&fixture.log, own, &commit(own, gid(2), 1)).await, ProposalResult::Won);
-    fixture.away(0);
+    fixture.away(0).await;
     let committed = commit(old, gid(1), 1);
     assert_eq!(write(&fixture.log, own, &commit(own, gid(3), 2)).await, ProposalResult::Won);
     // Only one server that answers knows the old incarnation, and one is not enough to say that nothing was decided.
-    let closing = abort(old, gid(4));
-    let closed = write(&fixture.log, own, &closing);
-    assert!(tokio::time::timeout(std::time::Duration::from_secs(3), closed).await.is_err());
-    fixture.back(0);
+    assert_eq!(write_once(&fixture.log, own, &abort(old, gid(4))).await, ProposalResult::Unknown);
+    fixture.back(0).await;
     fixture.whole(own).await;
     assert_eq!(write(&fixture.log, own, &abort(old, gid(4))).await, ProposalResult::Won);
     let found = write(&fixture.log, own, &abort(old, gid(1))).await;
@@ -160,12 +172,12 @@ async fn a_log_is_held_only_if_a_majority_is_not_in_doubt() {
         fixture.log.hold().await?.end().await;
         Ok(())
     };
-    fixture.sql(0, doubt);
+    fixture.sql(0, doubt).await;
     settled(hold).await;
-    fixture.sql(1, doubt);
+    fixture.sql(1, doubt).await;
     settled(async || holds(hold().await.is_err_and(|error| error.to_string().contains("back in time"))))
         .await;
-    fixture.away(1);
+    fixture.away(1).await;
     settled(async || {
         holds(hold().await.is_err_and(|error| format!("{error:?}").contains("another does not")))
     })
@@ -177,19 +189,19 @@ async fn a_log_is_held_only_if_a_majority_is_not_in_doubt() {
 async fn a_replaced_server_does_not_deny_a_commit() {
     let fixture = Fixture::new().await;
     let (old, _) = fixture.started().await;
-    fixture.away(2);
+    fixture.away(2).await;
     let committed = commit(old, gid(1), 1);
     assert_eq!(write(&fixture.log, old, &committed).await, ProposalResult::Won);
-    fixture.back(2);
+    fixture.back(2).await;
     fixture.whole(old).await;
-    fixture.replace(0);
+    fixture.replace(0).await;
     fixture.beat_until(old, |view| !view.live).await;
     let (own, _) = fixture.started().await;
     fixture.whole(own).await;
-    fixture.away(1);
+    fixture.away(1).await;
     let found = settled(async || fixture.log.look_up_owned(&[committed.record.id]).await).await;
     assert_eq!(found, [LookUpResult::Unknown]);
-    fixture.back(1);
+    fixture.back(1).await;
     fixture.whole(own).await;
     // It was on one server only, so it has to be written to another one first.
     let found = look_up(&fixture.log, &[committed.record.id]).await;
@@ -199,31 +211,25 @@ async fn a_replaced_server_does_not_deny_a_commit() {
 /// Participants name their last commits when they attach. A lost disk can take a commit that was on two servers only.
 #[tokio::test]
 async fn a_commit_that_a_replaced_server_took_along_stops_nothing_else() {
-    let (name, urls) = new_databases();
-    let process = async || Fixture::of(name.clone(), urls.clone(), open(&urls).await.unwrap());
-    let dead = process().await;
-    dead.away(2);
+    let dead = Fixture::new().await;
+    dead.away(2).await;
     let (old, _) = dead.started().await;
     let lost = commit(old, gid(1), 1);
     assert_eq!(write(&dead.log, old, &lost).await, ProposalResult::Won);
-    drop(dead);
 
-    let fixture = process().await;
+    let fixture = dead.reopened().await;
     settled(async || fixture.log.end_incarnation(old).await).await;
-    fixture.back(2);
+    fixture.back(2).await;
     let (own, _) = fixture.started().await;
     fixture.whole(own).await;
-    fixture.replace(0);
+    fixture.replace(0).await;
     fixture.beat_until(own, |view| !view.live).await;
     let (own, _) = fixture.started().await;
     fixture.whole(own).await;
 
     let recover = async || fixture.log.unfinished_commits(old, None, 10).await;
     assert_eq!(settled(recover).await, [], "the recovery leaves it to an operator");
-    // The recovery goes on when the other two servers have answered.
-    let stragglers = || fixture.sql(1, "SELECT count(*) FROM pactum.stragglers");
-    settled(async || holds(stragglers() != "0")).await;
-    assert_eq!(stragglers(), "1", "and keeps its record");
+    assert_eq!(fixture.sql(1, "SELECT count(*) FROM pactum.stragglers").await, "1", "and keeps its record");
     let hear = async |id| settled(async || fixture.log.hear_committed(&[id], "bank-a").await).await;
     assert_eq!(hear(lost.record.id).await, []);
     assert!(fixture.log.heartbeat(own).await.unwrap().live);
@@ -235,17 +241,14 @@ async fn a_commit_that_a_replaced_server_took_along_stops_nothing_else() {
 /// A server that hears of an incarnation late votes on it like the others.
 #[tokio::test]
 async fn a_transaction_can_be_closed_with_a_server_that_heard_late_of_its_owner() {
-    let (name, urls) = new_databases();
-    let process = async || Fixture::of(name.clone(), urls.clone(), open(&urls).await.unwrap());
-    let dead = process().await;
-    dead.away(2);
+    let dead = Fixture::new().await;
+    dead.away(2).await;
     let (old, _) = dead.started().await;
-    dead.back(2);
+    dead.back(2).await;
     dead.whole(old).await;
-    drop(dead);
 
-    let fixture = process().await;
-    fixture.replace(0);
+    let fixture = dead.reopened().await;
+    fixture.replace(0).await;
     settled(async || fixture.log.end_incarnation(old).await).await;
     let (own, _) = fixture.started().await;
     assert_eq!(write(&fixture.log, own, &abort(old, gid(1))).await, ProposalResult::Won);
@@ -256,13 +259,13 @@ async fn a_transaction_can_be_closed_with_a_server_that_heard_late_of_its_owner(
 async fn a_start_that_failed_leaves_no_doubt() {
     let fixture = Fixture::new().await;
     let (old, _) = fixture.started().await;
-    fixture.away(1);
-    fixture.away(2);
+    fixture.away(1).await;
+    fixture.away(2).await;
     assert!(fixture.log.start_incarnation("here").await.is_err());
-    fixture.back(1);
-    fixture.back(2);
+    fixture.back(1).await;
+    fixture.back(2).await;
     fixture.whole(old).await;
-    assert_eq!(fixture.sql(0, "SELECT count(*) FROM pactum.incarnations WHERE ended_at IS NULL"), "1");
+    assert_eq!(fixture.sql(0, "SELECT count(*) FROM pactum.incarnations WHERE ended_at IS NULL").await, "1");
     assert_eq!(settled(async || fixture.log.doubts().await).await, []);
 }
 
@@ -284,7 +287,7 @@ async fn a_server_that_refuses_decisions_is_down_until_it_has_written() {
     // On a full disk the small trial write of a new connection may still succeed.
     for (place, code, rows) in [(0, "read_only_sql_transaction", "true"), (1, "disk_full", "new.number > 0")]
     {
-        fixture.sql(place, &refuse(code, rows));
+        fixture.sql(place, &refuse(code, rows)).await;
         settled(async || {
             number += 1;
             writer.write(own, &[commit(own, gid(number), number)]).await;
@@ -296,7 +299,7 @@ async fn a_server_that_refuses_decisions_is_down_until_it_has_written() {
             assert!(is_down(place), "{code}: {:?}", fixture.log.servers());
         }
         if place == 0 {
-            fixture.sql(place, "DROP TRIGGER refuse ON pactum.decisions");
+            fixture.sql(place, "DROP TRIGGER refuse ON pactum.decisions").await;
             fixture.whole(own).await;
         }
     }

@@ -1,8 +1,6 @@
-//! Three servers for all tests, with a database on each for each test. A database that refuses connections stands for a
-//! server that is away.
+//! A log on the shared servers. A database that refuses connections stands for a server that is away.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::majority::MajorityLog;
@@ -10,59 +8,68 @@ use pactum_coordinator::decision_log::postgres::PostgresLogOptions;
 use pactum_coordinator::decision_log::{DecisionLog, DecisionLogError, DecisionWriter, LogView, Proposal};
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
-use pactum_postgres_server::PostgresServer;
+use pactum_process::wait::SOON;
+use pactum_timers::NEVER;
+use pactum_timers::log::TRUSTED_IDLE_MAX;
+use pactum_timers::majority::COMPARE_SOON;
 
-/// Longer than any test needs, so reaching it is a failure.
-const LIMIT: Duration = Duration::from_mins(1);
+use super::servers::{Sessions, migrated_databases, new_databases, servers};
+use super::timers;
 
-fn servers() -> &'static [PostgresServer; 3] {
-    static SERVERS: OnceLock<[PostgresServer; 3]> = OnceLock::new();
-    SERVERS.get_or_init(|| std::array::from_fn(|_| PostgresServer::start().unwrap()))
+/// The places of all servers.
+pub(crate) const ALL: &[usize] = &[0, 1, 2];
+
+/// The pause before a question is asked again.
+pub(crate) const PAUSE: Duration = Duration::from_millis(20);
+
+/// Also chooses the timers, since each test needs options before anything else.
+pub(crate) fn options(urls: &[String]) -> Vec<PostgresLogOptions> {
+    timers::be_patient();
+    urls.iter().map(|url| PostgresLogOptions::from_url(url).unwrap().with_answer_limit(SOON)).collect()
 }
 
 pub(crate) async fn open(urls: &[String]) -> Result<MajorityLog, DecisionLogError> {
-    let options = urls.iter().map(|url| PostgresLogOptions::from_url(url).unwrap()).collect();
-    MajorityLog::open(options).await
-}
-
-/// The address of a new database on each server.
-pub(crate) fn new_databases() -> (String, Vec<String>) {
-    static NAMES: AtomicU32 = AtomicU32::new(0);
-    let name = format!("log_{}", NAMES.fetch_add(1, Ordering::Relaxed));
-    let urls = servers().iter().map(|server| server.create_database(&name).unwrap()).collect();
-    (name, urls)
+    MajorityLog::open(options(urls)).await
 }
 
 pub(crate) struct Fixture {
-    name: String,
+    pub(crate) name: String,
     pub(crate) urls: Vec<String>,
     pub(crate) log: Arc<MajorityLog>,
+    inside: Sessions,
+    /// For statements about the databases as a whole.
+    outside: Sessions,
 }
 
 impl Fixture {
+    /// All of these logs have the same name, which comes from the templates.
     pub(crate) async fn new() -> Self {
+        let (name, urls) = migrated_databases().await;
+        Self::open(&name, &urls).await
+    }
+
+    /// A log with a name of its own.
+    pub(crate) async fn foreign() -> Self {
         let (name, urls) = new_databases();
-        let log = open(&urls).await.unwrap();
-        Self::of(name, urls, log)
+        Self::open(&name, &urls).await
     }
 
-    /// No server falls behind the others.
-    pub(crate) async fn in_step() -> Self {
-        let fixture = Self::new().await;
-        fixture.log.keep_servers_in_step();
-        fixture
+    pub(crate) async fn open(name: &str, urls: &[String]) -> Self {
+        let log = open(urls).await.unwrap();
+        // Without this, the first heartbeat would start to heal in the background, whatever the timers are.
+        log.status().await.unwrap();
+        Self {
+            name: name.to_owned(),
+            urls: urls.to_vec(),
+            log: Arc::new(log),
+            inside: Sessions::to(name),
+            outside: Sessions::to("postgres"),
+        }
     }
 
-    pub(crate) fn of(name: String, urls: Vec<String>, log: MajorityLog) -> Self {
-        Self { name, urls, log: Arc::new(log) }
-    }
-
-    /// The same servers, as another process has them.
+    /// The same servers, as the next process has them.
     pub(crate) async fn reopened(self) -> Self {
-        let log = open(&self.urls).await.unwrap();
-        // Waits for all servers, so that empty ones have their tables.
-        settled(async || log.newest_older_than(LIMIT).await).await;
-        Self::of(self.name, self.urls, log)
+        Self::open(&self.name, &self.urls).await
     }
 
     pub(crate) fn log(&self) -> Arc<dyn DecisionLog> {
@@ -75,71 +82,87 @@ impl Fixture {
     }
 
     /// Runs statements on one server's database.
-    pub(crate) fn sql(&self, place: usize, sql: &str) -> String {
-        servers()[place].psql(&self.name, sql).unwrap()
+    pub(crate) async fn sql(&self, place: usize, sql: &str) -> String {
+        self.inside.run(place, sql).await
     }
 
     /// The server answers nobody until it is [`back`](Self::back).
-    pub(crate) fn away(&self, place: usize) {
+    pub(crate) async fn away(&self, place: usize) {
+        // Otherwise a broken connection could make the server miss a question after it is back.
+        TRUSTED_IDLE_MAX.set(Duration::ZERO);
         let name = &self.name;
         // This must commit first, or a session could start after the others were ended.
-        servers()[place].psql("postgres", &format!("ALTER DATABASE {name} ALLOW_CONNECTIONS false")).unwrap();
+        self.outside.run(place, &format!("ALTER DATABASE {name} ALLOW_CONNECTIONS false")).await;
         // A session that is starting is not listed yet, but has a lock on its database.
         let sql = format!(
             "SELECT pg_terminate_backend(l.pid) FROM pg_locks l JOIN pg_database d ON d.oid = l.objid \
              WHERE l.classid = 'pg_database'::regclass AND d.datname = '{name}'; \
              SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{name}'"
         );
-        servers()[place].psql("postgres", &sql).unwrap();
+        self.outside.run(place, &sql).await;
     }
 
-    pub(crate) fn back(&self, place: usize) {
+    pub(crate) async fn back(&self, place: usize) {
         let sql = format!("ALTER DATABASE {} ALLOW_CONNECTIONS true", self.name);
-        servers()[place].psql("postgres", &sql).unwrap();
+        self.outside.run(place, &sql).await;
     }
 
     /// An empty database takes the place of this one.
-    pub(crate) fn replace(&self, place: usize) {
-        servers()[place].psql("postgres", &format!("DROP DATABASE {} WITH (FORCE)", self.name)).unwrap();
+    pub(crate) async fn replace(&self, place: usize) {
+        self.outside.run(place, &format!("DROP DATABASE {} WITH (FORCE)", self.name)).await;
         servers()[place].create_database(&self.name).unwrap();
     }
 
     /// Sends heartbeats until `is` holds, and returns the last answer.
     pub(crate) async fn beat_until(&self, own: Incarnation, is: impl Fn(&LogView) -> bool) -> LogView {
-        let beating = async {
-            loop {
-                match self.log.heartbeat(own).await {
-                    Ok(view) if is(&view) => return view,
-                    _ => tokio::time::sleep(Duration::from_millis(20)).await,
-                }
+        settled(async || {
+            let view = self.log.heartbeat(own).await?;
+            holds(is(&view)).map(|()| view)
+        })
+        .await
+    }
+
+    /// Sends heartbeats until a query returns true on each of these servers.
+    pub(crate) async fn beat_until_true(&self, own: Incarnation, places: &[usize], query: &str) {
+        settled(async || {
+            if self.inside.is_true(places, query).await {
+                return Ok(());
             }
-        };
-        tokio::time::timeout(LIMIT, beating).await.unwrap()
+            self.log.heartbeat(own).await?;
+            Err(DecisionLogError::Database(query.into()))
+        })
+        .await;
+    }
+
+    /// The same while the heartbeats heal the servers, which they do at no other time.
+    pub(crate) async fn heal_until_true(&self, own: Incarnation, places: &[usize], query: &str) {
+        COMPARE_SOON.set(PAUSE);
+        self.beat_until_true(own, places, query).await;
+        COMPARE_SOON.set(NEVER);
     }
 
     /// Until all servers answer and vote on `own`.
     pub(crate) async fn whole(&self, own: Incarnation) {
-        self.beat_until(own, |_| {
-            let lives =
-                format!("SELECT count(*) FROM pactum.incarnations WHERE id = '{own}' AND ended_at IS NULL");
-            self.log.servers().iter().all(|server| server.down_since.is_none())
-                && (0..3).all(|place| self.sql(place, &lives) == "1")
-        })
-        .await;
+        self.beat_until(own, |_| self.log.servers().iter().all(|server| server.down_since.is_none())).await;
+        let lives = format!("SELECT ended_at IS NULL FROM pactum.incarnations WHERE id = '{own}'");
+        self.beat_until_true(own, ALL, &lives).await;
     }
 }
 
-/// Asks again while a server that is away has left broken connections behind.
+/// Asks until there is an answer.
 pub(crate) async fn settled<T>(mut ask: impl AsyncFnMut() -> Result<T, DecisionLogError>) -> T {
+    let mut last_error = None;
     let asking = async {
         loop {
-            if let Ok(answer) = ask().await {
-                return answer;
+            match ask().await {
+                Ok(answer) => return answer,
+                Err(error) => last_error = Some(error),
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(PAUSE).await;
         }
     };
-    tokio::time::timeout(LIMIT, asking).await.unwrap()
+    let answer = tokio::time::timeout(SOON, asking).await;
+    answer.unwrap_or_else(|_| panic!("waited in vain: {last_error:?}"))
 }
 
 /// For [`settled`]: asks again unless the condition holds.
@@ -160,14 +183,15 @@ pub(crate) async fn look_up(log: &MajorityLog, ids: &[TransactionId]) -> Vec<Loo
 
 /// Writes one proposal, again as long as the answer is unknown.
 pub(crate) async fn write(log: &MajorityLog, by: Incarnation, proposal: &Proposal) -> ProposalResult {
-    let writing = async {
-        loop {
-            let Ok(mut writer) = log.open_writer().await else { continue };
-            let result = writer.write(by, std::slice::from_ref(proposal)).await.remove(0);
-            if result != ProposalResult::Unknown {
-                return result;
-            }
-        }
-    };
-    tokio::time::timeout(LIMIT, writing).await.unwrap()
+    settled(async || {
+        let result = write_once(log, by, proposal).await;
+        holds(result != ProposalResult::Unknown).map(|()| result)
+    })
+    .await
+}
+
+/// Writes one proposal with a new writer.
+pub(crate) async fn write_once(log: &MajorityLog, by: Incarnation, proposal: &Proposal) -> ProposalResult {
+    let mut writer = settled(async || log.open_writer().await).await;
+    writer.write(by, std::slice::from_ref(proposal)).await.remove(0)
 }

@@ -1,20 +1,15 @@
 //! Which servers make a log: what is refused, and how coordinators that start at the same time agree.
 
-use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
+use pactum_coordinator::decision_log::postgres::PostgresLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
+use pactum_timers::NEVER;
+use pactum_timers::majority::{REPLACEMENT_NOTICED, STRANGER_SILENT};
 
-use crate::decision_log_majority::fixture::{Fixture, new_databases, open};
+use super::fixture::{Fixture, PAUSE, open, options};
+use super::servers::new_databases;
 
 async fn refused(urls: &[String]) -> String {
     open(urls).await.unwrap_err().to_string()
-}
-
-/// A log opens without a server that answers half a second after a majority. So this tries twice.
-async fn refused_if_all_answer(urls: &[String]) -> String {
-    match open(urls).await.map(drop) {
-        Ok(()) => refused(urls).await,
-        Err(error) => error.to_string(),
-    }
 }
 
 #[tokio::test]
@@ -34,12 +29,12 @@ async fn servers_that_are_no_log_are_refused() {
     let urls = &fixture.urls;
     assert!(refused(&urls[..2]).await.contains("one, three, five or seven"));
     let twice = [urls[0].clone(), urls[1].clone(), urls[0].clone()];
-    assert!(refused_if_all_answer(&twice).await.contains("given twice"));
-    let other = Fixture::new().await;
+    assert!(refused(&twice).await.contains("given twice"));
+    let other = Fixture::foreign().await;
     let mixed = [urls[0].clone(), urls[1].clone(), other.urls[2].clone()];
-    assert!(refused_if_all_answer(&mixed).await.contains("give the servers of one log"));
+    assert!(refused(&mixed).await.contains("give the servers of one log"));
     // One of three is no log of its own.
-    let single = PostgresLog::open(PostgresLogOptions::from_url(&urls[0]).unwrap()).await.unwrap_err();
+    let single = PostgresLog::open(options(urls).remove(0)).await.unwrap_err();
     assert!(matches!(&single, DecisionLogError::SchemaNotReady { .. }), "{single}");
     assert!(single.to_string().contains("give each with --log"), "{single}");
 }
@@ -48,7 +43,7 @@ async fn servers_that_are_no_log_are_refused() {
 #[tokio::test]
 async fn a_log_of_one_server_does_not_become_one_of_three_by_mistake() {
     let (_, urls) = new_databases();
-    let single = PostgresLog::open(PostgresLogOptions::from_url(&urls[0]).unwrap()).await.unwrap();
+    let single = PostgresLog::open(options(&urls).remove(0)).await.unwrap();
     single.start_incarnation("here").await.unwrap();
     assert!(refused(&urls).await.contains("pactum log found"));
     single.start_incarnation("here").await.unwrap();
@@ -61,11 +56,15 @@ async fn servers_that_share_no_majority_with_a_running_coordinator_are_refused()
     let (own, _) = running.started().await;
     let (_, mut others) = new_databases();
     others[0].clone_from(&running.urls[0]);
+    STRANGER_SILENT.set(NEVER);
+    REPLACEMENT_NOTICED.set(PAUSE);
     let refused = tokio::select! {
         refused = refused(&others) => refused,
         _ = running.beat_until(own, |_| false) => unreachable!("it beats for ever"),
     };
     assert!(refused.contains("running coordinator at here"), "{refused}");
     // Once it has stopped, the new ones take the places of two that may be lost.
+    STRANGER_SILENT.set(PAUSE);
+    REPLACEMENT_NOTICED.set(NEVER);
     assert_eq!(open(&others).await.unwrap().cluster(), running.log.cluster());
 }

@@ -2,15 +2,13 @@
 
 use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::found;
-use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
+use pactum_coordinator::decision_log::postgres::PostgresLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_timers::majority::SILENT_BEFORE_GROWING;
 
-use crate::decision_log_majority::fixture::{Fixture, look_up, new_databases, open, settled, write};
-
-fn options(urls: &[String]) -> Vec<PostgresLogOptions> {
-    urls.iter().map(|url| PostgresLogOptions::from_url(url).unwrap()).collect()
-}
+use super::fixture::{Fixture, PAUSE, look_up, open, options, settled, write};
+use super::servers::new_databases;
 
 #[tokio::test]
 async fn a_log_of_one_server_grows_with_all_that_it_has() {
@@ -22,15 +20,15 @@ async fn a_log_of_one_server_grows_with_all_that_it_has() {
     assert_eq!(writer.write(old, &[committed.clone(), aborted.clone()]).await, vec![ProposalResult::Won; 2]);
 
     // As long as a coordinator runs, nothing happens.
-    let beats = async {
-        loop {
-            single.heartbeat(old).await.unwrap();
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    SILENT_BEFORE_GROWING.set(PAUSE * 5);
+    let mut founding = Box::pin(found(options(&urls)));
+    let refused = loop {
+        // The two take turns, so a heartbeat falls into the time of silence however slow the machine is.
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(PAUSE) => drop(single.heartbeat(old).await.unwrap()),
+            founded = &mut founding => break founded.unwrap_err(),
         }
-    };
-    let refused = tokio::select! {
-        refused = found(options(&urls)) => refused.unwrap_err(),
-        () = beats => unreachable!("it beats for ever"),
     };
     assert!(refused.to_string().contains("in use by the coordinator at here"), "{refused}");
 
@@ -44,9 +42,9 @@ async fn a_log_of_one_server_grows_with_all_that_it_has() {
     assert_eq!(writer.write(old, &[commit(old, gid(3), 2)]).await, [ProposalResult::Fenced]);
     assert!(matches!(single.start_incarnation("here").await, Err(DecisionLogError::Database(_))));
 
-    let fixture = Fixture::of(name, urls.clone(), open(&urls).await.unwrap());
+    let fixture = Fixture::open(&name, &urls).await;
     let (own, _) = fixture.started().await;
-    fixture.away(0);
+    fixture.away(0).await;
     let found = look_up(&fixture.log, &[committed.record.id, aborted.record.id]).await;
     let stands = |record| LookUpResult::Stands(Box::new(record));
     assert_eq!(found, [stands(committed.record.clone()), stands(aborted.record)], "the others have a copy");
@@ -73,14 +71,14 @@ async fn a_repeated_founding_does_not_replace_what_was_decided_since() {
     single.end_incarnation(old).await.unwrap();
     found(options(&urls)).await.unwrap();
 
-    let fixture = Fixture::of(name, urls.clone(), open(&urls).await.unwrap());
+    let fixture = Fixture::open(&name, &urls).await;
     let not_admitted = "UPDATE pactum.log_state SET servers = NULL, audit_from = NULL";
-    fixture.sql(0, not_admitted);
-    fixture.away(0);
+    fixture.sql(0, not_admitted).await;
+    fixture.away(0).await;
     let (own, _) = fixture.started().await;
     let late = commit(own, gid(2), 1);
     assert_eq!(write(&fixture.log, own, &late).await, ProposalResult::Won);
-    fixture.back(0);
+    fixture.back(0).await;
 
     found(options(&urls)).await.unwrap();
     let log = open(&urls).await.unwrap();
@@ -94,7 +92,7 @@ async fn a_log_stays_as_it_is_if_a_new_server_cannot_be_used() {
     let (_, urls) = new_databases();
     let alone = async || PostgresLog::open(options(&urls).remove(0)).await.unwrap();
     let entry = alone().await.append_audit(&beginning(None, "it")).await.unwrap();
-    let another = Fixture::new().await;
+    let another = Fixture::foreign().await;
     for (third, why) in [
         (format!("{}x", urls[2]), "does not exist"),
         (urls[0].clone(), "given twice"),

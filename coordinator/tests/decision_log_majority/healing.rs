@@ -1,13 +1,13 @@
 //! Servers that get their votes on coordinators of the past.
 
-use std::time::Duration;
-
 use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, Proposal};
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_timers::majority::{COMPARE_SOON, LATE_ANSWER};
 
-use crate::decision_log_majority::fixture::{Fixture, holds, look_up, new_databases, open, settled, write};
+use super::fixture::{ALL, Fixture, PAUSE, look_up, open, settled, write, write_once};
+use super::servers::new_databases;
 
 /// Ends `old` as if its process had died, with one commit left to finish, and returns the next incarnation.
 pub(super) async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<&Proposal>) -> Incarnation {
@@ -20,10 +20,14 @@ pub(super) async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<
     fixture.started().await.0
 }
 
+/// Asks a server whether it votes on this coordinator.
+fn votes_on(old: Incarnation) -> String {
+    format!("SELECT count(*) = 1 FROM pactum.incarnations WHERE id = '{old}' AND NOT doubted")
+}
+
 /// Sends heartbeats until every server votes on this coordinator.
 pub(super) async fn all_vote_on(fixture: &Fixture, own: Incarnation, old: Incarnation) {
-    let votes = format!("SELECT count(*) FROM pactum.incarnations WHERE id = '{old}' AND NOT doubted");
-    fixture.beat_until(own, |_| (0..3).all(|place| fixture.sql(place, &votes) == "1")).await;
+    fixture.heal_until_true(own, ALL, &votes_on(old)).await;
 }
 
 /// Otherwise the second loss takes along what the third server has missed.
@@ -34,11 +38,11 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
     let mut commits: Vec<Proposal> = Vec::new();
     for number in 1..=6_u64 {
         let away = usize::try_from(number % 3).unwrap();
-        fixture.away(away);
+        fixture.away(away).await;
         let committed = commit(old, gid(number), number);
         assert_eq!(write(&fixture.log, old, &committed).await, ProposalResult::Won);
         commits.push(committed);
-        fixture.back(away);
+        fixture.back(away).await;
         fixture.whole(old).await;
     }
     let closed = abort(old, gid(7));
@@ -46,7 +50,7 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
     let mut own = recovered(&fixture, old, commits.last()).await;
     for place in 0..3 {
         all_vote_on(&fixture, own, old).await;
-        fixture.replace(place);
+        fixture.replace(place).await;
         fixture.beat_until(own, |view| !view.live).await;
         own = recovered(&fixture, own, None).await;
         fixture.whole(own).await;
@@ -55,7 +59,7 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
     let ids: Vec<TransactionId> = commits.iter().map(|commit| commit.record.id).collect();
     let expected = commits.iter().map(|commit| LookUpResult::Stands(Box::new(commit.record.clone())));
     for away in 0..3 {
-        fixture.away(away);
+        fixture.away(away).await;
         assert_eq!(look_up(&fixture.log, &ids).await, expected.clone().collect::<Vec<_>>(), "without {away}");
         let next = abort(old, gid(10 + away as u64));
         assert_eq!(
@@ -66,7 +70,7 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
         let unfinished = settled(async || fixture.log.unfinished_commits(old, None, 10).await).await;
         let numbers: Vec<u64> = unfinished.iter().map(|commit| commit.number).collect();
         assert_eq!(numbers, [6], "only what was left is carried out again");
-        fixture.back(away);
+        fixture.back(away).await;
         fixture.whole(own).await;
     }
     assert!(matches!(write(&fixture.log, own, &closed).await, ProposalResult::Won | ProposalResult::Lost(_)));
@@ -84,39 +88,38 @@ async fn a_slow_server_does_not_make_a_finished_commit_unfinished() {
         assert_eq!(write(&fixture.log, old, committed).await, ProposalResult::Won);
     }
     // A write returns at a majority. A slower server would refuse it once its coordinator has ended.
-    let has_both = |place| fixture.sql(place, "SELECT count(*) FROM pactum.decisions") == "2";
-    fixture.beat_until(old, |_| (0..3).all(has_both)).await;
+    fixture.beat_until_true(old, ALL, "SELECT count(*) = 2 FROM pactum.decisions").await;
     let own = recovered(&fixture, old, commits.last()).await;
-    let is_whole =
-        "SELECT (SELECT count(*) FROM pactum.decisions) + max(finished_through) FROM pactum.progress";
-    fixture.beat_until(own, |_| (0..3).all(|place| fixture.sql(place, is_whole) == "4")).await;
-    fixture.sql(1, "DELETE FROM pactum.decisions WHERE number = 1");
+    fixture.sql(1, "DELETE FROM pactum.decisions WHERE number = 1").await;
     fixture.sql(
         2,
         "CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN old; END';
          CREATE TRIGGER slowly BEFORE DELETE ON pactum.stragglers FOR EACH ROW EXECUTE FUNCTION slowly()",
-    );
-    fixture.replace(0);
+    ).await;
+    fixture.replace(0).await;
     fixture.beat_until(own, |view| !view.live).await;
     let own = recovered(&fixture, own, None).await;
     fixture.whole(own).await;
+    LATE_ANSWER.set(PAUSE);
     all_vote_on(&fixture, own, old).await;
-    assert_eq!(fixture.sql(0, "SELECT gid FROM pactum.stragglers"), gid(2).to_string());
+    assert_eq!(fixture.sql(0, "SELECT gid FROM pactum.stragglers").await, gid(2).to_string());
 }
 
 /// A coordinator may start while a server is away, and end before it is back.
 #[tokio::test]
 async fn a_server_that_never_heard_of_a_coordinator_votes_on_it_later() {
     let fixture = Fixture::new().await;
-    fixture.away(2);
+    fixture.away(2).await;
     let (old, _) = fixture.started().await;
     let committed = commit(old, gid(1), 1);
     assert_eq!(write(&fixture.log, old, &committed).await, ProposalResult::Won);
+    // Its own process would still send its start to that server.
+    let fixture = fixture.reopened().await;
     let own = recovered(&fixture, old, None).await;
-    fixture.back(2);
+    fixture.back(2).await;
     fixture.whole(own).await;
     all_vote_on(&fixture, own, old).await;
-    fixture.replace(0);
+    fixture.replace(0).await;
     fixture.beat_until(own, |view| !view.live).await;
     let (own, _) = fixture.started().await;
     fixture.whole(own).await;
@@ -133,15 +136,14 @@ async fn a_server_that_missed_a_recovery_lets_the_log_forget() {
     for number in 1..=2 {
         assert_eq!(write(&fixture.log, old, &commit(old, gid(number), number)).await, ProposalResult::Won);
     }
-    fixture.away(2);
+    fixture.away(2).await;
     let own = recovered(&fixture, old, None).await;
-    fixture.back(2);
+    fixture.back(2).await;
     fixture.whole(own).await;
     // The next heartbeats find that it still has the old one as live.
     settled(async || fixture.log.end_incarnation(old).await).await;
-    let recovered =
-        format!("SELECT count(*) FROM pactum.incarnations WHERE id = '{old}' AND recovered_at IS NOT NULL");
-    fixture.beat_until(own, |_| fixture.sql(2, &recovered) == "1").await;
+    let recovered = format!("SELECT recovered_at IS NOT NULL FROM pactum.incarnations WHERE id = '{old}'");
+    fixture.heal_until_true(own, &[2], &recovered).await;
     assert_eq!(settled(async || fixture.log.raise_floor(gid(2)).await).await, gid(2));
     let found = look_up(&fixture.log, &[TransactionId { incarnation: old, gid: gid(1) }]).await;
     assert_eq!(found, [LookUpResult::Forgotten]);
@@ -154,66 +156,57 @@ async fn a_server_that_was_left_out_decides_nothing_with_one_of_the_others() {
     let (old, _) = before.started().await;
     let alone = commit(old, gid(1), 1);
     assert_eq!(write(&before.log, old, &alone).await, ProposalResult::Won);
-    let has_it = |place| before.sql(place, "SELECT count(*) FROM pactum.decisions") == "1";
-    before.beat_until(old, |_| (0..3).all(has_it)).await;
+    before.beat_until_true(old, ALL, "SELECT count(*) = 1 FROM pactum.decisions").await;
     // As if it had reached the first server only, and nobody had been told.
     for place in 1..3 {
-        before.sql(place, "DELETE FROM pactum.decisions");
+        before.sql(place, "DELETE FROM pactum.decisions").await;
     }
     // Another server takes its place.
     let (other, others) = new_databases();
     let urls = [others[0].clone(), before.urls[1].clone(), before.urls[2].clone()];
-    let now = Fixture::of(other, urls.to_vec(), open(&urls).await.unwrap());
+    let now = Fixture::open(&other, &urls).await;
     let own = recovered(&now, old, None).await;
-    let votes = format!("SELECT count(*) FROM pactum.incarnations WHERE id = '{old}' AND NOT doubted");
-    now.beat_until(own, |_| now.sql(0, &votes) == "1").await;
+    now.heal_until_true(own, &[0], &votes_on(old)).await;
 
-    before.away(2);
+    before.away(2).await;
     let closing = abort(old, gid(1));
-    let closed = tokio::time::timeout(Duration::from_secs(3), write(&before.log, own, &closing)).await;
-    assert!(closed.is_err(), "{closed:?}");
-    before.back(2);
+    assert_eq!(write_once(&before.log, own, &closing).await, ProposalResult::Unknown);
+    before.back(2).await;
     assert_eq!(write(&now.log, own, &closing).await, ProposalResult::Won);
 }
 
 /// A log of the version before keeps all that it has. While one of its coordinators runs, no server gets a vote.
 #[tokio::test]
 async fn a_log_from_before_this_rule_is_upgraded() {
-    let (name, urls) = new_databases();
-    let process = async || Fixture::of(name.clone(), urls.clone(), open(&urls).await.unwrap());
-    let dead = process().await;
-    dead.away(2);
+    let dead = Fixture::new().await;
+    dead.away(2).await;
     let (old, _) = dead.started().await;
     let committed = commit(old, gid(1), 1);
     assert_eq!(write(&dead.log, old, &committed).await, ProposalResult::Won);
     settled(async || dead.log.end_incarnation(old).await).await;
-    dead.back(2);
-    drop(dead);
-    let before = process().await;
+    dead.back(2).await;
+    let before = dead.reopened().await;
     let (running, _) = before.started().await;
     for place in 0..3 {
         let undo = "DELETE FROM pactum.migrations WHERE version = 6;
             ALTER TABLE pactum.progress DROP binds_votes; ALTER TABLE pactum.incarnations DROP voters";
-        before.sql(place, undo);
+        before.sql(place, undo).await;
     }
-    drop(before);
 
-    let now = process().await;
+    let now = before.reopened().await;
     settled(async || now.log.mark_recovered(old).await).await;
     let (own, _) = now.started().await;
     now.whole(own).await;
-    let votes = format!("SELECT count(*) FROM pactum.incarnations WHERE id = '{old}' AND NOT doubted");
-    let waits = now.beat_until(own, |_| now.sql(2, &votes) == "1");
-    assert!(tokio::time::timeout(Duration::from_secs(5), waits).await.is_err());
+    COMPARE_SOON.set(PAUSE);
+    for _ in 0..50 {
+        now.log.heartbeat(own).await.unwrap();
+        tokio::time::sleep(PAUSE).await;
+    }
+    assert_eq!(now.sql(2, &votes_on(old)).await, "f");
     // Operators see it, from a coordinator and from a command without heartbeats.
-    let command = process().await;
-    // It compares the servers only if all three have answered in time.
-    settled(async || {
-        command.log.status().await.unwrap();
-        holds(command.log.servers().iter().any(|server| server.without_vote > 0))
-    })
-    .await;
-    for log in [&now.log, &command.log] {
+    let command = open(&now.urls).await.unwrap();
+    command.status().await.unwrap();
+    for log in [&*now.log, &command] {
         assert_eq!(log.servers().iter().map(|server| server.without_vote).collect::<Vec<_>>(), [0, 0, 1]);
     }
     settled(async || now.log.end_incarnation(running).await).await;

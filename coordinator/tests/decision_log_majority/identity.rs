@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
-use pactum_coordinator::decision_log::majority::{MajorityLog, found};
-use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
+use pactum_coordinator::decision_log::majority::found;
+use pactum_coordinator::decision_log::postgres::PostgresLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
@@ -14,30 +14,40 @@ use pactum_postgres_server::{PostgresServer, Restored};
 use pactum_process::Forwarder;
 use tokio::net::TcpStream;
 
-use crate::decision_log_majority::fixture::{holds, new_databases, open, settled, write};
+use super::fixture::{Fixture, holds, open, options, settled, write};
+use super::servers::{migrated_databases, new_databases, servers, start_server};
 
-/// A server with the database `log`. All have the same role, so that one URL fits any of them.
-fn server() -> PostgresServer {
-    let server = PostgresServer::start().unwrap();
-    server.create_database("log").unwrap();
-    server.psql("postgres", "CREATE ROLE keeper SUPERUSER LOGIN PASSWORD 'same'").unwrap();
+/// A server of the test's own, with an empty database.
+fn server(database: &str) -> PostgresServer {
+    let server = start_server();
+    server.create_database(database).unwrap();
     server
 }
 
 /// A log in use. The address of its second server can lead elsewhere.
 struct Scene {
-    servers: [PostgresServer; 3],
-    urls: [String; 3],
+    fixture: Fixture,
     second: Arc<AtomicU16>,
     _relay: Forwarder,
-    log: MajorityLog,
     own: Incarnation,
 }
 
 impl Scene {
     async fn start() -> Self {
-        let servers = [server(), server(), server()];
-        let second = Arc::new(AtomicU16::new(servers[1].port()));
+        let (name, urls) = migrated_databases().await;
+        Self::on(&name, urls).await
+    }
+
+    /// Also returns the first server. It is not shared, so that its files can be copied.
+    async fn with_own_first() -> (Self, PostgresServer) {
+        let (name, mut urls) = migrated_databases().await;
+        let first = server(&name);
+        urls[0] = first.url(&name);
+        (Self::on(&name, urls).await, first)
+    }
+
+    async fn on(name: &str, mut urls: Vec<String>) -> Self {
+        let second = Arc::new(AtomicU16::new(servers()[1].port()));
         let target = Arc::clone(&second);
         let forwarder = Forwarder::start(move |mut client| {
             let port = target.load(Ordering::Relaxed);
@@ -48,32 +58,19 @@ impl Scene {
             }
         });
         let forwarder = forwarder.await.unwrap();
-        let by_port = format!("postgres://keeper:same@{}/log", forwarder.address());
-        let urls = [servers[0].url("log"), by_port, servers[2].url("log")];
-        let log = open(&urls).await.unwrap();
-        let own = log.start_incarnation("here").await.unwrap();
-        let scene = Self { servers, urls, second, _relay: forwarder, log, own };
-        let knows = |server: &PostgresServer| {
-            server.psql("log", "SELECT count(*) FROM pactum.incarnations").unwrap() == "1"
-        };
-        scene.beat_until(|| scene.servers.iter().all(knows)).await;
-        scene
-    }
-
-    async fn beat_until(&self, is: impl Fn() -> bool) {
-        settled(async || {
-            self.log.heartbeat(self.own).await?;
-            holds(is())
-        })
-        .await;
+        urls[1] = format!("postgres://keeper:same@{}/{name}", forwarder.address());
+        let fixture = Fixture::open(name, &urls).await;
+        let own = fixture.log.start_incarnation("here").await.unwrap();
+        Self { fixture, second, _relay: forwarder, own }
     }
 
     /// While the second address leads to `wrong`, that database has no vote. Afterwards the right one votes as before.
     async fn stays_out(&self, wrong: &PostgresServer, why: &str) {
-        let Self { servers, log, own, .. } = self;
+        let Self { fixture, own, .. } = self;
+        let log = &fixture.log;
         let mut writer = log.open_writer().await.unwrap();
-        servers[1].stop().unwrap();
-        servers[2].stop().unwrap();
+        fixture.away(1).await;
+        fixture.away(2).await;
         self.second.store(wrong.port(), Ordering::Relaxed);
         let mut refusals = 0;
         settled(async || {
@@ -85,12 +82,12 @@ impl Scene {
             holds(refusals >= 3)
         })
         .await;
-        let command = open(&self.urls).await.unwrap_err().to_string();
+        let command = open(&fixture.urls).await.unwrap_err().to_string();
         assert!(command.contains(why), "{command}");
 
-        servers[1].restart().unwrap();
-        self.second.store(servers[1].port(), Ordering::Relaxed);
-        self.beat_until(|| log.servers()[1].down_since.is_none()).await;
+        fixture.back(1).await;
+        self.second.store(servers()[1].port(), Ordering::Relaxed);
+        fixture.beat_until(*own, |_| log.servers()[1].down_since.is_none()).await;
         assert_eq!(write(log, *own, &commit(*own, gid(2), 2)).await, ProposalResult::Won);
     }
 }
@@ -98,17 +95,16 @@ impl Scene {
 #[tokio::test]
 async fn a_server_at_two_addresses_votes_once() {
     let scene = Scene::start().await;
-    scene.stays_out(&scene.servers[0], "given twice").await;
+    scene.stays_out(&servers()[0], "given twice").await;
 }
 
 /// No act of an operator runs without its entry.
 #[tokio::test]
 async fn the_audit_is_written_while_the_first_address_is_refused() {
     let scene = Scene::start().await;
-    let log = open(&[1, 0, 2].map(|place| scene.urls[place].clone())).await.unwrap();
-    settled(async || log.newest_older_than(std::time::Duration::ZERO).await).await;
-    scene.servers[1].stop().unwrap();
-    scene.second.store(scene.servers[0].port(), Ordering::Relaxed);
+    let log = open(&[1, 0, 2].map(|place| scene.fixture.urls[place].clone())).await.unwrap();
+    scene.fixture.away(1).await;
+    scene.second.store(servers()[0].port(), Ordering::Relaxed);
     settled(async || {
         log.append_audit(&beginning(None, "all")).await.unwrap();
         holds(log.servers()[0].problem.contains("given twice"))
@@ -119,8 +115,8 @@ async fn the_audit_is_written_while_the_first_address_is_refused() {
 #[tokio::test]
 async fn a_base_backup_of_one_server_does_not_vote_as_another() {
     for how in [Restored::SameTimeline, Restored::NewTimeline] {
-        let scene = Scene::start().await;
-        let (backup, copy) = (scene.servers[0].copy().unwrap(), scene.servers[0].standby("copy").unwrap());
+        let (scene, first) = Scene::with_own_first().await;
+        let (backup, copy) = (first.copy().unwrap(), first.standby("copy").unwrap());
         copy.restore(&backup, how).unwrap();
         scene.stays_out(&copy, "given twice").await;
     }
@@ -129,49 +125,55 @@ async fn a_base_backup_of_one_server_does_not_vote_as_another() {
 /// The original has voted for a commit since, which the copy and the third server would abort.
 #[tokio::test]
 async fn a_base_backup_has_none_of_the_votes_of_its_original() {
-    let Scene { servers, urls, log, own, _relay, .. } = Scene::start().await;
-    let copy = servers[0].start_copy().unwrap();
-    servers[2].stop().unwrap();
-    assert_eq!(write(&log, own, &commit(own, gid(1), 1)).await, ProposalResult::Won);
-    drop(log);
-    servers[0].stop().unwrap();
-    servers[1].stop().unwrap();
-    servers[2].restart().unwrap();
+    let (Scene { fixture, own, _relay, .. }, first) = Scene::with_own_first().await;
+    let Fixture { name, urls, log, .. } = &fixture;
+    let copy = first.start_copy().unwrap();
+    fixture.away(2).await;
+    assert_eq!(write(log, own, &commit(own, gid(1), 1)).await, ProposalResult::Won);
+    first.stop().unwrap();
+    fixture.away(1).await;
+    fixture.back(2).await;
 
-    let log = open(&[urls[0].clone(), copy.url("log"), urls[2].clone()]).await.unwrap();
+    let log = open(&[urls[0].clone(), copy.url(name), urls[2].clone()]).await.unwrap();
     let closer = settled(async || log.start_incarnation("there").await).await;
     let mut writer = settled(async || log.open_writer().await).await;
     let results = writer.write(closer, &[abort(own, gid(1))]).await;
     assert!(matches!(results[..], [ProposalResult::Doubted | ProposalResult::Unknown]), "{results:?}");
-    let doubted = copy.psql("log", &format!("SELECT doubted FROM pactum.incarnations WHERE id = '{own}'"));
+    let doubted = copy.psql(name, &format!("SELECT doubted FROM pactum.incarnations WHERE id = '{own}'"));
     assert_eq!(doubted.unwrap(), "t");
 }
 
 /// It has another system identifier and other object ids, but the votes of the original.
 #[tokio::test]
 async fn a_dump_of_one_server_does_not_vote_as_another() {
-    let (scene, copy) = (Scene::start().await, server());
+    let scene = Scene::start().await;
+    let name = &scene.fixture.name;
+    let copy = server(name);
     let mut dump = std::process::Command::new(copy.bin().join("pg_dump"));
-    let dump = dump.arg(&scene.urls[0]).output().unwrap();
+    let dump = dump.arg(&scene.fixture.urls[0]).output().unwrap();
     assert!(dump.status.success(), "{dump:?}");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), dump.stdout).unwrap();
-    copy.run_script("log", file.path()).unwrap();
+    copy.run_script(name, file.path()).unwrap();
     scene.stays_out(&copy, "given twice").await;
 }
 
 #[tokio::test]
 async fn a_server_of_another_log_does_not_vote() {
-    let (scene, other) = (Scene::start().await, server());
-    let urls = [other.url("log"), other.create_database("b").unwrap(), other.create_database("c").unwrap()];
+    let scene = Scene::start().await;
+    let name = &scene.fixture.name;
+    let other = server(name);
+    let urls = [other.url(name), other.create_database("b").unwrap(), other.create_database("c").unwrap()];
     open(&urls).await.unwrap();
     scene.stays_out(&other, "give the servers of one log").await;
 }
 
 #[tokio::test]
 async fn a_log_of_one_server_does_not_vote() {
-    let (scene, other) = (Scene::start().await, server());
-    let single = PostgresLog::open(PostgresLogOptions::from_url(&other.url("log")).unwrap()).await.unwrap();
+    let scene = Scene::start().await;
+    let name = &scene.fixture.name;
+    let other = server(name);
+    let single = PostgresLog::open(options(&[other.url(name)]).remove(0)).await.unwrap();
     single.start_incarnation("there").await.unwrap();
     scene.stays_out(&other, "a log of its own").await;
 }
@@ -179,16 +181,16 @@ async fn a_log_of_one_server_does_not_vote() {
 #[tokio::test]
 async fn a_log_does_not_grow_to_one_new_server_given_twice() {
     let (_, urls) = new_databases();
-    let options = [0, 1, 1].map(|place| PostgresLogOptions::from_url(&urls[place]).unwrap());
+    let options = options(&[0, 1, 1].map(|place| urls[place].clone()));
     PostgresLog::open(options[0].clone()).await.unwrap();
-    let refused = found(options.to_vec()).await.unwrap_err().to_string();
+    let refused = found(options).await.unwrap_err().to_string();
     assert!(refused.contains("given twice"), "{refused}");
 }
 
 /// They have the same system identifier, and their tables get the same object ids.
 #[tokio::test]
 async fn servers_from_one_machine_image_are_independent() {
-    let first = server();
+    let first = server("log");
     let image = first.copy().unwrap();
     let [second, third] = ["second", "third"].map(|name| first.standby(name).unwrap());
     let servers = [first, second, third];

@@ -7,8 +7,9 @@ use pactum_coordinator::decision_log::{
 };
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{HeuristicOutcome, LookUpResult, ProposalResult};
+use pactum_timers::majority::LATE_ANSWER;
 
-use super::fixture::{Fixture, holds, look_up, settled, write};
+use super::fixture::{Fixture, PAUSE, look_up, settled, write};
 use super::healing::{all_vote_on, recovered};
 
 fn outcome(incarnation: Incarnation, number: u64, outcome: HeuristicOutcome) -> HeuristicRecord {
@@ -22,7 +23,7 @@ async fn listed(fixture: &Fixture) -> Vec<HeuristicRecord> {
 
 /// Replaces a server, and waits until it votes on `old`. Returns the next incarnation.
 async fn replace(fixture: &Fixture, place: usize, own: Incarnation, old: Incarnation) -> Incarnation {
-    fixture.replace(place);
+    fixture.replace(place).await;
     fixture.beat_until(own, |view| !view.live).await;
     let own = recovered(fixture, own, None).await;
     fixture.whole(own).await;
@@ -42,17 +43,17 @@ async fn all_records_outlive_the_servers() {
     let (mut aborts, mut outcomes, mut entries) = (Vec::new(), Vec::new(), Vec::new());
     for (away, number) in (0..3).zip(1..) {
         fixture.whole(old).await;
-        fixture.away(away);
+        fixture.away(away).await;
         aborts.push(abort(old, gid(number)));
         assert_eq!(write(&fixture.log, old, &aborts[away]).await, ProposalResult::Won);
         outcomes.push(outcome(old, number, HeuristicOutcome::Committed));
         settled(async || fixture.log.record_heuristics(&outcomes[away..]).await).await;
         entries.push(settled(async || fixture.log.append_audit(&beginning(Some(old), "it")).await).await);
-        fixture.back(away);
+        fixture.back(away).await;
     }
     fixture.whole(old).await;
     // As if it had not been copied since.
-    fixture.sql(0, &format!("DELETE FROM pactum.heuristics WHERE gid = '{}'", gid(1)));
+    fixture.sql(0, &format!("DELETE FROM pactum.heuristics WHERE gid = '{}'", gid(1))).await;
     let mut own = recovered(&fixture, old, None).await;
     for place in [1, 2, 0] {
         own = replace(&fixture, place, own, old).await;
@@ -65,8 +66,11 @@ async fn all_records_outlive_the_servers() {
         "{audit:?}"
     );
     assert_eq!(settled(async || fixture.log.unended_audits().await).await, audit);
-    let chain = |place| fixture.sql(place, "SELECT audit_from FROM pactum.log_state").parse::<u64>().unwrap();
-    assert!([1, 2, 0].map(chain).is_sorted(), "the entries of a new server are listed as the newest");
+    let mut chains: Vec<u64> = Vec::new();
+    for place in [1, 2, 0] {
+        chains.push(fixture.sql(place, "SELECT audit_from FROM pactum.log_state").await.parse().unwrap());
+    }
+    assert!(chains.is_sorted(), "the entries of a new server are listed as the newest");
     let ids: Vec<TransactionId> = aborts.iter().map(|abort| abort.record.id).collect();
     let stand: Vec<_> =
         aborts.into_iter().map(|abort| LookUpResult::Stands(Box::new(abort.record))).collect();
@@ -79,20 +83,20 @@ async fn all_records_outlive_the_servers() {
 async fn the_audit_is_read_whole_or_not_at_all() {
     let fixture = Fixture::new().await;
     let begun = fixture.log.append_audit(&beginning(None, "it")).await.unwrap();
-    fixture.away(0);
+    fixture.away(0).await;
     let ended = settled(async || fixture.log.append_audit(&end(&begun, AuditKind::Done)).await).await;
     let refused = fixture.log.whole_audit(0, 10).await.unwrap_err().to_string();
     assert!(refused.contains("the whole audit needs every server"), "{refused}");
     let newest = fixture.log.audit(AuditPage::Before(None), 10).await.unwrap();
     assert_eq!(newest, [ended.clone(), begun.clone()], "a majority has each entry");
-    fixture.back(0);
+    fixture.back(0).await;
     assert_eq!(settled(async || fixture.log.whole_audit(0, 10).await).await, [begun, ended]);
 
     // The owner of one server changes its copy.
     fixture.sql(
         2,
         "ALTER TABLE pactum.audit_copies DISABLE TRIGGER ALL; UPDATE pactum.audit_copies SET who = 'another'",
-    );
+    ).await;
     assert!(verify(fixture.log.whole_audit(0, 10).await.unwrap().iter(), None).is_err());
 }
 
@@ -102,7 +106,7 @@ async fn a_server_that_lost_the_end_of_its_chain_gives_no_number_twice() {
     for target in ["one", "two", "three"] {
         fixture.log.append_audit(&beginning(None, target)).await.unwrap();
     }
-    fixture.sql(0, "ALTER TABLE pactum.audit DISABLE TRIGGER audit_is_only_added_to; DELETE FROM pactum.audit WHERE number > 1");
+    fixture.sql(0, "ALTER TABLE pactum.audit DISABLE TRIGGER audit_is_only_added_to; DELETE FROM pactum.audit WHERE number > 1").await;
     assert_eq!(fixture.log.append_audit(&beginning(None, "four")).await.unwrap().number, 4);
     let audit = fixture.log.whole_audit(0, 10).await.unwrap();
     assert_eq!((audit.len(), verify(audit.iter(), None)), (4, Ok(())));
@@ -115,9 +119,9 @@ async fn an_outcome_that_one_server_missed_the_dismissal_of_stays_dismissed() {
     fixture.whole(own).await;
     assert_eq!(write(&fixture.log, own, &abort(own, gid(1))).await, ProposalResult::Won);
     fixture.log.record_heuristics(&[outcome(own, 1, HeuristicOutcome::Committed)]).await.unwrap();
-    fixture.away(0);
+    fixture.away(0).await;
     settled(async || fixture.log.forget_heuristics(gid(1)).await).await;
-    fixture.back(0);
+    fixture.back(0).await;
     fixture.whole(own).await;
     assert_eq!(listed(&fixture).await, []);
     let page = ListPage { limit: 10, ..ListPage::default() };
@@ -131,13 +135,13 @@ async fn servers_that_differ_in_an_outcome_give_the_latest_or_hazard() {
     fixture.whole(own).await;
     let of = |ended| [outcome(own, 1, ended)];
     fixture.log.record_heuristics(&of(HeuristicOutcome::Aborted)).await.unwrap();
-    fixture.away(0);
+    fixture.away(0).await;
     settled(async || fixture.log.record_heuristics(&of(HeuristicOutcome::Mixed)).await).await;
-    fixture.back(0);
+    fixture.back(0).await;
     fixture.whole(own).await;
     assert_eq!(listed(&fixture).await, of(HeuristicOutcome::Mixed));
 
-    fixture.sql(2, "DELETE FROM pactum.heuristics");
+    fixture.sql(2, "DELETE FROM pactum.heuristics").await;
     settled(async || fixture.log.doubt_all("restored").await).await;
     settled(async || fixture.log.release(Release::All, "compared").await).await;
     assert_eq!(listed(&fixture).await, of(HeuristicOutcome::Hazard));
@@ -153,10 +157,11 @@ async fn a_look_up_of_an_outcome_waits_for_a_slow_server() {
     fixture.log.record_heuristics(&kept).await.unwrap();
     settled(async || fixture.log.doubt_all("restored").await).await;
     for place in 0..2 {
-        fixture.sql(place, "DELETE FROM pactum.heuristics");
+        fixture.sql(place, "DELETE FROM pactum.heuristics").await;
     }
     let slowly = "ALTER TABLE pactum.heuristics RENAME TO kept;
         CREATE VIEW pactum.heuristics AS SELECT k.* FROM pactum.kept k, pg_sleep(0.2)";
-    fixture.sql(2, slowly);
-    settled(async || holds(fixture.log.heuristics(&[gid(1)]).await? == kept)).await;
+    fixture.sql(2, slowly).await;
+    LATE_ANSWER.set(PAUSE);
+    assert_eq!(fixture.log.heuristics(&[gid(1)]).await.unwrap(), kept);
 }

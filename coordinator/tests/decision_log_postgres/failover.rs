@@ -101,7 +101,7 @@ async fn b4_a_failover_that_loses_decisions_is_noticed_and_nobody_is_told_a_gues
 async fn fewer_standbys_than_asked_for_are_refused_at_once_and_noticed_later() {
     let server = PostgresServer::start().unwrap();
     let url = server.create_database("log").unwrap();
-    let asked = || PostgresLogOptions::from_url(&url).unwrap().with_standbys_min(1);
+    let asked = || PostgresLogOptions::from_url(&url).unwrap().with_answer_limit(LIMIT).with_standbys_min(1);
     let refused = PostgresLog::open(asked()).await.unwrap_err();
     assert!(
         matches!(&refused, DecisionLogError::Refused { setting: "synchronous_standby_names", .. }),

@@ -4,15 +4,19 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
+use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions, migrate};
 use pactum_coordinator::decision_log::{DecisionLog, DecisionWriter, LogView, Proposal};
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
 use sqlx::{Connection as _, PgConnection};
+use tokio::sync::OnceCell;
 
 /// Longer than any test needs, so reaching it is a failure.
 pub(crate) const LIMIT: Duration = Duration::from_mins(1);
+
+/// The pause before a question is asked again.
+pub(crate) const PAUSE: Duration = Duration::from_millis(5);
 
 /// The server for all tests that do not stop or change theirs.
 pub(crate) fn server() -> &'static PostgresServer {
@@ -21,13 +25,28 @@ pub(crate) fn server() -> &'static PostgresServer {
 }
 
 pub(crate) fn new_database() -> String {
-    static NAMES: AtomicU32 = AtomicU32::new(0);
-    let name = format!("log_{}", NAMES.fetch_add(1, Ordering::Relaxed));
-    server().create_database(&name).unwrap()
+    copy_of("template1")
 }
 
+/// A database that has the tables already. A copy costs less than the migrations.
+async fn migrated_database() -> String {
+    static TEMPLATE: OnceCell<()> = OnceCell::const_new();
+    let make = async || {
+        migrate(&server().create_database("migrated").unwrap()).await.unwrap();
+    };
+    TEMPLATE.get_or_init(make).await;
+    copy_of("migrated")
+}
+
+fn copy_of(template: &str) -> String {
+    static NAMES: AtomicU32 = AtomicU32::new(0);
+    let name = format!("log_{}", NAMES.fetch_add(1, Ordering::Relaxed));
+    server().copy_database(template, &name).unwrap()
+}
+
+/// Tests hold locks while they take further steps. With the usual limit, a statement waits less than two seconds for one.
 pub(crate) async fn open(url: &str) -> PostgresLog {
-    PostgresLog::open(PostgresLogOptions::from_url(url).unwrap()).await.unwrap()
+    PostgresLog::open(PostgresLogOptions::from_url(url).unwrap().with_answer_limit(LIMIT)).await.unwrap()
 }
 
 pub(crate) struct Fixture {
@@ -37,7 +56,7 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn new() -> Self {
-        let url = new_database();
+        let url = migrated_database().await;
         let log = Arc::new(open(&url).await);
         Self { url, log }
     }
@@ -73,7 +92,7 @@ impl Fixture {
                 .unwrap()
                 < count
             {
-                tokio::task::yield_now().await;
+                tokio::time::sleep(PAUSE).await;
             }
         };
         tokio::time::timeout(LIMIT, reached).await.unwrap();
@@ -117,7 +136,7 @@ pub(crate) async fn beat(log: &PostgresLog, own: Incarnation) -> LogView {
         loop {
             match log.heartbeat(own).await {
                 Ok(view) => return view,
-                Err(_) => tokio::task::yield_now().await,
+                Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
     };
@@ -130,7 +149,7 @@ pub(crate) async fn look_up(log: &PostgresLog, gids: &[Gid]) -> Vec<LookUpResult
         loop {
             match log.look_up(gids).await {
                 Ok(found) => return found,
-                Err(_) => tokio::task::yield_now().await,
+                Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
     };

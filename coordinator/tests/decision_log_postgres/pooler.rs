@@ -7,8 +7,9 @@ use pactum_coordinator::decision_log::postgres::{self, PostgresLog, PostgresLogO
 use pactum_coordinator::decision_log::{DecisionLog as _, schema_version};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::{PgBouncer, PoolMode};
+use pactum_timers::log::TRUSTED_IDLE_MAX;
 
-use crate::decision_log_postgres::fixture::{Fixture, execute, new_database, open, server};
+use crate::decision_log_postgres::fixture::{Fixture, PAUSE, execute, new_database, open, server};
 
 /// The address of a database through the pooler.
 fn through(pooler: &PgBouncer, url: &str) -> String {
@@ -57,7 +58,8 @@ async fn a_pooler_in_transaction_mode_is_refused_and_named() {
 async fn a_connection_that_was_closed_while_it_was_idle_is_replaced() {
     let fixture = Fixture::new().await;
     fixture.log.look_up(&[gid(1)]).await.unwrap();
-    tokio::time::sleep(std::time::Duration::from_millis(3100)).await;
+    TRUSTED_IDLE_MAX.set(PAUSE);
+    tokio::time::sleep(PAUSE * 2).await;
     let close = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
                  WHERE datname = current_database() AND application_name = 'pactum log'";
     execute(&mut fixture.connection().await, close).await;

@@ -4,16 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
-use pactum_coordinator::decision_log::postgres::{self, PostgresLog, PostgresLogOptions};
+use pactum_coordinator::decision_log::postgres;
 use pactum_coordinator::decision_log::{
     DecisionLog as _, HeuristicRecord, ListPage, Proposal, UndecidedRecord,
 };
 use pactum_core::id::Gid;
 use pactum_core::outcome::{Details, HeuristicOutcome, LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
+use pactum_timers::log::MIGRATION_PAUSE;
 use sqlx::{Connection as _, PgConnection};
 
-use crate::decision_log_postgres::fixture::{Fixture, LIMIT, execute, new_database, open};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, PAUSE, execute, open};
 
 #[tokio::test]
 async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {
@@ -32,6 +33,7 @@ async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {
         branch: branch(1),
         outcome: HeuristicOutcome::Hazard,
     };
+    let mut other = fixture.connection().await;
     for n in 1..=100_u64 {
         // Cancelled after some polls: while it gets a connection, during a statement, or at its end.
         for _ in 0..2 {
@@ -46,7 +48,7 @@ async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {
         fixture.log.record_heuristics(&[heuristic(n)]).await.unwrap();
         fixture.log.record_undecided(&[record(n)], &[]).await.unwrap();
         let sql = "SELECT (SELECT count(*) FROM pactum.heuristics), (SELECT count(*) FROM pactum.undecided)";
-        let seen: (i64, i64) = sqlx::query_as(sql).fetch_one(&mut fixture.connection().await).await.unwrap();
+        let seen: (i64, i64) = sqlx::query_as(sql).fetch_one(&mut other).await.unwrap();
         assert_eq!(seen, (n.cast_signed(), n.cast_signed()), "what was acknowledged is visible to others");
     }
 }
@@ -162,7 +164,7 @@ impl Fixture {
         let mut watcher = self.connection().await;
         let gone = async {
             while sqlx::query_scalar::<_, i64>(sql).fetch_one(&mut watcher).await.unwrap() > 0 {
-                tokio::task::yield_now().await;
+                tokio::time::sleep(PAUSE).await;
             }
         };
         tokio::time::timeout(LIMIT, gone).await.unwrap();
@@ -188,9 +190,8 @@ async fn syncs(url: &str) -> i64 {
 /// A migration waits for sessions that read the tables, and all later sessions would wait behind it.
 #[tokio::test]
 async fn decisions_are_written_while_an_upgrade_waits_for_a_backup() {
-    let url = new_database();
-    let options = PostgresLogOptions::from_url(&url).unwrap().with_answer_limit(LIMIT);
-    let fixture = Fixture { log: Arc::new(PostgresLog::open(options).await.unwrap()), url };
+    MIGRATION_PAUSE.set(Duration::from_millis(200));
+    let fixture = Fixture::new().await;
     let (own, mut writer) = fixture.started().await;
     // The state before the last migration.
     let back =

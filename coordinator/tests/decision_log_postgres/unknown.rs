@@ -8,9 +8,10 @@ use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
+use pactum_process::wait::within;
 
 use crate::decision_log_postgres::fixture::{
-    Fixture, HOLD_GID_1, LIMIT, execute, lost, new_database, open, results, write,
+    Fixture, HOLD_GID_1, LIMIT, execute, lost, open, results, write,
 };
 
 #[tokio::test]
@@ -44,11 +45,13 @@ async fn h8_a_cancelled_wait_for_a_synchronous_standby_is_unknown() {
 
 #[tokio::test]
 async fn b2_a_server_that_does_not_answer_in_time_is_unknown_and_the_key_waits_for_it() {
-    let url = new_database();
+    let fixture = Fixture::new().await;
+    let own = fixture.log.start_incarnation("here").await.unwrap();
     let limit = Duration::from_millis(600);
-    let options = PostgresLogOptions::from_url(&url).unwrap().with_answer_limit(limit);
-    let fixture = Fixture { log: Arc::new(PostgresLog::open(options).await.unwrap()), url };
-    let (own, writer) = fixture.started().await;
+    let options = PostgresLogOptions::from_url(&fixture.url).unwrap().with_answer_limit(limit);
+    // The short limit also holds while it connects.
+    let connect = async || PostgresLog::open(options.clone()).await.ok()?.open_writer().await.ok();
+    let writer = within(LIMIT, "a writer with a short limit", connect).await;
     let mut stranger = fixture.connection().await;
     execute(&mut stranger, HOLD_GID_1).await;
     assert_eq!(results(write(writer, own, vec![commit(own, gid(1), 1)])).await, [ProposalResult::Unknown]);

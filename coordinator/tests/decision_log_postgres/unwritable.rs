@@ -10,6 +10,7 @@ use pactum_coordinator::decision_log::postgres;
 use pactum_coordinator::decision_log::writer::{Answer, LogWriter, Reply, WriterConfig};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_timers::log::{IDLE_CHECK, TRY_WRITE_PERIOD};
 use tokio::sync::mpsc;
 
 use crate::decision_log_postgres::fixture::{
@@ -81,6 +82,7 @@ async fn b3_a_full_log_refuses_commits_at_once_and_comes_back_by_itself() {
 
 #[tokio::test]
 async fn b3_a_read_only_log_that_answers_select_is_not_taken_for_available() {
+    IDLE_CHECK.set(Duration::from_millis(50));
     let fixture = Fixture::new().await;
     let mut lanes = Lanes::on(&fixture).await;
     let own = lanes.own;
@@ -116,6 +118,8 @@ async fn b3_a_read_only_log_that_answers_select_is_not_taken_for_available() {
 /// The log still answers every SELECT that an idle coordinator makes.
 #[tokio::test]
 async fn a_log_whose_table_was_dropped_or_whose_rights_were_revoked_is_not_available() {
+    IDLE_CHECK.set(Duration::from_millis(50));
+    TRY_WRITE_PERIOD.set(Duration::from_millis(100));
     let url = new_database();
     let name = url.rsplit('/').next().unwrap();
     postgres::migrate(&url).await.unwrap();

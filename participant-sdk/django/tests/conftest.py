@@ -12,12 +12,12 @@ from gateway_stage import ENVIRONMENT, postgres, processes, start_gateway, start
 def pytest_configure():
     server = start_server(postgres.temporary_directory() / "server")
     names = ["orders", "stock", "third", "plain", "log"]
-    server.sql(
-        "CREATE ROLE me LOGIN CREATEDB PASSWORD 'secret'", *(f"CREATE DATABASE {name} OWNER me" for name in names)
-    )
+    server.sql(f"CREATE ROLE me LOGIN CREATEDB PASSWORD '{postgres.scram_secret('secret')}'")
+    server.sql(*(f"CREATE DATABASE {name} OWNER me" for name in names))
     server.sql("CREATE ROLE pactum_snapshots ROLE me", "CREATE ROLE guest LOGIN PASSWORD 'secret'")
     urls = {name: f"postgres://me:secret@127.0.0.1:{server.port}/{name}" for name in names[:3]}
-    port = start_gateway(os.environ["PACTUM"], urls["orders"], urls, "--set=timeout_default=5min", "--set=lease=1min")
+    patient = "--set=timeout_default=5min", "--set=lease=1min", "--set=finished_bound=1min"
+    port = start_gateway(os.environ["PACTUM"], urls["orders"], urls, *patient)
     processes.run([os.environ["PACTUM"], "outbox", "install", "--keys", "--database", urls["orders"]], env=ENVIRONMENT)
     os.environ.update(SERVER_PORT=str(server.port), GATEWAY_PORT=str(port), DJANGO_SETTINGS_MODULE="settings")
     django.setup()

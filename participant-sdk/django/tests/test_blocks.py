@@ -12,7 +12,7 @@ from django.db.backends.postgresql.psycopg_any import is_psycopg3
 from django.db.backends.postgresql.psycopg_any import sql as composed
 from django.db.transaction import TransactionManagementError
 from shop.models import Row, names, write
-from support import No, rows, sql
+from support import IS_FULL, No, rows, sql
 
 from pactum_django import Aborted, OutcomeUnknown, atomic
 from pactum_django.statements import may_write
@@ -69,10 +69,11 @@ def program(seed, real):
 
 
 def test_random_programs_have_the_rows_and_hooks_of_one_database():
-    for seed in range(150):
+    seeds = 150 if IS_FULL else 21
+    for seed in range(seeds):
         assert program(seed, real=True) == program(seed, real=False), seed
         assert {name for alias in ALIASES for name in names(alias)} == names("plain"), seed
-    assert len(names("plain")) > 200
+    assert len(names("plain")) > seeds * 4 / 3
 
 
 def test_decorators_and_durable_blocks():

@@ -17,7 +17,7 @@ from django.test import Client, modify_settings
 from gateway_stage import processes
 from shop.models import write
 from shop.urls import hooks
-from support import No, rows
+from support import IS_FULL, No, rows
 
 from pactum_django import Aborted, atomic, call
 
@@ -60,8 +60,9 @@ def test_a_request_commits_in_all_databases_or_in_none(client):
 @pytest.mark.parametrize("post", [requests.post, atomic(lambda url: call(requests.post, url, headers=OURS))])
 def test_the_lock_of_a_view_guards_another_database(service, lock, post, query):
     write("lock", "stock")
+    urls = [f"{service}/number/{lock}{each}?{query}" for each in range(30 if IS_FULL else 6)]
     with ThreadPoolExecutor(6) as threads:
-        assert all(threads.map(post, [f"{service}/number/{lock}{each}?{query}" for each in range(30)]))
+        assert all(threads.map(post, urls))
 
 
 @pytest.mark.parametrize("query", ["late", "late&bare"])

@@ -12,6 +12,7 @@ use pactum_guards::address::Address;
 use pactum_guards::session::{self, Pooler};
 use pactum_guards::survey::is_down;
 use pactum_guards::tls::Protection;
+use pactum_timers::gateway::{CANCEL_WITHIN, CONNECT_WITHIN, FIRST_ANSWER_WITHIN};
 use socket2::{SockRef, TcpKeepalive};
 use sqlx::Connection as _;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
@@ -27,11 +28,6 @@ use crate::tls::Tls;
 /// The codes of two first messages.
 pub(crate) const CANCEL_REQUEST: i32 = 80_877_102;
 pub(crate) const SSL_REQUEST: i32 = 80_877_103;
-
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// A database that is silent for longer at the start counts as down.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-const CANCEL_WITHIN: Duration = Duration::from_secs(2);
 
 /// A client's own keepalives reach only the gateway. These keep firewalls open, and notice a dead peer within a minute.
 pub(crate) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
@@ -123,7 +119,7 @@ impl Database {
             follower.found().await?;
             session::open(&self.options(), Pooler::Tolerated).await?.close().await
         };
-        let Ok(tried) = timeout(ANSWER_WITHIN, connecting).await else {
+        let Ok(tried) = timeout(FIRST_ANSWER_WITHIN.get(), connecting).await else {
             return Some(String::from("it does not answer"));
         };
         let is_refused = follower.survey().is_some_and(|survey| survey.is_refused());
@@ -193,7 +189,7 @@ pub(crate) struct Server {
 impl Server {
     /// Opens a connection on which nothing was said yet, except for TLS.
     pub(crate) async fn connect(&self) -> io::Result<Box<dyn Socket>> {
-        timeout(CONNECT_WITHIN, Box::pin(self.connect_now())).await?
+        timeout(CONNECT_WITHIN.get(), Box::pin(self.connect_now())).await?
     }
 
     async fn connect_now(&self) -> io::Result<Box<dyn Socket>> {
@@ -246,7 +242,9 @@ impl Cancel {
             drop(server.read_u8().await);
             io::Result::Ok(())
         };
-        if let Err(error) = timeout(CANCEL_WITHIN, sending).await.unwrap_or_else(|late| Err(late.into())) {
+        if let Err(error) =
+            timeout(CANCEL_WITHIN.get(), sending).await.unwrap_or_else(|late| Err(late.into()))
+        {
             tracing::debug!(database = self.database.name(), %error, "a statement could not be cancelled");
         }
     }

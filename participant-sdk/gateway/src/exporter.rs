@@ -4,21 +4,15 @@
 //! new snapshot with each statement. So all calls of some seconds share one session, however many there are.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum::BoxError;
 use pactum_guards::session::{self, Pooler};
+use pactum_timers::gateway::{EXPORT_ANSWER, SNAPSHOT_KEPT};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, PgConnection};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-
-/// For how long a snapshot can be imported, and for how long a session takes new calls.
-const KEPT: Duration = Duration::from_secs(10);
-
-/// How long the server may take to accept a session, or to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SET LOCAL application_name = 'pactum-snapshots'; \
      SET LOCAL idle_in_transaction_session_timeout = '1min'";
@@ -38,14 +32,15 @@ pub(crate) struct Exporter {
 impl Exporters {
     pub(crate) async fn get(&self, options: Arc<PgConnectOptions>) -> Result<Arc<Exporter>, BoxError> {
         let mut newest = self.0.lock().await;
-        if let Some(it) =
-            newest.upgrade().filter(|it| it.began.elapsed() < KEPT && Arc::ptr_eq(&it.options, &options))
+        if let Some(it) = newest
+            .upgrade()
+            .filter(|it| it.began.elapsed() < SNAPSHOT_KEPT.get() && Arc::ptr_eq(&it.options, &options))
             && it.run(|session| Box::pin(async { Ok(session.ping().await?) })).await.is_ok()
         {
             return Ok(it);
         }
         let session =
-            Mutex::new(Some(timeout(ANSWER_WITHIN, session::open(&options, Pooler::Refused)).await??));
+            Mutex::new(Some(timeout(EXPORT_ANSWER.get(), session::open(&options, Pooler::Refused)).await??));
         let exporter = Arc::new(Exporter { session, options, began: Instant::now() });
         exporter.run(|session| Box::pin(async { Ok(sqlx::raw_sql(BEGIN).execute(session).await?) })).await?;
         *newest = Arc::downgrade(&exporter);
@@ -64,7 +59,7 @@ impl Exporter {
         let task = tokio::spawn(async move {
             let mut place = this.session.lock().await;
             let mut session = place.take().ok_or("the gateway's connection has failed")?;
-            let result = timeout(ANSWER_WITHIN, work(&mut session)).await??;
+            let result = timeout(EXPORT_ANSWER.get(), work(&mut session)).await??;
             *place = Some(session);
             Ok(result)
         });
@@ -73,7 +68,7 @@ impl Exporter {
 
     /// Keeps its snapshots for the clients.
     pub(crate) async fn keep(self: Arc<Self>) {
-        sleep(KEPT).await;
+        sleep(SNAPSHOT_KEPT.get()).await;
     }
 }
 
@@ -82,7 +77,7 @@ impl Drop for Exporter {
         if let (Some(session), Ok(runtime)) =
             (self.session.get_mut().take(), tokio::runtime::Handle::try_current())
         {
-            runtime.spawn(async { timeout(ANSWER_WITHIN, session.close()).await });
+            runtime.spawn(async { timeout(EXPORT_ANSWER.get(), session.close()).await });
         }
     }
 }

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use pactum::participant::{SessionState, StartError};
 use pactum::{Pactum, Participant};
 use pactum_guards::panics::on_panic;
+use pactum_timers::gateway::{ASK_EVERY, ATTACH_WITHIN, FIRST_LOOK_WITHIN, LOOK_EVERY, RECOVER_WITHIN};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -24,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::monitor::{self, Monitored};
 use crate::neighbours::Neighbours;
 use crate::shared::{Options, Served, Shared};
-use crate::watch::{LOOK_EVERY, Watch};
+use crate::watch::Watch;
 
 /// The most connections that have not sent their first message. They do not count as clients, so a statement can be
 /// cancelled when the gateway is full.
@@ -35,18 +36,6 @@ const FOREIGN_CANCELS_MAX: usize = 4;
 
 /// The pause before the next look, or after a connection could not be accepted.
 const MOMENT: Duration = Duration::from_millis(100);
-
-/// How long the start waits for a coordinator. Transactions wait for one later.
-const ATTACH_WITHIN: Duration = Duration::from_secs(5);
-
-/// How long the start waits for the first look at the databases.
-const FIRST_LOOK_WITHIN: Duration = Duration::from_secs(2);
-
-/// How often the coordinators are asked whether they take transactions.
-const ASK_EVERY: Duration = Duration::from_secs(1);
-
-/// The least time that a stop gives prepared branches to end.
-const RECOVER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Where clients connect.
 #[derive(Debug)]
@@ -115,7 +104,9 @@ impl Gateway {
             participants.push(builder.resource(resource).start().await?);
         }
         let up = participants.iter().zip(&down).filter(|(_, down)| down.is_none());
-        timeout(ATTACH_WITHIN, join_all(up.map(|(it, _)| it.attached()).collect::<Vec<_>>())).await.ok();
+        timeout(ATTACH_WITHIN.get(), join_all(up.map(|(it, _)| it.attached()).collect::<Vec<_>>()))
+            .await
+            .ok();
         let metrics = Metrics::new();
         let served = |database: Database| {
             Arc::new(Served {
@@ -143,7 +134,7 @@ impl Gateway {
             failure: OnceLock::new(),
         });
         // This opens a connection before clients can take all that the server has.
-        timeout(FIRST_LOOK_WITHIN, shared.look()).await.ok();
+        timeout(FIRST_LOOK_WITHIN.get(), shared.look()).await.ok();
         let ended = CancellationToken::new();
         shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
         shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch_coordinators()));
@@ -259,7 +250,7 @@ impl Gateway {
         }
         self.ended.cancel();
         let participants = std::mem::take(&mut *self.shared.participants());
-        let within = until.saturating_duration_since(Instant::now()).max(RECOVER_WITHIN);
+        let within = until.saturating_duration_since(Instant::now()).max(RECOVER_WITHIN.get());
         for error in join_all(participants.iter().map(|it| it.recovered(within)))
             .await
             .into_iter()
@@ -292,7 +283,7 @@ impl Shared {
 
     async fn watch(self: Arc<Self>) {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(LOOK_EVERY.get()).await;
             self.look().await;
             self.report_escapes().await;
         }
@@ -314,7 +305,7 @@ impl Shared {
             let asked: Vec<_> = self.participants().iter().map(Participant::coordinators_not_ready).collect();
             let reasons = join_all(asked).await.into_iter().max_by_key(Vec::len);
             self.coordinators_not_ready.send_replace(reasons.unwrap_or_default());
-            sleep(ASK_EVERY).await;
+            sleep(ASK_EVERY.get()).await;
         }
     }
 }

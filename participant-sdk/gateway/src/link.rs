@@ -6,11 +6,11 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use pactum::SqlError;
 use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFuture};
+use pactum_timers::gateway::LAST_BYTES_WITHIN;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::poll_read_buf;
 
@@ -24,9 +24,6 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// The least room for one read.
 const READ_MIN: usize = 8 * 1024;
-
-/// How long the last bytes of a session may take.
-const LAST_BYTES_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why a session cannot go on.
 #[derive(Debug, thiserror::Error)]
@@ -155,7 +152,7 @@ impl Link {
                     Poll::Pending
                 }
             });
-            tokio::time::timeout(LAST_BYTES_WITHIN, written).await.ok();
+            tokio::time::timeout(LAST_BYTES_WITHIN.get(), written).await.ok();
         };
         flush(&mut { server }, &mut proxy.to_server).await;
         flush(&mut client, &mut proxy.to_client).await;

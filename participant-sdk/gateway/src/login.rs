@@ -5,10 +5,10 @@ mod password;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::future::join_all;
+use pactum_timers::gateway::{LOGIN_WITHIN, START_WITHIN};
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::OwnedSemaphorePermit;
@@ -29,10 +29,6 @@ const GSS_REQUEST: i32 = 80_877_104;
 
 /// The server's own limit for the first message.
 const START_MAX: usize = 10_000;
-
-/// How long the first message may take, and the rest of the login. The second is the server's default.
-const START_WITHIN: Duration = Duration::from_secs(10);
-const LOGIN_WITHIN: Duration = Duration::from_mins(1);
 
 /// TLS for the clients of one listener. Cheap to clone.
 #[derive(Clone)]
@@ -120,7 +116,8 @@ pub(crate) async fn serve(
     let mut client = Client { socket, has_tls: false };
     let admitted = async {
         let too_late = |_elapsed| Report::error("08P01", "the login took too long");
-        let start = timeout(START_WITHIN, start(&mut client, tls.as_ref())).await.map_err(too_late)??;
+        let start =
+            timeout(START_WITHIN.get(), start(&mut client, tls.as_ref())).await.map_err(too_late)??;
         drop(arriving);
         if let Some(key) = start.strip_prefix(&CANCEL_REQUEST.to_be_bytes()) {
             Box::pin(cancel(&shared, key)).await;
@@ -138,7 +135,7 @@ pub(crate) async fn serve(
         })?;
         let host = chosen.database.server();
         let logging_in = Box::pin(log_in(&mut client, &chosen, &host, &start, shared.options.unsafe_trust));
-        let (server, key) = timeout(LOGIN_WITHIN, logging_in).await.map_err(too_late)??;
+        let (server, key) = timeout(LOGIN_WITHIN.get(), logging_in).await.map_err(too_late)??;
         Ok((chosen, is_strict, login, place, host, server, key))
     };
     match admitted.await {
@@ -163,7 +160,7 @@ pub(crate) async fn serve(
             tracing::info!(error = error.field(Field::Message), "a connection is refused");
             let mut message = BytesMut::new();
             error.fatal().put(&mut message);
-            timeout(START_WITHIN, send(&mut client.socket, &message)).await.ok();
+            timeout(START_WITHIN.get(), send(&mut client.socket, &message)).await.ok();
         }
         Err(Failed::Over) => {}
     }

@@ -10,17 +10,14 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use pactum::{Cluster, Connector, Incarnation, Pactum, Participant};
+use pactum_timers::gateway::NEIGHBOUR_ANSWER;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-
-/// After this time, a question goes to our own coordinator.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// How many are remembered after their end.
 const GONE_MAX: usize = 64;
@@ -86,10 +83,14 @@ impl Neighbours {
         dial(owner).await.ok()?;
         let (address, gone) = (format!("http://gateway-{owner}:1"), CancellationToken::new());
         let connector = connector(owner, gone.clone());
-        let builder =
-            || Pactum::builder([&address]).connector(connector.clone()).discovery(false).grace(ANSWER_WITHIN);
+        let builder = || {
+            Pactum::builder([&address])
+                .connector(connector.clone())
+                .discovery(false)
+                .grace(NEIGHBOUR_ANSWER.get())
+        };
         // A copy for tests may run beside its original.
-        let answered = builder().connect_timeout(ANSWER_WITHIN).connect().await.ok();
+        let answered = builder().connect_timeout(NEIGHBOUR_ANSWER.get()).connect().await.ok();
         if answered.and_then(|it| it.cluster()).zip(cluster).is_some_and(|(theirs, ours)| theirs != ours) {
             return None;
         }

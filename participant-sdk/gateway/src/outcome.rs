@@ -6,6 +6,7 @@ use futures::future::join_all;
 use pactum::resource::PreparedBranch;
 use pactum::{Branch, Context, Outcome, OutcomeError, Resource as _, Standing, TransactionId};
 use pactum_proto::headers::{self, EnlistedHeader};
+use pactum_timers::gateway::{REASON_WITHIN, VISIBLE_WITHIN};
 use tokio::time::{sleep, timeout};
 
 use crate::neighbours::Neighbour;
@@ -13,16 +14,11 @@ use crate::protocol::Report;
 use crate::refusals;
 use crate::shared::Shared;
 
-/// How long to wait for the reason of an abort. The branch keeps its locks meanwhile.
-const REASON_WITHIN: Duration = Duration::from_millis(500);
-
-/// How long the answer `committed` waits for the rows. This is enough for a takeover.
-const VISIBLE_WITHIN: Duration = Duration::from_secs(8);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The error for a branch that a hook has taken before its COMMIT. Only the coordinator knows whether repeating may help.
 pub(crate) async fn why_aborted(shared: &Shared, context: &Context) -> Report {
-    match timeout(REASON_WITHIN, ask(shared, context.id(), &[])).await {
+    match timeout(REASON_WITHIN.get(), ask(shared, context.id(), &[])).await {
         Ok(Ok(Standing::Decided(Outcome::Aborted { reason, .. }))) => refusals::aborted(&reason),
         Ok(_) | Err(_) if context.time_left().is_zero() => {
             refusals::aborted_for("its deadline has passed", false)
@@ -42,7 +38,7 @@ pub(crate) async fn outcome(shared: &Shared, receipt: Option<&str>) -> Result<St
     Ok(String::from(match standing {
         Standing::Decided(outcome) if outcome.heuristic().is_some() => "heuristic",
         Standing::Decided(Outcome::Committed { .. }) => {
-            timeout(VISIBLE_WITHIN, visible(shared, id, &branches)).await.ok();
+            timeout(VISIBLE_WITHIN.get(), visible(shared, id, &branches)).await.ok();
             "committed"
         }
         Standing::Decided(Outcome::Aborted { .. }) => "aborted",

@@ -13,6 +13,7 @@ use pactum::application::Commit;
 use pactum::resource::postgres::LentBranch;
 use pactum::resource::postgres::driver::Session as _;
 use pactum::{AbortKind, AbortReason, Certainty, CommitOrder, Context, Outcome, Transaction};
+use pactum_timers::gateway::CLEAR_WITHIN;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::database::Cancel;
@@ -25,9 +26,6 @@ use crate::shared::{Served, Shared};
 
 /// How often a statement of an aborted branch is cancelled. A cancellation misses a session that is between two statements.
 const CANCEL_AGAIN: Duration = Duration::from_millis(250);
-
-/// After this time the session of an aborted branch is closed, if its transaction could not be rolled back.
-const CLEAR_WITHIN: Duration = Duration::from_secs(5);
 
 /// The session ends with this error, or goes on.
 type Step = ControlFlow<Report>;
@@ -237,7 +235,7 @@ impl Session {
 
     async fn fail_commit(&mut self, error: Report) -> Step {
         if self.link.proxy.is_in_transaction() {
-            timeout(CLEAR_WITHIN, self.link.commands(&["ROLLBACK"])).await.ok();
+            timeout(CLEAR_WITHIN.get(), self.link.commands(&["ROLLBACK"])).await.ok();
         }
         if self.link.is_lost() || self.link.proxy.is_in_transaction() {
             return Break(error);
@@ -256,7 +254,7 @@ impl Session {
         if let Some(open) = &self.open {
             let error = why_aborted(&self.shared, &open.context).await;
             self.link.proxy.doom(error);
-            self.clearing = Some((Instant::now(), Instant::now() + CLEAR_WITHIN));
+            self.clearing = Some((Instant::now(), Instant::now() + CLEAR_WITHIN.get()));
         }
         self.end(Ending::Aborted);
         Continue(())
@@ -282,7 +280,7 @@ impl Session {
     async fn clear(&mut self) -> Step {
         let commands =
             ["ROLLBACK", "BEGIN", "SELECT pg_catalog.current_setting('pactum: the transaction has aborted')"];
-        match timeout(CLEAR_WITHIN, self.link.commands(&commands)).await {
+        match timeout(CLEAR_WITHIN.get(), self.link.commands(&commands)).await {
             Ok(Err(error)) if error.sqlstate() == Some("42704") => Continue(()),
             Ok(_) | Err(_) => {
                 Break(refusals::aborted_for("its session could not be rolled back, and is closed", false))

@@ -2,19 +2,13 @@
 //! the gateway cannot end.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use pactum::resource::OtherCluster;
 use pactum::{Cluster, Resource as _};
+use pactum_timers::gateway::{LOOK_EVERY, LOOK_WITHIN};
 use tokio::time::timeout;
 
 use crate::database::Database;
-
-/// Longer than the SDK tries to connect, so that it can name the cause.
-const ANSWER_WITHIN: Duration = Duration::from_secs(6);
-
-/// The time between two looks.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// What the last look at a database has found.
 #[derive(Debug, Default)]
@@ -42,7 +36,7 @@ impl Watch {
 
     pub(crate) async fn look(&self, database: &Database, cluster: &Cluster) {
         let (name, listing) = (database.name(), database.resource().examine_all(cluster, 0));
-        let why = match timeout(ANSWER_WITHIN, listing).await {
+        let why = match timeout(LOOK_WITHIN.get(), listing).await {
             Ok(Ok(listed)) => return self.reached(name, listed.others),
             Ok(Err(error)) => error.to_string(),
             Err(_) => String::from("it does not answer"),
@@ -58,7 +52,7 @@ impl Watch {
         if found.failure.take().is_some() {
             tracing::info!(database, "the gateway's own login works again");
         }
-        others.retain(|other| other.oldest >= LOOK_EVERY);
+        others.retain(|other| other.oldest >= LOOK_EVERY.get());
         for other in others.iter().filter(|other| !found.others.contains(&other.cluster)) {
             tracing::warn!(
                 database,

@@ -1,5 +1,10 @@
 //! A transaction aborts while its clients still work (C12).
 
+use std::time::Duration;
+
+use pactum_timers::NEVER;
+use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
+
 use crate::client::{Client, extended, message, query, sync};
 use crate::stand::{NONE, Stand};
 
@@ -70,6 +75,7 @@ async fn an_abort_ends_a_prepare_that_waits_for_a_lock() {
 
 #[tokio::test]
 async fn the_younger_transaction_of_a_deadlock_is_told_to_repeat() {
+    REASON_WITHIN.set(NEVER);
     let stand = Stand::start().await;
     let ((mut old_a, mut old_b), (mut young_a, mut young_b)) = (stand.open(1).await, stand.open(2).await);
     young_a.send(&query("INSERT INTO items VALUES (1)")).await;
@@ -84,6 +90,7 @@ async fn the_younger_transaction_of_a_deadlock_is_told_to_repeat() {
 
 #[tokio::test]
 async fn a_session_that_cannot_be_rolled_back_is_closed() {
+    CLEAR_WITHIN.set(Duration::from_millis(300));
     let stand = Stand::start().await;
     let (a, mut b) = stand.open(1).await;
     b.send(&query("COPY items FROM STDIN")).await;

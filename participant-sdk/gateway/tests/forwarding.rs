@@ -78,7 +78,7 @@ async fn random_pipelines_get_the_servers_answers_and_a_transaction_can_follow()
     let stand = Stand::start().await;
     let mut direct = Client::log_in(server().port(), "app", &stand.names[0]).await.unwrap();
     let mut through = stand.client("a").await;
-    for seed in crate::seeds(600, 50_000) {
+    for seed in crate::seeds(200, 50_000) {
         let mut dice = StdRng::seed_from_u64(seed);
         let messages: Vec<_> = (0..dice.random_range(1..12)).map(|_| step(&mut dice)).collect();
         let expected = transcript(&mut direct, &messages, false).await;

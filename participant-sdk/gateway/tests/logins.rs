@@ -1,7 +1,10 @@
 //! A client has the rights of its own login, and no more.
 
+use std::time::Duration;
+
 use pactum_gateway::{Database, Options};
 use pactum_process::wait::eventually;
+use pactum_timers::gateway::LOOK_EVERY;
 use sqlx::{Connection as _, PgConnection};
 
 use crate::client::{Client, query, start_message};
@@ -69,6 +72,7 @@ async fn another_login_needs_a_common_role_or_a_superuser_that_ends_its_branches
 
 #[tokio::test]
 async fn while_its_own_login_fails_a_gateway_is_not_ready_and_no_branch_begins() {
+    LOOK_EVERY.set(Duration::from_millis(200));
     server().psql("postgres", "CREATE ROLE fickle LOGIN SUPERUSER PASSWORD 'secret'").unwrap();
     let as_fickle = |name: &str, url: &str| as_given(name, &url.replace("//app:", "//fickle:"));
     let stand = Stand::with(server(), Options::default(), as_fickle).await;

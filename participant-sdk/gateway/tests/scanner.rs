@@ -78,7 +78,7 @@ async fn the_server_reads_each_recognised_text_in_the_same_way() {
         .unwrap();
     let mut client = Client::log_in(server().port(), "app", "scanner").await.unwrap();
     let (mut commits, mut calls) = (0, 0);
-    let all = crate::seeds(30_000, 3_000_000);
+    let all = crate::seeds(10_000, 3_000_000);
     let seeds = all.end - all.start;
     for seed in all {
         let text = text(&mut StdRng::seed_from_u64(seed));

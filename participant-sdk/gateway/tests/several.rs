@@ -1,10 +1,15 @@
 //! Two gateways with a coordinator inside, and transactions whose connections lead to both.
 
+use pactum_timers::NEVER;
+use pactum_timers::gateway::{NEIGHBOUR_ANSWER, REASON_WITHIN};
+
 use crate::client::{Client, query};
 use crate::stand::{NONE, Stand};
 
 #[tokio::test]
 async fn split_transactions_commit_and_their_deadlock_is_found() {
+    REASON_WITHIN.set(NEVER);
+    NEIGHBOUR_ANSWER.set(NEVER);
     let one = Stand::start().await;
     let two = one.second().await;
     let (mut old_a, mut old_b) = one.open_with(&two, 1).await;

@@ -7,6 +7,8 @@ use pactum::Pactum;
 use pactum_gateway::{Database, Gateway, Listener, Options};
 use pactum_postgres_server::PostgresServer;
 use pactum_process::wait::{eventually, until_ok};
+use pactum_timers::NEVER;
+use pactum_timers::gateway::{ATTACH_WITHIN, FIRST_ANSWER_WITHIN, FIRST_LOOK_WITHIN};
 use sqlx::{AssertSqlSafe, PgPool};
 use tokio::net::TcpListener;
 
@@ -18,13 +20,17 @@ pub(crate) fn write_file(server: &PostgresServer, name: &str, text: &str) {
     server.psql("postgres", &format!("COPY ({lines}) TO PROGRAM 'umask 077; cat > {name}'")).unwrap();
 }
 
+/// The password `secret`, hashed once. The usual 4096 rounds would be repeated at each login.
+const STORED_PASSWORD: &str = "SCRAM-SHA-256$1:c2FsdCBmb3IgYSB0ZXN0Lg==$\
+    OnYYUUjqrDMAWSZjihVQRUFRLbHVsX57Ee5a4p8oTw0=:JsvCBZtP0nifNL4H9KEtMW6gjy5pAtM7DrKGGY52Puo=";
+
 /// A server with the logins `app` and `other`, which send their passwords in clear text, `scram`, and `trusted`, which needs
 /// none.
 pub(crate) fn start_server(settings: &[(&str, &str)]) -> PostgresServer {
     let server = PostgresServer::start_with(settings).unwrap();
-    for role in ["app", "other", "scram", "trusted"] {
-        server.psql("postgres", &format!("CREATE ROLE {role} LOGIN PASSWORD 'secret'")).unwrap();
-    }
+    let roles = ["app", "other", "scram", "trusted"]
+        .map(|role| format!("CREATE ROLE {role} LOGIN PASSWORD '{STORED_PASSWORD}'"));
+    server.psql("postgres", &roles.join("; ")).unwrap();
     let rules = ["app,other all password", "trusted all trust", "all all scram-sha-256"];
     write_file(&server, "pg_hba.conf", &rules.map(|rule| format!("host all {rule}")).join("\n"));
     server.set("log_min_messages", "warning").unwrap();
@@ -84,6 +90,10 @@ impl Stand {
         options: Options,
         database: impl Fn(&str, &str) -> Database,
     ) -> Self {
+        // Tests begin with a gateway that is ready, however long that takes.
+        FIRST_ANSWER_WITHIN.set(NEVER);
+        ATTACH_WITHIN.set(NEVER);
+        FIRST_LOOK_WITHIN.set(NEVER);
         let pactum = Pactum::embedded(server.url(&names[0])).await.unwrap();
         let url = |name| format!("postgres://app:secret@localhost:{}/{name}", server.port());
         let databases = vec![database("a", &url(&names[0])), database("b", &url(&names[1]))];

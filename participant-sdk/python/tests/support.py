@@ -5,7 +5,9 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
+import functools
 import itertools
 import os
 import random
@@ -36,6 +38,9 @@ SERVICE = str(Path(__file__).with_name("service.py"))
 
 #: The longest wait. Long, because the machine may be busy.
 PATIENCE = 60
+
+#: Whether tests make all their repetitions, as in tests/full.
+IS_FULL = os.environ.get("PACTUM_SCALE") == "full"
 
 SCHEMA = """
 create table accounts (id text primary key, balance bigint not null check (balance >= 0));
@@ -181,6 +186,14 @@ class Relay:
             end.close()
 
 
+@functools.cache
+def _session(url: str) -> psycopg.Connection[Any]:
+    """A connection for the statements that every test needs. A new one costs ten times as much as they do."""
+    connection = psycopg.connect(url, autocommit=True, prepare_threshold=None)
+    atexit.register(connection.close)
+    return connection
+
+
 class Database:
     """A database with accounts."""
 
@@ -200,7 +213,7 @@ class Database:
         """Removes what earlier tests left."""
         for name in self.prepared():
             self.run(f"rollback prepared '{name}'")
-        self.run("begin; truncate ledger; update accounts set balance = 1000; commit")
+        _session(self.url).execute("begin; truncate ledger; update accounts set balance = 1000; commit")
         return self
 
     def run(self, query: str) -> list[tuple[Any, ...]]:
@@ -210,10 +223,11 @@ class Database:
 
     def keys(self) -> list[str]:
         """The keys of the work that is committed."""
-        return [row[0] for row in self.run("select key from ledger order by key")]
+        return [row[0] for row in _session(self.url).execute("select key from ledger order by key")]
 
     def prepared(self) -> list[str]:
-        return [row[0] for row in self.run("select gid from pg_prepared_xacts where database = current_database()")]
+        query = b"select gid from pg_prepared_xacts where database = current_database()"
+        return [row[0] for row in _session(self.url).execute(query)]
 
 
 @contextlib.contextmanager
@@ -224,7 +238,8 @@ def copy_of_the_server(database: Database, *options: str, kind: str = "backup") 
     ((login,),) = database.run("select current_user")
     # PostgreSQL refuses to run as root.
     user = os.stat(original).st_uid if os.geteuid() == 0 else None
-    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+    # That user can enter the folder in which the original lies, and it may be in memory.
+    with tempfile.TemporaryDirectory(dir=Path(original).parent) as folder:
         if user is not None:
             os.chown(folder, user, -1)
         backup = [f"{programs}/pg_basebackup", "--checkpoint=fast", "--no-sync", "-D", folder, "-d", database.url]

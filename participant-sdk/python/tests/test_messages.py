@@ -168,6 +168,8 @@ def test_a_branch_for_an_operator_is_reported_once(
     for _ in range(3):
         participant.receive(cast(Stream, script), p.CoordinatorMessage(inquiry_answer=answer))
     assert len([record for record in caplog.records if "an operator must end it" in record.message]) == 1
+    # Otherwise the participant would wait for this branch when it closes.
+    script.abort()
 
 
 def test_a_branch_that_was_ended_by_hand_is_reported(script: Script, orders: Database, stock: Database) -> None:

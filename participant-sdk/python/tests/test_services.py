@@ -14,7 +14,7 @@ import httpx
 import pytest
 import requests
 from conftest import Shop
-from support import PATIENCE, ROLE, SERVICE, Coordinator, Database, Process, add, agree, call, free_address
+from support import IS_FULL, PATIENCE, ROLE, SERVICE, Coordinator, Database, Process, add, agree, call, free_address
 
 import pactum
 
@@ -41,7 +41,7 @@ def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Dat
         Process(*service, "flask", free_address(), coordinator.url, "orders", orders.url) as flask,
         Process(*service, "fastapi", free_address(), coordinator.url, "stock", stock.url) as fastapi,
         pactum.carry(requests.Session()) as session,
-        pactum.carry(httpx.Client()) as client,
+        pactum.carry(httpx.Client(timeout=PATIENCE)) as client,
     ):
         with pactum.transaction():
             session.post(f"http://{flask.address}/a").raise_for_status()
@@ -56,7 +56,7 @@ def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Dat
         agree(orders, stock, ["a"])
 
         async def run() -> None:
-            async with pactum.carry(httpx.AsyncClient()) as client, pactum.transaction():
+            async with pactum.carry(httpx.AsyncClient(timeout=PATIENCE)) as client, pactum.transaction():
                 calls = [f"http://{flask.address}/c", f"http://{fastapi.address}/thread/c"]
                 for response in await asyncio.gather(*map(client.post, calls)):
                     response.raise_for_status()
@@ -146,8 +146,8 @@ def add_in_rust(bank: Process, context: pactum.Context, key: str) -> None:
         ("prepared", None, False),
         ("decided", None, True),
         ("committed", None, True),
-        (None, "prepared:1", False),
-        (None, "decision-received:1", True),
+        # The Rust SDK's own tests have these crashes too.
+        *([(None, "prepared:1", False), (None, "decision-received:1", True)] if IS_FULL else []),
     ],
 )
 def test_python_and_rust_commit_together(

@@ -15,7 +15,7 @@ import psycopg
 import pytest
 from conftest import Shop
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import PATIENCE, STANDBY, Coordinator, Database, add, eventually, free_address
+from support import IS_FULL, PATIENCE, STANDBY, Coordinator, Database, add, eventually, free_address
 
 import pactum
 from pactum.v1 import snapshots_pb2 as s
@@ -63,7 +63,7 @@ def test_the_sum_is_constant_during_transfers(shop: Shop) -> None:
     with ThreadPoolExecutor(2) as threads:
         writers = [threads.submit(write) for _ in range(2)]
         try:
-            for _ in range(5):
+            for _ in range(5 if IS_FULL else 2):
                 with pactum.snapshot(shop.orders, shop.stock) as (order, shelf):
                     assert balance(order) + balance(shelf) == 2000
                 assert asyncio.run(total()) == 2000

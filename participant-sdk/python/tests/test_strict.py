@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import Shop
-from support import Coordinator, Database, add
+from support import IS_FULL, Coordinator, Database, add
 
 import pactum
 
@@ -27,9 +27,10 @@ def test_a_lock_in_the_outer_database_guards_the_inner_one(shop: Shop, stock: Da
             shelf.execute("update accounts set balance = %s", [balance + 1])
         assert tx.unfinished == ()
 
+    times = 60 if IS_FULL else 16
     with ThreadPoolExecutor(4) as threads:
-        list(threads.map(count, range(60)))
-    assert stock.run("select balance from accounts") == [(1060,)]
+        list(threads.map(count, range(times)))
+    assert stock.run("select balance from accounts") == [(1000 + times,)]
 
 
 def test_a_block_is_joined_or_refused(strict: pactum.Postgres, orders: Database) -> None:

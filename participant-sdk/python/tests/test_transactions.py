@@ -192,7 +192,7 @@ def test_an_abandoned_statement_is_cancelled(shop: Shop, orders: Database) -> No
         eventually(lambda: bool(orders.run(sleeping)))
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
 
-    sleeping = "select 1 from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
+    sleeping = "select 1 from pg_stat_activity where query = 'select pg_sleep(600)' and wait_event = 'PgSleep'"
     before = signal.signal(signal.SIGUSR1, interrupt)
     try:
         with ThreadPoolExecutor() as threads, pytest.raises(TimeoutError), pactum.transaction(timeout=600):

@@ -6,6 +6,7 @@ use std::time::Duration;
 use pactum::{BoxError, Lease, ResourceName};
 use pactum_guards::panics::caught;
 use pactum_guards::session::{self, Pooler};
+use pactum_timers::relay::{LEASE_TIME, STOP_TIME_MAX, TRY_AGAIN};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tokio::sync::Mutex;
@@ -19,17 +20,8 @@ use crate::queue::Queue;
 use crate::sending::send;
 use crate::sink::Sink;
 
-/// How long after a relay's death another one takes over.
-const LEASE_TIME: Duration = Duration::from_secs(5);
-
-/// The pause between two tries to get the lease or a connection.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
-
 /// How often the pool's host is looked at.
 const POLL: Duration = Duration::from_millis(100);
-
-/// How long a stop waits for the messages in flight.
-const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A lasting problem is logged this often.
 const WARN_EVERY: Duration = Duration::from_secs(30);
@@ -92,7 +84,7 @@ impl Relay {
     /// stay in the outbox.
     pub async fn stop(mut self) {
         self.stop.cancel();
-        timeout(STOP_TIME_MAX, &mut self.task).await.ok();
+        timeout(STOP_TIME_MAX.get(), &mut self.task).await.ok();
     }
 }
 
@@ -125,7 +117,7 @@ impl<S: Sink> Task<S> {
             if let Err(error) = turn {
                 self.warn(&error.to_string());
             }
-            self.pause(TRY_AGAIN).await;
+            self.pause(TRY_AGAIN.get()).await;
         }
     }
 
@@ -145,13 +137,18 @@ impl<S: Sink> Task<S> {
     async fn take_turn(&self) -> Result<(), BoxError> {
         // Branches may occupy the whole pool of the service.
         let options = (*self.pool.connect_options()).clone();
-        let own = PgPoolOptions::new().max_connections(1).acquire_timeout(LEASE_TIME);
+        let own = PgPoolOptions::new().max_connections(1).acquire_timeout(LEASE_TIME.get());
         let own = session::pool(own, options.clone(), Pooler::Tolerated).await?;
         let name = format!("{LEASE_PREFIX}{}", self.destination);
         let lease = loop {
-            match self.stop.run_until_cancelled(Lease::acquire(&own, &name, LEASE_TIME)).await.transpose()? {
+            match self
+                .stop
+                .run_until_cancelled(Lease::acquire(&own, &name, LEASE_TIME.get()))
+                .await
+                .transpose()?
+            {
                 Some(Some(lease)) => break lease,
-                Some(None) => self.pause(TRY_AGAIN).await,
+                Some(None) => self.pause(TRY_AGAIN.get()).await,
                 None => return Ok(()),
             }
         };
@@ -162,7 +159,7 @@ impl<S: Sink> Task<S> {
         };
         let sent = lease.hold(sending).await?;
         // It ends by itself otherwise.
-        timeout(TRY_AGAIN, lease.release()).await.ok();
+        timeout(TRY_AGAIN.get(), lease.release()).await.ok();
         Ok(sent?)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use pactum_timers::relay::SINK_GRACE;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -16,9 +17,6 @@ use crate::queue::Queue;
 use crate::scheduler::rows::{Exchange, Rows};
 use crate::scheduler::{Call, Scheduler};
 use crate::sink::{Delivery, Sink};
-
-/// A sink gets this much longer than its timeout, so that it can name the cause.
-const GRACE: Duration = Duration::from_millis(1500);
 
 /// Sends until the stop, or until the database fails.
 pub(crate) async fn send(
@@ -40,7 +38,7 @@ pub(crate) async fn send(
         }
         let now = start.elapsed();
         while let Some(call) = scheduler.poll_call(now) {
-            calls.push(deliver(sink, call, limits.timeout + GRACE));
+            calls.push(deliver(sink, call, limits.timeout + SINK_GRACE.get()));
         }
         if let Some(exchange) = scheduler.poll_exchange(now)
             && let Some(queue) = idle.take()

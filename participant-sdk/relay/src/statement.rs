@@ -1,14 +1,10 @@
 //! Runs statements so that nothing stays in the session. Behind a pooler in transaction mode it serves other applications too.
 
-use std::time::Duration;
-
+use pactum_timers::relay::DATABASE_ANSWER;
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{Connection as _, PgConnection, Postgres};
 use tokio::time::timeout;
-
-/// A longer silence means a dead connection.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) type Statement<'a> = Query<'a, Postgres, PgArguments>;
 
@@ -32,5 +28,5 @@ pub(crate) async fn run(
 
 pub(crate) async fn in_time<T>(statement: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
     let silence = || std::io::Error::new(std::io::ErrorKind::TimedOut, "the database did not answer in time");
-    timeout(ANSWER_TIME_MAX, statement).await.unwrap_or_else(|_| Err(silence().into()))
+    timeout(DATABASE_ANSWER.get(), statement).await.unwrap_or_else(|_| Err(silence().into()))
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 
+use pactum::embedded::Config;
 use pactum::outbox::{self, Message};
 use pactum::{Pactum, PostgresResource, TransactionError};
 use pactum_postgres_server::PostgresServer;
@@ -32,19 +33,23 @@ pub(crate) struct Shop {
 
 impl Shop {
     pub(crate) async fn open() -> Self {
-        Self::at(&database()).await
+        Self::with_config(Config::default()).await
+    }
+
+    pub(crate) async fn with_config(config: Config) -> Self {
+        Self::at(&database(), config).await
     }
 
     pub(crate) async fn with_encoding(encoding: &str) -> Self {
         let create = format!("CREATE DATABASE {encoding} ENCODING {encoding} LOCALE 'C' TEMPLATE template0");
         SERVER.psql("postgres", &create).unwrap();
-        Self::at(&SERVER.url(encoding)).await
+        Self::at(&SERVER.url(encoding), Config::default()).await
     }
 
-    async fn at(url: &str) -> Self {
+    async fn at(url: &str, config: Config) -> Self {
         let (log, pool) = (database(), PgPool::connect(url).await.unwrap());
         outbox::install(&pool).await.unwrap();
-        let pactum = Pactum::embedded(&log).await.unwrap();
+        let pactum = Pactum::embedded_with(&log).config(config).start().await.unwrap();
         let orders = pactum.postgres("orders", pool.clone()).await.unwrap();
         Self { log, pactum, outbox: Outbox::new(pool.clone()), pool, orders }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pactum::embedded::Config;
 use pactum::participant::Enlister;
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
@@ -55,6 +56,11 @@ impl Resource for Slow {
     }
 }
 
+/// Its commits return soon if a branch does not end.
+async fn impatient_shop() -> Shop {
+    Shop::with_config(Config { finished_bound: Duration::from_millis(200), ..Config::default() }).await
+}
+
 /// Commits a transaction whose message has the key `a`, and whose other branch does not end.
 async fn unfinished(shop: &Shop, at_commit: bool) -> Slow {
     let (is_open, enlister) = (watch::Sender::new(false), watch::Sender::new(None));
@@ -78,6 +84,7 @@ async fn waits(shop: &Shop, asked: &Pactum, at_commit: bool) {
     let sink = Memory::default();
     shop.publish(&[message("a", "before")]).await.unwrap();
     let _relay = Relay::start(asked, &shop.pool, "events", sink.clone()).await.unwrap();
+    sink.gets(&["before"]).await;
     let slow = unfinished(shop, at_commit).await;
     shop.held("has a branch that has not ended").await;
     shop.publish(&[message("a", "behind")]).await.unwrap();
@@ -89,19 +96,19 @@ async fn waits(shop: &Shop, asked: &Pactum, at_commit: bool) {
 
 #[tokio::test]
 async fn it_holds_its_key_until_the_owner_has_finished() {
-    let shop = Shop::open().await;
+    let shop = impatient_shop().await;
     waits(&shop, &shop.pactum, false).await;
 }
 
 #[tokio::test]
 async fn another_coordinator_knows_it_from_the_log_also_after_at_commit() {
-    let shop = Shop::open().await;
+    let shop = impatient_shop().await;
     waits(&shop, &Pactum::embedded(&shop.log).await.unwrap(), true).await;
 }
 
 #[tokio::test]
 async fn a_relay_that_sends_at_once_does_not_wait() {
-    let (shop, sink) = (Shop::open().await, Memory::default());
+    let (shop, sink) = (impatient_shop().await, Memory::default());
     let _relay = Relay::start_at_once(&shop.pool, "events", sink.clone()).await.unwrap();
     let _slow = unfinished(&shop, false).await;
     sink.gets(&["unfinished"]).await;

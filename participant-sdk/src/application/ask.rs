@@ -20,15 +20,12 @@ use pactum_core::id::{Branch, TransactionId};
 use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
+use pactum_timers::sdk::{COORDINATOR_ANSWER, SILENT_WAIT_MAX};
 use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
 use super::pipeline::Answer;
 use crate::error::Refusal;
-
-/// How long to wait for an answer before asking again, if possible another coordinator. Well above the 5 s
-/// after which a coordinator answers for a decided transaction with unfinished branches.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Shortest and longest pause between repetitions. Jitter keeps clients from repeating at the same time.
 const REPEAT_DELAY_MIN: Duration = Duration::from_millis(20);
@@ -41,9 +38,6 @@ const UNDECIDED_DELAY_MAX: Duration = Duration::from_millis(500);
 /// After this many undecided answers the next coordinator is asked. The owner may be back, and may know of an
 /// abort that is not recorded anywhere.
 const UNDECIDED_IN_TURN: u32 = 4;
-
-/// Longest wait for a coordinator after a silence, if others are connected.
-const SILENT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// One call, repeated until it is answered.
 #[derive(Debug)]
@@ -178,12 +172,12 @@ impl Ask<'_> {
     /// How long to wait for one coordinator. If others are connected, time must be left to ask them.
     fn answer_by(&self, silent: usize) -> Instant {
         let now = Instant::now();
-        let mut wait = ANSWER_WAIT_MAX;
+        let mut wait = COORDINATOR_ANSWER.get();
         let another = || self.shared.pipelines().iter().filter(|pipeline| pipeline.is_up()).nth(1).is_some();
         if self.whom != Whom::Owner && another() {
             wait = wait.min(self.give_up.saturating_duration_since(now) / 2);
             if silent > 0 {
-                wait = wait.min(SILENT_WAIT_MAX);
+                wait = wait.min(SILENT_WAIT_MAX.get());
             }
         }
         self.give_up.min(now + wait)

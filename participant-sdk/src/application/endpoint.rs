@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::HeaderValue;
 use pactum_proto::port::{Heard, Tcp, refused_certificate};
+use pactum_timers::sdk::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::connector::Connector;
@@ -15,13 +16,6 @@ use crate::error::ConnectError;
 
 /// The most coordinator addresses that can be given. Each costs a connection and a task.
 pub(crate) const ADDRESSES_MAX: usize = 16;
-
-/// How often a silent connection is pinged.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// How long to wait for the answer to a ping. So a dead coordinator is noticed within ten seconds. With a
-/// shorter time, a busy one would count as dead.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// TLS settings for connections to coordinators, and how this process proves who it is: by a certificate or by a
 /// token. Addresses must then begin with `https://`.
@@ -251,8 +245,8 @@ fn endpoint(address: &str, tls: Option<&Tls>, connect_timeout: Duration) -> Resu
     Ok(Endpoint::from(uri)
         .connect_timeout(connect_timeout)
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL.get())
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT.get())
         .keep_alive_while_idle(true))
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
 use pactum_core::id::ResourceName;
+use pactum_timers::sdk::SHUTDOWN_WAIT;
 use sqlx::PgPool;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -17,9 +18,6 @@ use crate::error::BoxError;
 use crate::members::Dialer;
 use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
 use crate::resource::{PostgresResource, Resource};
-
-/// How long a shutdown waits for transactions to end.
-const END_WITHIN: Duration = Duration::from_secs(10);
 
 type Attaching<'a> = BoxFuture<'a, Result<(), StartError>>;
 
@@ -209,9 +207,11 @@ impl Pactum {
             let _turn = self.shared.shutdown.lock().await;
             self.shared.running.close();
             // Without a coordinator nothing can be recovered.
-            let recovering =
-                async { if self.cluster().is_some() { self.recovered(END_WITHIN).await } else { Ok(()) } };
-            if let (_, Err(error)) = tokio::join!(timeout(END_WITHIN, self.shared.running.wait()), recovering)
+            let recovering = async {
+                if self.cluster().is_some() { self.recovered(SHUTDOWN_WAIT.get()).await } else { Ok(()) }
+            };
+            if let (_, Err(error)) =
+                tokio::join!(timeout(SHUTDOWN_WAIT.get(), self.shared.running.wait()), recovering)
             {
                 tracing::warn!(%error, "branches may keep their locks until another process finishes them");
             }

@@ -10,13 +10,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pactum_core::id::Incarnation;
+use pactum_timers::sdk::{DIAL_AFTER, LET_GO_AFTER};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use super::Shared;
 use super::pipeline::{Pipeline, State};
-use crate::members::{DIAL_AFTER, Dialer, LET_GO_AFTER, MEMBERS_MAX, Member};
+use crate::members::{Dialer, MEMBERS_MAX, Member};
 
 /// How often to look if no pipeline changes, since learned coordinators can expire.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
@@ -71,7 +72,7 @@ impl Follower {
         for member in told.values() {
             self.named.insert(self.dialer.address(member), now);
         }
-        self.named.retain(|_, named| now.duration_since(*named) < LET_GO_AFTER);
+        self.named.retain(|_, named| now.duration_since(*named) < LET_GO_AFTER.get());
         pipelines.retain(|pipeline| {
             let keep =
                 !pipeline.is_learned() || pipeline.is_up() || self.named.contains_key(pipeline.address());
@@ -94,8 +95,8 @@ impl Follower {
             }
             let since = *self.unreached.entry(incarnation).or_insert(now);
             let waited = now.duration_since(since);
-            if waited < DIAL_AFTER {
-                look_again = look_again.min(DIAL_AFTER.saturating_sub(waited));
+            if waited < DIAL_AFTER.get() {
+                look_again = look_again.min(DIAL_AFTER.get().saturating_sub(waited));
             } else if pipelines.len() < MEMBERS_MAX {
                 pipelines.extend(self.dial(shared, &member, address));
             }

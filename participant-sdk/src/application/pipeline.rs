@@ -25,6 +25,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::pipeline_answer::Answer as WireAnswer;
 use pactum_proto::v1::pipeline_call::Call;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
+use pactum_timers::sdk::PIPELINE_CLOSE;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -55,9 +56,6 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Shortest and longest pause before reconnecting. Jitter keeps clients from reconnecting at the same time.
 const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(3);
-
-/// How long the coordinator has to end its side after the last handle was dropped.
-const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// What a coordinator said about itself.
 #[derive(Clone, Debug)]
@@ -412,7 +410,7 @@ impl Task {
                     }
                     // The transport closes this end before the responses end. The responses say why.
                     Err(_closed) => {
-                        let rest = timeout(CLOSE_WAIT, open.responses.message()).await;
+                        let rest = timeout(PIPELINE_CLOSE.get(), open.responses.message()).await;
                         break End::Broken(match rest {
                             Ok(Err(status)) => status_text(&status),
                             _ => String::from("the stream was closed"),
@@ -430,8 +428,9 @@ impl Task {
         drop(outbox);
         match &end {
             End::Closed => {
-                let drained =
-                    timeout(CLOSE_WAIT, async { while let Ok(Some(_)) = responses.message().await {} });
+                let drained = timeout(PIPELINE_CLOSE.get(), async {
+                    while let Ok(Some(_)) = responses.message().await {}
+                });
                 if drained.await.is_err() {
                     debug!(address = self.address, "the coordinator did not end the stream in time");
                 }

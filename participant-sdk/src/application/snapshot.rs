@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use pactum_proto::v1::snapshots_service_client::SnapshotsServiceClient;
 use pactum_proto::v1::{self, SnapshotStep};
+use pactum_timers::sdk::{SNAPSHOT_CALL, SNAPSHOT_STEP};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -19,12 +20,6 @@ use crate::snapshot::{Databases, SnapshotError, Viewer};
 /// How many milliseconds each attempt waits for its connections. Between two, it returns those that it has: writers may need
 /// them before they can free the others.
 const OPEN_WITHIN: [u64; 8] = [250, 250, 500, 500, 1000, 1000, 2000, 5000];
-
-/// How long a database may take for one step, and a coordinator to accept the call.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-
-/// A coordinator ends the call sooner.
-const CALL_WITHIN: Duration = Duration::from_secs(20);
 
 impl Pactum {
     /// Returns a read-only transaction on each database. Each transaction of Pactum is in all of them or in none, and those
@@ -87,9 +82,9 @@ async fn follow(
     let silent = |_elapsed| Status::deadline_exceeded("it did not answer in time");
     let connection = pipeline.connection().ok_or_else(|| Status::unavailable("it is not connected"))?;
     let (mut client, (answers, stream)) = (SnapshotsServiceClient::new(connection), mpsc::channel(1));
-    let call = timeout(ANSWER_WITHIN, client.take_snapshot(ReceiverStream::new(stream)));
+    let call = timeout(SNAPSHOT_STEP.get(), client.take_snapshot(ReceiverStream::new(stream)));
     let mut steps = call.await.map_err(silent)??.into_inner();
-    while let Some(next) = timeout(CALL_WITHIN, steps.message()).await.map_err(silent)?? {
+    while let Some(next) = timeout(SNAPSHOT_CALL.get(), steps.message()).await.map_err(silent)?? {
         match next.step() {
             SnapshotStep::List | SnapshotStep::Take => {}
             SnapshotStep::Proved => return Ok(Ok(())),
@@ -122,7 +117,7 @@ fn run(
                 viewer.take().await.map(|()| Vec::new())
             }
         };
-        match timeout(ANSWER_WITHIN, running).await {
+        match timeout(SNAPSHOT_STEP.get(), running).await {
             Ok(Ok(prepared)) => {
                 Ok(v1::SnapshotDatabase { resource: viewer.resource().to_string(), prepared })
             }

@@ -10,6 +10,7 @@ use pactum_core::id::{Branch, Gid, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
+use pactum_timers::sdk::ABORT_WAIT;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
@@ -19,9 +20,6 @@ use super::outcome::{Outcome, Standing};
 use crate::context::{BranchSet, Context};
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
 use crate::lone_commit;
-
-/// How long to try to tell the coordinator of an abort, which happens at the deadline anyway.
-const ABORT_WAIT: Duration = Duration::from_secs(5);
 
 /// The reason of an abort that the application did not ask for.
 const DROPPED: &str = "the application dropped it before commit";
@@ -432,7 +430,7 @@ impl Abort {
             transaction.ended = true;
             return Ok(Outcome::aborted(AbortReason::new(AbortKind::Requested, &self.message)));
         }
-        let until = tokio::time::Instant::now() + ABORT_WAIT;
+        let until = tokio::time::Instant::now() + ABORT_WAIT.get();
         let ask = Ask {
             shared: &transaction.shared,
             id,

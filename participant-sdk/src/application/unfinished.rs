@@ -2,21 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use pactum_core::id::TransactionId;
 use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::relays_service_client::RelaysServiceClient;
+use pactum_timers::sdk::UNFINISHED_ANSWER;
 use tokio::time::timeout;
 
 use super::pipeline::Pipeline;
 use super::{Pactum, Shared};
 use crate::error::Unreachable;
-
-/// How long one coordinator may take to answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Pactum {
     /// Returns those of these transactions that may have a branch that has not ended. Ask only about transactions of this
@@ -58,7 +55,7 @@ async fn ask_any(shared: &Shared, ids: &[TransactionId]) -> Result<Vec<Transacti
     let mut problems = Vec::new();
     for silent in 0..connected {
         let Some(pipeline) = shared.choose(&ids[0], silent) else { break };
-        match timeout(ANSWER_TIME_MAX, ask(&pipeline, ids)).await {
+        match timeout(UNFINISHED_ANSWER.get(), ask(&pipeline, ids)).await {
             Ok(Ok(unfinished)) => return Ok(unfinished),
             Ok(Err(problem)) => problems.push(format!("{}: {problem}", pipeline.address())),
             Err(_) => problems.push(format!("{}: it did not answer in time", pipeline.address())),

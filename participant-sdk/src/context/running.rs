@@ -6,13 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pactum_timers::sdk::TASKS_PATIENCE;
 use tokio::time::{Instant, sleep};
 
 use super::Context;
 use super::uses::UseWatch;
 
-/// A task may have sent its result, and not have ended yet.
-const PATIENCE: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 const STILL_RUNNING: &str =
@@ -96,7 +95,7 @@ impl Context {
 
     /// Waits for work that still runs. Returns why the transaction must abort, if it must.
     pub(crate) async fn objection(&self) -> Option<Arc<str>> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TASKS_PATIENCE.get();
         loop {
             {
                 let mut enlisted = self.lock();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::participant::BranchKey;
+use pactum_timers::sdk::OTHER_LOGS_LOOK;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Enlister;
@@ -15,9 +16,6 @@ use crate::session::{Shared, scan};
 
 /// The pause between two lists of prepared branches.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-
-/// The time limit for looking at the branches of other logs.
-const OTHERS_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Prepared branches may still hold their locks: they did not end in time, wait for an operator, or cannot be listed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +57,7 @@ impl Recovery {
             if let Err(error) = caught_up.unwrap_or_else(|_| Err(HookError::new("no answer in time"))) {
                 tracing::warn!(resource = %resource.name(), %error, "decided work is still owed");
             }
-            timeout(OTHERS_TIME_MAX, self.warn_of_others(resource)).await.ok();
+            timeout(OTHER_LOGS_LOOK.get(), self.warn_of_others(resource)).await.ok();
         }
         ended.map_err(|problem| RecoveryError { resource: resource.name().clone(), problem })
     }

@@ -19,6 +19,10 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use pactum_timers::sdk::{
+    ACQUIRE_TIME_MAX, ASK_WHY_AFTER, CONNECT_USUAL_MAX, IDLE_ANSWER_TIME_MAX, SURPLUS_IDLE_MAX,
+    TIDY_PERIOD_MAX, TRUSTED_IDLE_MAX,
+};
 use sqlx::pool::PoolOptions;
 use sqlx::{ConnectOptions as _, Connection as _, Database, Pool};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -27,27 +31,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::ending::Failed;
 use super::errors::unsettled;
 use super::hooks::HookError;
-use super::pool::{IDLE_ANSWER_TIME_MAX, Source, again_if_moved};
-
-/// A connection that was idle for at most this long is used without a test, which would cost each branch a
-/// round trip.
-const TRUSTED_IDLE_MAX: Duration = Duration::from_secs(1);
-
-/// How long making a connection may take, with its setup.
-const ACQUIRE_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// A new connection that takes longer may never come: sqlx tries again and again if the server is full.
-const CONNECT_USUAL_MAX: Duration = Duration::from_millis(250);
-
-/// sqlx does not tell why these tries fail. So after this time one is made without it.
-const ASK_WHY_AFTER: Duration = Duration::from_secs(4);
-
-/// How often to look for connections that were idle for too long.
-const TIDY_PERIOD_MAX: Duration = Duration::from_secs(2);
-
-/// How long all but the most recent connection may be idle. A shorter time would make bursts that come every few seconds
-/// connect each time.
-const SURPLUS_IDLE_MAX: Duration = Duration::from_secs(10);
+use super::pool::{Source, again_if_moved};
 
 /// How long the most recent connection may be idle if the service's pool has no limit.
 const IDLE_TIME_DEFAULT: Duration = Duration::from_mins(10);
@@ -182,7 +166,7 @@ impl<P: Purpose> Connections<P> {
             .min_connections(0)
             // This limits only the connections that are being made.
             .max_connections(connections_max)
-            .acquire_timeout(ACQUIRE_TIME_MAX)
+            .acquire_timeout(ACQUIRE_TIME_MAX.get())
             .test_before_acquire(false)
             .connect_lazy_with((*pool.connect_options()).clone());
         let connections_max = connections_max as usize;
@@ -211,14 +195,14 @@ impl<P: Purpose> Connections<P> {
     /// # Errors
     /// No connection was available in time.
     pub(super) async fn acquire(&self) -> Result<Control<P>, HookError> {
-        self.acquire_by(Instant::now() + ACQUIRE_TIME_MAX).await
+        self.acquire_by(Instant::now() + ACQUIRE_TIME_MAX.get()).await
     }
 
     /// The same for an operator, who should hear that the server is down, and not wait for its return.
     pub(super) async fn acquire_unless_down(&self) -> Result<Control<P>, HookError> {
         let options = self.shared.pool.connect_options();
         let refused = async {
-            sleep(CONNECT_USUAL_MAX).await;
+            sleep(CONNECT_USUAL_MAX.get()).await;
             Box::pin(options.connect()).await.err().filter(|error| matches!(error, sqlx::Error::Io(_)))
         };
         tokio::select! {
@@ -267,11 +251,11 @@ impl<P: Purpose> Connections<P> {
             if P::has_moved(&session.options, &self.shared.pool.connect_options()) {
                 continue;
             }
-            if !suspect && since.elapsed() <= TRUSTED_IDLE_MAX {
+            if !suspect && since.elapsed() <= TRUSTED_IDLE_MAX.get() {
                 return Ok(session);
             }
             let test = self.shared.purpose.test(&mut session.connection, &session.known);
-            match timeout(IDLE_ANSWER_TIME_MAX, test).await {
+            match timeout(IDLE_ANSWER_TIME_MAX.get(), test).await {
                 Ok(Ok(())) => return Ok(session),
                 Ok(Err(why)) => tracing::debug!("an idle connection {why}"),
                 Err(_silence) => tracing::debug!("an idle connection does not answer"),
@@ -286,14 +270,14 @@ impl<P: Purpose> Connections<P> {
     async fn new_or_returned(&self) -> Result<Idle<P>, HookError> {
         let shared = &self.shared;
         if shared.growing.available_permits() == 0
-            && let Ok(idle) = timeout(CONNECT_USUAL_MAX, self.returned()).await
+            && let Ok(idle) = timeout(CONNECT_USUAL_MAX.get(), self.returned()).await
         {
             return Ok(idle);
         }
         let home = self.clone();
         let mut connecting = Box::pin(async move { home.connect().await });
         let returned = async {
-            sleep(CONNECT_USUAL_MAX).await;
+            sleep(CONNECT_USUAL_MAX.get()).await;
             self.returned().await
         };
         let idle = tokio::select! {
@@ -339,12 +323,12 @@ impl<P: Purpose> Connections<P> {
         };
         let mut why = None;
         let asking = async {
-            sleep(ASK_WHY_AFTER).await;
+            sleep(ASK_WHY_AFTER.get()).await;
             why = options.connect().await.err();
             std::future::pending().await
         };
         let made = tokio::select! {
-            made = timeout(ACQUIRE_TIME_MAX, connecting) => made,
+            made = timeout(ACQUIRE_TIME_MAX.get(), connecting) => made,
             never = asking => never,
         };
         let (connection, known) = match (made, why) {
@@ -400,7 +384,7 @@ impl<P: Purpose> Shared<P> {
 
 /// Closes a connection, and drops it if the server does not react in time.
 async fn close<P: Purpose>(session: Session<P>) {
-    if let Ok(Err(error)) = timeout(IDLE_ANSWER_TIME_MAX, session.connection.close()).await {
+    if let Ok(Err(error)) = timeout(IDLE_ANSWER_TIME_MAX.get(), session.connection.close()).await {
         tracing::debug!(%error, "closing a connection");
     }
 }
@@ -408,13 +392,13 @@ async fn close<P: Purpose>(session: Session<P>) {
 /// Closes connections that were idle for too long, until none is left or the resource is gone.
 async fn tidy<P: Purpose>(shared: Weak<Shared<P>>, idle_max: Duration) {
     loop {
-        sleep(idle_max.min(TIDY_PERIOD_MAX)).await;
+        sleep(idle_max.min(TIDY_PERIOD_MAX.get())).await;
         let Some(shared) = shared.upgrade() else { return };
         let (old, done) = {
             let mut idle = shared.lock();
             // Those that were idle longest come first.
             let idle_for = |time| idle.all.partition_point(|one| one.since.elapsed() >= time);
-            let surplus = idle_for(SURPLUS_IDLE_MAX).min(idle.all.len().saturating_sub(1));
+            let surplus = idle_for(SURPLUS_IDLE_MAX.get()).min(idle.all.len().saturating_sub(1));
             let count = idle_for(idle_max).max(surplus);
             let old: Vec<Idle<P>> = idle.all.drain(..count).collect();
             idle.tidied = !idle.all.is_empty();

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
+use pactum_timers::sdk::PURSUIT_GRACE;
 
 use super::examine::BranchPresence;
 use super::hooks::{BranchContext, HookError};
@@ -212,10 +213,6 @@ pub(super) async fn abort<D: Phase2>(
     }
 }
 
-/// How long after the deadline to look for a PREPARE whose answer was lost. The vote is no in any case, and
-/// the next scan finds what is left.
-const PURSUIT_GRACE: Duration = Duration::from_secs(10);
-
 /// The first and the longest pause between looks.
 const LOOK_AGAIN: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
@@ -227,7 +224,7 @@ pub(super) async fn undo_lost_prepare<F>(branch: &BranchContext, undo: impl Fn()
 where
     F: Future<Output = Result<bool, HookError>>,
 {
-    let until = branch.deadline.max(Instant::now()) + PURSUIT_GRACE;
+    let until = branch.deadline.max(Instant::now()) + PURSUIT_GRACE.get();
     let mut pause = LOOK_AGAIN.0;
     loop {
         match undo().await {

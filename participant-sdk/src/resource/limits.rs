@@ -3,27 +3,21 @@
 use std::future::Future;
 use std::time::Duration;
 
+use pactum_timers::sdk::{READ_TIME_MAX, STATEMENT_TIME_MAX};
 use tokio::time::timeout;
-
-/// The time limit for a statement that writes. It waits only for the disk and a synchronous standby. After
-/// this its result counts as unknown.
-const STATEMENT_TIME_MAX: Duration = Duration::from_secs(30);
-
-/// The time limit for a short query.
-const READ_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// Limits a statement that writes. Only a fault explains a longer time.
 pub(super) async fn bounded<T>(
     statement: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> Result<T, sqlx::Error> {
-    limited(STATEMENT_TIME_MAX, statement).await
+    limited(STATEMENT_TIME_MAX.get(), statement).await
 }
 
 /// Limits a short query, which notices a dead connection much sooner.
 pub(super) async fn prompt<T>(
     statement: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> Result<T, sqlx::Error> {
-    limited(READ_TIME_MAX, statement).await
+    limited(READ_TIME_MAX.get(), statement).await
 }
 
 /// Waits for a statement for at most `limit`. After that its result is unknown.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use pactum_core::id::PreparedName;
+use pactum_timers::sdk::IDLE_ANSWER_TIME_MAX;
 use sqlx::pool::PoolConnection;
 use sqlx::{Database, Pool};
 use tokio::runtime::Handle;
@@ -16,9 +17,6 @@ use tokio::time::{timeout, timeout_at};
 use super::ages::Ages;
 use super::errors::{BranchError, describe};
 use crate::context::Context;
-
-/// How long to wait for the answer to a test. A healthy server under load is faster.
-pub(super) const IDLE_ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How often to look at a pool's options while waiting for a connection.
 const OPTIONS_LOOK: Duration = Duration::from_millis(200);
@@ -122,7 +120,7 @@ where
     // If the pool does not test its connections, the first one may be dead. Then try the next.
     if !pool.status().tests {
         let beginning = begin_on(take().await?);
-        match timeout(IDLE_ANSWER_TIME_MAX, beginning).await {
+        match timeout(IDLE_ANSWER_TIME_MAX.get(), beginning).await {
             Ok(begun) => return begun.inspect(|_| ages.is_of_pool(name)),
             Err(_silence) => pool.drop_idle(),
         }
@@ -181,7 +179,7 @@ async fn take<S: Source + ?Sized>(pool: &S) -> Result<S::Taken, sqlx::Error> {
     if !has_idle {
         return acquiring.await;
     }
-    if let Ok(taken) = timeout(IDLE_ANSWER_TIME_MAX, &mut acquiring).await {
+    if let Ok(taken) = timeout(IDLE_ANSWER_TIME_MAX.get(), &mut acquiring).await {
         return taken;
     }
     let PoolStatus { idle, open, max, .. } = pool.status();

@@ -11,6 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pactum_core::id::ResourceName;
 use pactum_proto::v1;
+use pactum_timers::sdk::{CHECK_TIMEOUT, RECHECK_INTERVAL, STRAGGLER_WAIT};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -19,19 +20,9 @@ use super::reports::of_database;
 use crate::resource::DynResource;
 use crate::resource::Registration;
 
-/// A resource fails its check if it does not answer within this time.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Once one resource has passed, the others get this long. After that, attaching goes on without them, so
-/// that a slow database does not delay the branches of the others.
-const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
-
-/// How often to check a resource again that was left out.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Checks one resource.
 pub(crate) async fn check(resource: &dyn DynResource) -> Result<Registration, String> {
-    match timeout(CHECK_TIMEOUT, caught(resource.check())).await {
+    match timeout(CHECK_TIMEOUT.get(), caught(resource.check())).await {
         Ok(Ok(Ok(registration))) => Ok(registration),
         Ok(Ok(Err(error))) => Err(error.to_string()),
         Ok(Err(panic)) => Err(format!("the check hook panicked: {panic}")),
@@ -65,8 +56,9 @@ pub(super) async fn check_all(
     let mut checks: FuturesUnordered<_> =
         asked.map(|resource| async { (resource.name().clone(), check(&**resource).await) }).collect();
     // A resource that was left out before will be checked again soon, so do not wait for it.
-    let straggler_wait = if passed.is_empty() { STRAGGLER_WAIT } else { Duration::ZERO };
-    let patience = |passed: &BTreeMap<_, _>| if passed.is_empty() { CHECK_TIMEOUT } else { straggler_wait };
+    let straggler_wait = if passed.is_empty() { STRAGGLER_WAIT.get() } else { Duration::ZERO };
+    let patience =
+        |passed: &BTreeMap<_, _>| if passed.is_empty() { CHECK_TIMEOUT.get() } else { straggler_wait };
     while let Ok(Some((name, result))) = timeout(patience(&passed), checks.next()).await {
         match result {
             Ok(registration) => drop(passed.insert(name, registration)),
@@ -98,7 +90,7 @@ pub(super) async fn recheck<F: Future>(
                 Ok(registration) => return (resource.name().clone(), registration),
                 Err(problem) => drop(report(cannot_take_part(resource.name(), &problem)).await),
             }
-            sleep(RECHECK_INTERVAL).await;
+            sleep(RECHECK_INTERVAL.get()).await;
         }
     });
     let mut rechecks: FuturesUnordered<_> = rechecks.collect();

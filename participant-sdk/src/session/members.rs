@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use pactum_core::id::Incarnation;
+use pactum_timers::sdk::{DIAL_AFTER, LET_GO_AFTER};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -20,7 +21,7 @@ use super::tasks::Tasks;
 use super::wire::Clock;
 use super::{Input, Shared};
 use crate::application::endpoint::Target;
-use crate::members::{DIAL_AFTER, Dialer, LET_GO_AFTER, MEMBERS_MAX, Member};
+use crate::members::{Dialer, MEMBERS_MAX, Member};
 use crate::observe::Observer;
 use crate::participant::status::SessionStatus;
 use crate::resource::DynResource;
@@ -157,8 +158,8 @@ impl Follower {
             }
             let since = *self.unreached.entry(incarnation).or_insert(now);
             let waited = now.duration_since(since);
-            if waited < DIAL_AFTER {
-                look_again = look_again.min(DIAL_AFTER.saturating_sub(waited));
+            if waited < DIAL_AFTER.get() {
+                look_again = look_again.min(DIAL_AFTER.get().saturating_sub(waited));
             } else if statuses.len() < MEMBERS_MAX {
                 self.unreached.remove(&incarnation);
                 self.dial(incarnation, address, now);
@@ -191,7 +192,7 @@ impl Follower {
         let shared = &self.sessions.shared;
         self.learned.retain(|place, learned| {
             let double = earlier_leads_there(*place, learned);
-            let keep = !double && now.duration_since(learned.named_at) < LET_GO_AFTER;
+            let keep = !double && now.duration_since(learned.named_at) < LET_GO_AFTER.get();
             if !keep {
                 info!(
                     address = learned.address,

@@ -9,11 +9,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::participant::{BranchKey, SessionId};
 use pactum_proto::v1;
+use pactum_timers::sdk::{EXAMINE_TIME_MAX, OVERRULE_TIME_MAX};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -35,13 +36,6 @@ const AT_ONCE_MAX: usize = 4;
 
 /// The most questions that wait for one resource. Only a program in a loop would ask more.
 const WAITING_MAX: usize = 64;
-
-/// How long a question may take, including its wait. A person is waiting for the answer.
-const EXAMINE_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// How long ending a branch may take. A resource may need this long to find out how the branch ended. After
-/// that the answer is *unknown*.
-const OVERRULE_TIME_MAX: Duration = Duration::from_mins(2);
 
 /// Handles operators' requests.
 pub(super) struct Operators {
@@ -125,7 +119,7 @@ impl Operators {
                 drop(turn);
                 found
             };
-            let found = timeout(EXAMINE_TIME_MAX, work).await;
+            let found = timeout(EXAMINE_TIME_MAX.get(), work).await;
             let problems = match &found {
                 Ok(Ok(found)) => found.problems.clone(),
                 Ok(Err(problem)) => vec![cannot_take_part(turns.resource.name(), problem)],
@@ -166,9 +160,9 @@ impl Operators {
         warn!(branch = %name, %branch.resource, commit, "an operator ends the branch by hand");
         let inputs = self.shared.inputs.clone();
         self.tasks.spawn(async move {
-            let context = BranchContext { name, deadline: Instant::now() + OVERRULE_TIME_MAX };
+            let context = BranchContext { name, deadline: Instant::now() + OVERRULE_TIME_MAX.get() };
             let work = caught(turns.resource.overrule(&context, &evidence, commit));
-            let (stands, problem) = match timeout(OVERRULE_TIME_MAX, work).await {
+            let (stands, problem) = match timeout(OVERRULE_TIME_MAX.get(), work).await {
                 Ok(Ok(Ok(stands))) => (stands, not_as_asked(stands, commit).to_owned()),
                 Ok(Ok(Err(error))) => {
                     // Nothing was done. Report the branch's present state.
@@ -243,7 +237,7 @@ fn answers(questions: Vec<BranchQuestion>, open: &[bool], mut found: Vec<BranchF
 /// The present state of one branch.
 async fn stands(resource: &dyn DynResource, question: BranchQuestion) -> BranchPresence {
     let asked = Asked::These { questions: vec![question], open: vec![false] };
-    match timeout(EXAMINE_TIME_MAX, look(resource, asked)).await {
+    match timeout(EXAMINE_TIME_MAX.get(), look(resource, asked)).await {
         Ok(Ok(found)) => found.findings.first().map_or(BranchPresence::Unknown, |finding| finding.presence),
         Ok(Err(_)) | Err(_) => BranchPresence::Unknown,
     }

@@ -9,11 +9,10 @@ use pactum_core::participant::SessionId;
 use pactum_proto::limits::MESSAGE_BYTES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::reports_service_client::ReportsServiceClient;
+use pactum_timers::sdk::REPORT_ANSWER;
 use tokio::time::timeout;
 
 use crate::application::here::Connection;
-
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The connection of each open stream, unless its coordinator knows no reports.
 #[derive(Debug, Default)]
@@ -78,7 +77,8 @@ pub(super) async fn report(
         text.truncate(text.floor_char_boundary(MESSAGE_BYTES_MAX));
     }
     let request = v1::ReportRequest { instance: instance.as_uuid().as_bytes().to_vec(), problems };
-    match timeout(ANSWER_TIME_MAX, Box::pin(ReportsServiceClient::new(connection).report(request))).await {
+    match timeout(REPORT_ANSWER.get(), Box::pin(ReportsServiceClient::new(connection).report(request))).await
+    {
         Ok(Ok(answer)) => Some(answer.into_inner().not_ready),
         Ok(Err(status)) => {
             tracing::debug!(%status, "a report was refused");

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pactum_core::id::{Branch, Cluster, InstanceId};
 use pactum_core::participant::Event;
+use pactum_timers::sdk::{SCAN_TIMEOUT, TOLD_WITHIN};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
@@ -16,13 +17,6 @@ use super::{Input, Shared};
 use crate::observe::{Observer, Step};
 use crate::resource::DynResource;
 use crate::resource::PreparedBranch;
-
-/// How long a scan may take. After that the resource is asked again.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Pause between an attach and the next scan, unless the interval is shorter. After an outage a coordinator
-/// sends all its decisions by itself, perhaps thousands. Asking at once would make it send each of them twice.
-const TOLD_WITHIN: Duration = Duration::from_millis(250);
 
 /// The most branches in one input, so that a long list does not hold up the driver's messages.
 const FOUND_MAX: usize = 256;
@@ -40,7 +34,7 @@ pub(crate) async fn run(
         () = shared.stop.cancelled() => return,
         _ = attached.wait_for(|times| *times > 0) => {}
     }
-    let told_within = TOLD_WITHIN.min(interval);
+    let told_within = TOLD_WITHIN.get().min(interval);
     let mut has_attached = true;
     loop {
         if has_attached {
@@ -75,7 +69,7 @@ pub(crate) async fn list(
     resource: &dyn DynResource,
     cluster: &Cluster,
 ) -> Result<Vec<PreparedBranch>, String> {
-    match timeout(SCAN_TIMEOUT, caught(resource.recover(cluster))).await {
+    match timeout(SCAN_TIMEOUT.get(), caught(resource.recover(cluster))).await {
         Ok(Ok(Ok(found))) => Ok(found.into_iter().filter(|found| found.name.cluster == *cluster).collect()),
         Ok(Ok(Err(error))) => Err(format!("prepared branches could not be listed: {error}")),
         Ok(Err(panic)) => Err(format!("the recover hook panicked: {panic}")),
@@ -216,8 +210,8 @@ mod tests {
         let [first, second] = scans(hour, Duration::from_mins(1)).await.try_into().unwrap();
         let (one, ten) = (Duration::from_secs(1), Duration::from_secs(10));
         for (at, attached) in [(first, one), (second, ten)] {
-            let soon = attached + TOLD_WITHIN;
-            assert!((soon..soon + TOLD_WITHIN).contains(&at), "{at:?}");
+            let soon = attached + TOLD_WITHIN.get();
+            assert!((soon..soon + TOLD_WITHIN.get()).contains(&at), "{at:?}");
         }
     }
 
@@ -227,7 +221,7 @@ mod tests {
         let scans = scans(interval, Duration::from_secs(2)).await;
         let mut before = Duration::from_secs(1);
         for at in [scans[0], scans[1]] {
-            assert!((before + interval..before + TOLD_WITHIN).contains(&at), "{scans:?}");
+            assert!((before + interval..before + TOLD_WITHIN.get()).contains(&at), "{scans:?}");
             before = at;
         }
     }

@@ -5,7 +5,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use pactum_core::id::{Incarnation, ResourceName};
 use pactum_core::participant::SessionId;
@@ -13,6 +12,7 @@ use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::frames::Frame;
 use pactum_proto::frames::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::v1;
+use pactum_timers::sdk::SESSION_CLOSE;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
@@ -41,9 +41,6 @@ const OUTBOX_MAX: usize = 16_384;
 /// The most batches that wait in the transport. One keeps it busy, and the messages that arrive meanwhile
 /// form a larger batch.
 const BATCHES_AHEAD: usize = 1;
-
-/// How long the coordinator has to end its side when we end a stream.
-const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// One open stream.
 pub(super) struct Stream {
@@ -194,7 +191,7 @@ impl Attachment {
                     }
                     // The transport closes this end before the responses end. The responses say why.
                     Err(_closed) => {
-                        let rest = timeout(CLOSE_WAIT, responses.message()).await;
+                        let rest = timeout(SESSION_CLOSE.get(), responses.message()).await;
                         end = Some(match rest {
                             Ok(Err(status)) => status.into(),
                             _ => broken("the stream was closed"),
@@ -283,7 +280,7 @@ impl Attachment {
             // Ignore further messages. The coordinator sends them again on another stream.
             while let Ok(Some(_)) = responses.message().await {}
         };
-        if timeout(CLOSE_WAIT, closing).await.is_err() {
+        if timeout(SESSION_CLOSE.get(), closing).await.is_err() {
             debug!(address = self.address, "the coordinator did not end the stream in time");
         }
     }

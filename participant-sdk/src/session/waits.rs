@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pactum_timers::sdk::LOCK_WAITS_ANSWER;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
@@ -25,9 +26,6 @@ const INTERVAL_MIN: Duration = Duration::from_millis(2);
 
 /// The time since the last deadlock is this many times as long as the pause.
 const CALM_PER_INTERVAL: u32 = 32;
-
-/// How long the resource may take to answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Asks the resource regularly, until the participant stops.
 pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
@@ -93,7 +91,7 @@ impl Pace {
 }
 
 async fn ask(resource: &dyn DynResource) -> Vec<LockWait> {
-    let problem = match timeout(ANSWER_TIME_MAX, caught(resource.lock_waits())).await {
+    let problem = match timeout(LOCK_WAITS_ANSWER.get(), caught(resource.lock_waits())).await {
         Ok(Ok(Ok(waits))) => return waits,
         Ok(Ok(Err(error))) => error.to_string(),
         Ok(Err(panic)) => format!("the hook panicked: {panic}"),

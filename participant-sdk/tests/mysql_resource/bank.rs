@@ -123,6 +123,17 @@ impl Bank {
         self.run(&format!("XA {end} {}", self.xid(branch).await)).await;
     }
 
+    /// Waits until a session of this database executes a statement that begins with this text.
+    pub(crate) async fn executes(&self, text: &str) {
+        let asked = "SELECT COUNT(*) FROM information_schema.processlist \
+                     WHERE db = DATABASE() AND command <> 'Prepare' AND LOCATE(?, info) = 1";
+        until(text, async || {
+            let count: i64 = sqlx::query_scalar(asked).bind(text).fetch_one(&self.outside).await.unwrap();
+            (count > 0).then_some(())
+        })
+        .await;
+    }
+
     pub(crate) async fn markers(&self) -> i64 {
         sqlx::query_scalar("SELECT COUNT(*) FROM pactum_marker").fetch_one(&self.outside).await.unwrap()
     }

@@ -2,15 +2,14 @@
 
 use pactum::Pactum;
 use pactum::resource::BeginOptions;
-use pactum_postgres_server::{MysqlKind, PostgresServer};
+use pactum_postgres_server::MysqlKind;
 
 use crate::mysql_resource::bank::{Bank, pool, write};
 
 /// `fetch_one` returns at the first row. The rest of the answer comes later, and may be an error.
 #[tokio::test]
 async fn the_last_statement_need_not_be_read_to_its_end() {
-    let log = PostgresServer::start().unwrap();
-    let pactum = Pactum::embedded(log.url("postgres")).await.unwrap();
+    let pactum = Pactum::embedded("memory:").await.unwrap();
     for (number, kind) in MysqlKind::under_test().into_iter().enumerate() {
         let bank = Bank::open(kind).await;
         bank.run(
@@ -44,8 +43,7 @@ async fn the_last_statement_need_not_be_read_to_its_end() {
 /// The server cannot make a running transaction read-only.
 #[tokio::test]
 async fn a_read_only_part_that_writes_is_never_committed() {
-    let log = PostgresServer::start().unwrap();
-    let pactum = Pactum::embedded(log.url("postgres")).await.unwrap();
+    let pactum = Pactum::embedded("memory:").await.unwrap();
     for (number, kind) in MysqlKind::under_test().into_iter().enumerate() {
         let bank = Bank::open(kind).await;
         bank.run("CREATE FUNCTION sly() RETURNS INT DETERMINISTIC BEGIN INSERT INTO ledger VALUES (0, 0); RETURN 1; END")

@@ -192,7 +192,7 @@ async fn a_branch_that_another_session_is_ending_has_no_outcome_yet() {
         let by_hand = bank.by_hand("COMMIT", &branch);
         let ending = async {
             let next = bank.restarted();
-            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+            bank.executes("XA COMMIT").await;
             let answer = next.commit(&branch, &evidence, None).await;
             assert!(answer.is_err(), "{kind}: {answer:?}");
             sqlx::raw_sql("UNLOCK TABLES").execute(&mut *backup).await.unwrap();

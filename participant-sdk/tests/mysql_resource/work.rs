@@ -231,9 +231,15 @@ async fn a_branch_dropped_in_the_middle_of_a_statement_leaves_nothing() {
         let branch = bank.branch();
         let mut work = bank.begin(&branch).await;
         write(&mut work, 1).await;
-        let slow = sqlx::query("INSERT INTO ledger (entry) SELECT 2 + SLEEP(0.5)").execute(&mut *work);
-        tokio::time::timeout(Duration::from_millis(100), slow).await.unwrap_err();
+        let mut holder = bank.outside.begin().await.unwrap();
+        write(&mut holder, 2).await;
+        let blocked = "INSERT INTO ledger (entry) SELECT 2";
+        tokio::select! {
+            ended = sqlx::query(blocked).execute(&mut *work) => panic!("{kind}: {ended:?}"),
+            () = bank.executes(blocked) => {}
+        }
         drop(work);
+        holder.rollback().await.unwrap();
         let vote = bank.resource.prepare(&branch, None).await;
         assert!(vote.is_err(), "{kind}: {vote:?}");
         // The entry is free once the branch has been rolled back.

@@ -142,9 +142,9 @@ async fn an_enlistment_goes_to_the_owner_and_waits_for_it() {
     assert_eq!(added.unwrap().id, BRANCH);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_enlistment_ends_with_the_time_of_its_transaction() {
-    let mut world = World::start().await;
+    let mut world = World::simulated().await;
     let short = |of| Context::new(id(of), Duration::from_millis(100));
     world.bank.open(BRANCH);
     let enlister = world.bank.enlister();
@@ -180,9 +180,9 @@ async fn nothing_enlists_before_the_first_attach() {
 }
 
 /// E1: Prepare never arrives.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn open_work_is_ended_at_the_deadline() {
-    let mut world = World::start().await;
+    let mut world = World::simulated().await;
     let context = Context::new(id(OWNER), Duration::from_millis(300));
     world.bank.open(BRANCH);
     let enlister = world.bank.enlister();

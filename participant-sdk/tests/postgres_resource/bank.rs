@@ -8,6 +8,8 @@ use pactum::resource::{BeginOptions, BranchContext, PostgresBranch, PostgresReso
 use pactum::testing;
 use pactum_core::vote::{AbortReason, Evidence};
 use pactum_postgres_server::PostgresServer;
+use pactum_timers::NEVER;
+use pactum_timers::sdk::{CANCEL_QUEUE_MAX, MANUAL_END_QUEUE};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 
@@ -38,6 +40,9 @@ impl Bank {
     }
 
     pub(crate) async fn open_on(server: &PostgresServer) -> Self {
+        // On a slow machine these would run out, and a statement would not be cancelled or a lone commit not be found.
+        CANCEL_QUEUE_MAX.set(NEVER);
+        MANUAL_END_QUEUE.set(NEVER);
         let name = format!("bank_{:016x}", rand::random::<u64>());
         let url = server.create_database(&name).unwrap();
         let outside = pool(&url, 4);
@@ -176,6 +181,11 @@ pub(crate) fn yes(vote: Result<Prepared, AbortReason>) -> Evidence {
         Ok(Prepared::Yes(evidence)) => evidence,
         other => panic!("a yes was expected, not {other:?}"),
     }
+}
+
+/// How often a test repeats its race: usually, and in `tests/full`.
+pub(crate) fn rounds(ordinary: i64, full: i64) -> i64 {
+    if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { full } else { ordinary }
 }
 
 /// Waits for a condition.

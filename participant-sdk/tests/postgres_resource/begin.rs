@@ -8,7 +8,7 @@ use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
 use sqlx::Connection as _;
 
-use crate::postgres_resource::bank::{Bank, pool, until, write, yes};
+use crate::postgres_resource::bank::{Bank, pool, rounds, until, write, yes};
 
 /// sqlx 0.9: if a begin is dropped, its session stays inside a transaction, and the next plain INSERT on it
 /// is lost. The test cancels begins at many points and checks from another connection.
@@ -18,7 +18,9 @@ async fn a_cancelled_begin_loses_no_later_write() {
     let shared = pool(&bank.url, 2);
     let resource = PostgresResource::new("bank", shared.clone()).unwrap();
     let mut cancelled = 0;
-    for round in 0..300_u32 {
+    // Each cancellation costs a connection, so later turns are only sampled.
+    let dense = rounds(30, 300);
+    for round in (0..dense).chain((dense..300).step_by(15)) {
         let branch = bank.branch();
         let attempt = testing::begin(&resource, &branch, BeginOptions::new());
         // Cancel at each turn of the runtime, from before the first statement until after the last.
@@ -32,9 +34,8 @@ async fn a_cancelled_begin_loses_no_later_write() {
             branch = attempt => drop(branch.unwrap()),
             () = patience => cancelled += 1,
         }
-        let key = i64::from(round);
-        sqlx::query("INSERT INTO ledger (key) VALUES ($1)").bind(key).execute(&shared).await.unwrap();
-        assert!(bank.sees(key).await, "the write of round {round} was acknowledged and lost");
+        sqlx::query("INSERT INTO ledger (key) VALUES ($1)").bind(round).execute(&shared).await.unwrap();
+        assert!(bank.sees(round).await, "the write of round {round} was acknowledged and lost");
     }
     assert!(cancelled > 10, "only {cancelled} begins were cancelled: the test shows nothing");
 }

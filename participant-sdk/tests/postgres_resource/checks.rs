@@ -1,7 +1,10 @@
 //! The resource's check of its database.
 
+use std::time::Duration;
+
 use pactum::resource::{PostgresResource, Resource};
 use pactum_postgres_server::PostgresServer;
+use pactum_timers::sdk::{ACQUIRE_TIME_MAX, ASK_WHY_AFTER};
 
 use crate::postgres_resource::bank::{Bank, resource, server};
 
@@ -82,7 +85,10 @@ async fn a_witness_without_tables_and_a_floor_without_its_row_are_refused() {
 
 #[tokio::test]
 async fn a_database_that_cannot_be_reached_is_an_error_and_not_a_wait() {
-    let unreachable = resource("postgres://nobody:x@127.0.0.1:1/nothing");
+    ASK_WHY_AFTER.set(Duration::from_millis(100));
+    ACQUIRE_TIME_MAX.set(Duration::from_millis(300));
+    let closed = pactum_process::Port::reserve().unwrap();
+    let unreachable = resource(&format!("postgres://nobody:x@{}/nothing", closed.address()));
     let error = unreachable.check().await.unwrap_err().to_string();
     assert!(error.contains("no connection"), "{error}");
     assert!(!format!("{unreachable:?}").contains("127.0.0.1"), "options hold the password");

@@ -83,6 +83,7 @@ async fn the_contract_holds() {
 
 /// [H5]
 #[tokio::test]
+#[ignore = "tests/full repetitions"]
 async fn the_contract_holds_with_marker_tables() {
     let bank = Bank::open_with_marker().await;
     let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
@@ -90,10 +91,16 @@ async fn the_contract_holds_with_marker_tables() {
 }
 
 #[tokio::test]
-async fn the_contract_holds_with_operations_of_statements() {
+#[ignore = "tests/full repetitions"]
+async fn the_contract_holds_with_statements_and_no_marker_tables() {
     let options = Options { statements: true, witnessed: false };
     let checked = testing::contract(&Ledger { bank: Bank::open().await, options }).await.unwrap();
     assert_eq!(checked.len(), 24, "{checked:?}");
+}
+
+/// [H5]
+#[tokio::test]
+async fn the_contract_holds_with_operations_of_statements() {
     let options = Options { statements: true, witnessed: false };
     let checked = testing::contract(&Ledger { bank: Bank::open_with_marker().await, options }).await.unwrap();
     assert_eq!(checked.len(), 27, "{checked:?}");

@@ -12,7 +12,7 @@ use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
 use sea_orm::{ConnectionTrait as _, TransactionTrait as _};
 use tokio_postgres::{Config, NoTls};
 
-use crate::postgres_resource::bank::{Bank, pool, server, until, yes};
+use crate::postgres_resource::bank::{Bank, pool, rounds, server, until, yes};
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
 
@@ -413,8 +413,9 @@ async fn a_deadlock_in_nested_transactions_of_sea_orm_is_repeated() {
             Ok(())
         })
     };
-    for _ in 0..15 {
+    let rounds = rounds(5, 15);
+    for _ in 0..rounds {
         tokio::try_join!(transfer([0, 1]), transfer([1, 0])).unwrap();
     }
-    assert_eq!([keys(&banks[0]).await, keys(&banks[1]).await], [[30], [30]]);
+    assert_eq!([keys(&banks[0]).await, keys(&banks[1]).await], [[2 * rounds]; 2]);
 }

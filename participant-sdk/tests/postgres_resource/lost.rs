@@ -6,6 +6,8 @@ use pactum::resource::{BeginOptions, BranchError, PostgresResource, Resource};
 use pactum::testing;
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::outcome::BranchOutcome;
+use pactum_timers::NEVER;
+use pactum_timers::sdk::{ABANDONED_GRACE, ACQUIRE_TIME_MAX};
 use sqlx::Connection as _;
 use tokio::time::timeout;
 
@@ -131,6 +133,7 @@ async fn an_end_whose_answer_never_comes_is_found_out_and_not_waited_for() {
 /// The same while the work is being enlisted.
 #[tokio::test]
 async fn work_on_a_dead_connection_is_not_handed_over_for_ever() {
+    ABANDONED_GRACE.set(Duration::from_millis(100));
     let bank = Bank::open().await;
     let (proxy, resource) = behind_proxy(&bank).await;
     let work = until("a branch begins in its short time", async || {
@@ -236,7 +239,9 @@ async fn a_prepared_branch_survives_the_death_of_its_server() {
     let (aborted, _) = bank.prepared(2).await;
     let open = bank.worked(3).await;
     server.kill().unwrap();
+    ACQUIRE_TIME_MAX.set(Duration::from_millis(300));
     assert!(bank.resource.commit(&committed, &evidence, Some(&evidence)).await.is_err());
+    ACQUIRE_TIME_MAX.set(NEVER);
     server.restart().unwrap();
 
     let restarted = bank.restarted();

@@ -1,11 +1,15 @@
 //! [H5] Markers of transactions with a single branch.
 
+use std::time::Duration;
+
 use pactum::resource::{BeginOptions, PostgresResource, Resource};
 use pactum::{AbortKind, testing};
 use pactum_core::coordinator::{Operation, RegisterAnswer};
+use pactum_timers::NEVER;
+use pactum_timers::sdk::SETTLE_LOCK_TIME_MAX;
 use sqlx::Connection as _;
 
-use crate::postgres_resource::bank::{Bank, until, write};
+use crate::postgres_resource::bank::{Bank, rounds, until, write};
 
 fn aborted(answer: &RegisterAnswer) -> bool {
     matches!(answer, RegisterAnswer::Aborted(_))
@@ -21,7 +25,9 @@ async fn an_asker_waits_for_a_commit_under_way_and_does_not_read_past_it() {
     let restarted = bank.restarted();
     let asking = async {
         bank.stuck_backend().await;
+        SETTLE_LOCK_TIME_MAX.set(Duration::from_millis(100));
         let first = restarted.settle(&slow).await;
+        SETTLE_LOCK_TIME_MAX.set(NEVER);
         blocker.close().await.unwrap();
         (first, restarted.settle(&slow).await)
     };
@@ -99,7 +105,7 @@ async fn markers_older_than_their_retention_are_forgotten_in_batches() {
     .await;
     let young = bank.worked(1).await;
     assert_eq!(bank.resource.commit_one_phase(&young, None).await, RegisterAnswer::Committed);
-    let hour = std::time::Duration::from_hours(1);
+    let hour = Duration::from_hours(1);
     assert_eq!(bank.resource.forget_markers_older_than(hour).await, Ok(2500));
     assert_eq!(bank.resource.settle(&young).await, RegisterAnswer::Committed);
 }
@@ -199,7 +205,7 @@ async fn one_phase_commit_is_synchronous_whatever_was_set() {
 async fn racing_askers_and_committers_agree() {
     let bank = Bank::open_with_marker().await;
     let other: PostgresResource = bank.restarted();
-    for key in 0..60 {
+    for key in 0..rounds(20, 60) {
         let branch = bank.worked(key).await;
         let (committed, first, second) = tokio::join!(
             bank.resource.commit_one_phase(&branch, None),

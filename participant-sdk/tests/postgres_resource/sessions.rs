@@ -1,9 +1,12 @@
 //! Connections that are dead without an error, and sessions whose settings a branch has changed.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use pactum::resource::{BeginOptions, PostgresBranch, PostgresResource, Resource};
 use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
+use pactum_timers::sdk::{END_SILENCE, IDLE_ANSWER_TIME_MAX};
 
 use crate::postgres_resource::bank::{Bank, pool, resource, server, until, write, yes};
 use crate::proxy::Proxy;
@@ -23,6 +26,7 @@ async fn a_decided_branch_ends_at_the_first_order_though_all_connections_are_dea
     assert!(join_all(ending).await.iter().all(|outcome| *outcome == Ok(BranchOutcome::Committed)));
     assert!(proxy.connections_made() >= 3, "several are idle");
 
+    END_SILENCE.set(Duration::from_millis(500));
     for remembered in [true, false] {
         let (branch, evidence) = bank.prepared(10 + i64::from(remembered)).await;
         proxy.fall_silent();
@@ -56,6 +60,7 @@ async fn work_begins_though_the_pools_idle_connections_are_dead() {
             (count == 0).then_some(())
         })
         .await;
+        IDLE_ANSWER_TIME_MAX.set(Duration::from_millis(200));
         proxy.fall_silent();
         let mut work = begin().await;
         write(&mut work, 1).await;

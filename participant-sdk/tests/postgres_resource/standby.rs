@@ -1,8 +1,11 @@
 //! Servers that are not the primary, and commits that may not have reached the standby.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use pactum::resource::{BeginOptions, PostgresResource, Resource};
 use pactum::testing;
+use pactum_timers::sdk::END_CHECK_PERIOD;
 
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::outcome::BranchOutcome;
@@ -149,6 +152,7 @@ async fn while_commits_wait_for_a_standby_the_database_can_be_checked_and_scanne
 /// Giving up would cost the server a session for each attempt. Checks must not leave sessions behind either.
 #[tokio::test]
 async fn a_commit_that_waits_for_a_standby_is_waited_for_with_one_connection() {
+    END_CHECK_PERIOD.set(Duration::from_millis(500));
     let server = PostgresServer::start().unwrap();
     let bank = Bank::open_on(&server).await;
     let proxy = Proxy::start(server.port()).await;

@@ -2,6 +2,8 @@
 
 use pactum::resource::{BranchContext, Evidence, Operation, PostgresResource, Resource as _, Statement};
 use pactum_postgres_server::PostgresServer;
+use pactum_timers::NEVER;
+use pactum_timers::sdk::CROWDED_TIME_MAX;
 
 use crate::postgres_resource::bank::{Bank, until, yes};
 
@@ -29,6 +31,7 @@ async fn turns_at_two_resources_cause_no_deadlock() {
 
 #[tokio::test]
 async fn a_branch_waits_while_others_use_all_the_room() {
+    CROWDED_TIME_MAX.set(NEVER);
     let server = PostgresServer::start_with(&[("max_prepared_transactions", "1")]).unwrap();
     let bank = Bank::open_on(&server).await;
     let (resource, branch) = (checked(&bank).await, bank.branch());

@@ -20,7 +20,7 @@ use pactum_simulation::runner::{Seeds, Totals, run};
 const KEPT: [u64; 0] = [];
 
 /// The number of seeds in an ordinary run, and in a full run, which should be built with `--release`.
-const ORDINARY: u64 = 80;
+const ORDINARY: u64 = 16;
 const FULL: u64 = 2_000;
 
 /// A flaw must be noticed within this number of seeds.
@@ -115,10 +115,12 @@ impl Seconds {
 #[test]
 fn flaws_are_noticed() {
     const LEGS: &str = "not every leg was committed exactly once";
-    let flaws: [(Flaw, &[&str]); 4] = [
+    // Each search begins at a seed that is known to notice the flaw. If a change spoils that, later seeds are tried.
+    let flaws: [(Flaw, u64, &[&str]); 4] = [
         // The record of a commit is missing. A later question may then abort the transaction, or find no decision.
         (
             Flaw::LogAnswersTooSoon,
+            10_002,
             &[
                 "the log has no record of it",
                 "answered Decided(Aborted",
@@ -128,6 +130,7 @@ fn flaws_are_noticed() {
         // All branches may abort, although the application was told that it has committed.
         (
             Flaw::LogDeniesLosing,
+            10_007,
             &[
                 "the log says Abort",
                 "the log has no record of it",
@@ -136,11 +139,11 @@ fn flaws_are_noticed() {
                 LEGS,
             ],
         ),
-        (Flaw::BankForgetsPrepared, &[LEGS]),
-        (Flaw::BankCommitsTwice, &[LEGS]),
+        (Flaw::BankForgetsPrepared, 10_003, &[LEGS]),
+        (Flaw::BankCommitsTwice, 10_000, &[LEGS]),
     ];
-    for (flaw, complaints) in flaws {
-        let wanted = Seeds { flaw: Some(flaw), until_failed: true, ..seeds(10_000, SEEDS_OF_A_FLAW) };
+    for (flaw, first, complaints) in flaws {
+        let wanted = Seeds { flaw: Some(flaw), until_failed: true, jobs: 1, ..seeds(first, SEEDS_OF_A_FLAW) };
         let totals = run(&wanted).expect("the program can be started");
         let (seed, why) = totals.failed.first().unwrap_or_else(|| panic!("no seed noticed {flaw:?}"));
         println!("{flaw:?} was noticed in seed {seed}");

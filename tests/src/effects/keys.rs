@@ -13,6 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use pactum::{Pactum, Standing};
 use pactum_postgres_server::PostgresServer;
 use pactum_proto::headers::{parse_context, parse_enlisted};
+use sqlx::PgPool;
 use tempfile::NamedTempFile;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::block_in_place;
@@ -75,7 +76,7 @@ pub async fn run(requests: usize, seed: u64) -> anyhow::Result<BTreeMap<&'static
         };
         let has_answered = |count| clients.answered.load(Ordering::Relaxed) >= count;
         until("answers", &|| has_answered(turn * share)).await;
-        until("a calm log", &|| stage.servers[0].psql("orders", IS_CALM).is_ok_and(|is| is == "t")).await;
+        until_calm(&stage).await?;
         // Each fault must hit work.
         clients.allowed.add_permits(share);
         until("more answers", &|| has_answered(turn * share + share / 4)).await;
@@ -104,6 +105,17 @@ pub async fn run(requests: usize, seed: u64) -> anyhow::Result<BTreeMap<&'static
     let heuristics = stage.servers[0].psql("orders", "SELECT resource, outcome FROM pactum.heuristics")?;
     ensure!(heuristics.is_empty(), "heuristic outcomes: {heuristics}");
     Ok(counters)
+}
+
+async fn until_calm(stage: &Stage) -> sqlx::Result<()> {
+    let log = PgPool::connect_lazy(&stage.servers[0].url("orders"))?;
+    until_ok("a calm log", async || {
+        let is_calm = sqlx::query_scalar::<_, bool>(IS_CALM).fetch_one(&log).await.unwrap_or(false);
+        is_calm.then_some(()).ok_or_else(|| stage.tail())
+    })
+    .await;
+    log.close().await;
+    Ok(())
 }
 
 struct Clients {

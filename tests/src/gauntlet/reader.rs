@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use super::ledger::{self, ACCOUNTS, BANKS, OPENING};
 use super::stage::Stage;
 
-/// Between two sums. The transfers need the processors too.
-const PAUSE: Duration = Duration::from_millis(10);
+/// Between two sums, in the ordinary run and in the full one. The transfers need the processors too.
+const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(10)];
 
 /// How many read at once, in the ordinary run and in the full one. For most of a run they wait for some stuck branch.
 const READERS: [u32; 2] = [3, 32];
@@ -41,6 +41,7 @@ async fn read(stage: &Stage) -> anyhow::Result<()> {
 }
 
 async fn keep_reading(stage: &Stage, pactum: &Pactum, banks: &Banks) {
+    let pause = PAUSES[usize::from(super::targets::is_full_scale())];
     loop {
         match surplus(pactum, banks).await {
             Ok(0) => stage.tally.lock().right_sums += 1,
@@ -51,7 +52,7 @@ async fn keep_reading(stage: &Stage, pactum: &Pactum, banks: &Banks) {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
 }
 

@@ -49,6 +49,12 @@ END";
 const TENANT: &str =
     "DO $$ BEGIN CREATE ROLE tenant; EXCEPTION WHEN duplicate_object OR unique_violation THEN NULL; END $$";
 
+const FIRST_PASSWORD: &str = "first";
+
+/// That password as PostgreSQL stores it (RFC 5803), with one iteration. The usual 4096 would be computed for each connection.
+const FIRST_SECRET: &str = "SCRAM-SHA-256$1:c2FsdA==$b6blYIadMDWG7OHeycu2fM2fzcepSqCnWWcZQLZa1Ws=:\
+     8rFMvdTpC1IBSuIoEjXZONv51WECKAhffkKWGIIlQ8A=";
+
 static MYSQL: LazyLock<MysqlServer> = LazyLock::new(|| {
     let kind = MysqlKind::under_test().pop().expect("there is one");
     MysqlServer::start(kind).unwrap_or_else(|error| panic!("{error}"))
@@ -69,7 +75,7 @@ pub(super) struct Login {
 impl Login {
     fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        Self { name: format!("service_{}", NEXT.fetch_add(1, Ordering::Relaxed)), password: "first" }
+        Self { name: format!("service_{}", NEXT.fetch_add(1, Ordering::Relaxed)), password: FIRST_PASSWORD }
     }
 
     /// The URL with this login.
@@ -138,7 +144,7 @@ impl Databases {
         let login = Login::new();
         let Login { name, password } = &login;
         self.send_to_servers(
-            &format!("CREATE ROLE {name} LOGIN PASSWORD '{password}' IN ROLE {role}"),
+            &format!("CREATE ROLE {name} LOGIN PASSWORD '{FIRST_SECRET}' IN ROLE {role}"),
             &format!("CREATE USER {name} IDENTIFIED BY '{password}'; GRANT ALL ON *.* TO {name}"),
         )
         .await?;

@@ -25,6 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Longer than a coordinator's lease, and than a caller waits for its branches.
 const ABSENCE: Duration = Duration::from_secs(7);
 
+/// One way for each implementation of a branch's commit. The others go through outages only at full scale.
+const DISTINCT: [Way; 5] = [Way::Connection, Way::LastBranch, Way::MariaDb, Way::Python, Way::Gateway];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
     /// The commit waits for the synchronous standby, which is stopped.
@@ -35,7 +38,7 @@ enum Outage {
     Stall,
 }
 
-/// Runs programs on all ways through each kind of outage. `PACTUM_SEED_BASE` is the first seed.
+/// Runs programs on the ways through each kind of outage. `PACTUM_SEED_BASE` is the first seed.
 ///
 /// # Panics
 /// The rows are not those of a serial run, an answer is false, or a way does not commit again afterwards.
@@ -43,7 +46,8 @@ pub async fn through_outages() {
     let [outer, inner] =
         [(); 2].map(|()| postgres::own(&[("max_connections", "1000"), ("wal_keep_size", "256MB")]));
     let mut worlds = Vec::new();
-    for way in Way::ALL {
+    let ways: &[Way] = if super::is_full_scale() { &Way::ALL } else { &DISTINCT };
+    for &way in ways {
         let mut servers = [&outer; 3];
         servers[innermost(way, Outage::Restart)] = &inner;
         worlds.push(World::start_with(way, &servers, true).await.expect("the way starts"));

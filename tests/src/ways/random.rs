@@ -19,7 +19,7 @@ const COLUMNS: [&str; 6] = ["large", "price", "moment", "ratio", "note", "data"]
 /// # Panics
 /// The rows or the answer differ.
 pub async fn random_programs(way: Way) {
-    let seeds = if super::is_full_scale() { 1000 } else { 40 };
+    let seeds = if super::is_full_scale() { 1000 } else { 2 * ROUND };
     let mut world = World::start(way).await.expect("the way starts");
     let base = super::seed_base();
     // The schema repeats after two rounds.

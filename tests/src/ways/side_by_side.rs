@@ -45,9 +45,10 @@ pub(super) struct Round {
 /// # Panics
 /// The rows differ, a worker sees a job before its rows, or a program fails without a reason.
 pub async fn side_by_side(way: Way) {
-    let rounds = if super::is_full_scale() { 10 * KILL_EVERY } else { KILL_EVERY };
+    // Three rounds in a row take each of the locks, and the last one has a kill.
+    let rounds = if super::is_full_scale() { 0..10 * KILL_EVERY } else { KILL_EVERY - 3..KILL_EVERY };
     let mut world = World::start_with(way, &[postgres::shared(); 3], true).await.expect("the way starts");
-    for seed in (super::seed_base()..).take(usize::try_from(rounds).expect("they are few")) {
+    for seed in rounds.map(|round| super::seed_base() + round) {
         let mut dice = Dice::new(seed);
         let round = Round::new(way, seed, &mut dice);
         if let Err(error) =

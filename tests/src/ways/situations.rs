@@ -29,6 +29,17 @@ const NOT_HANDED_OVER: Ending = Fails(&[
     "was not named",
 ]);
 
+/// The ways with their own code for sessions and pools, and one of the adapters for other drivers.
+const DISTINCT: [Way; 7] = [
+    Way::Connection,
+    Way::AtCommit,
+    Way::LastBranch,
+    Way::MariaDb,
+    Way::Python,
+    Way::TokioPostgres,
+    Way::Gateway,
+];
+
 struct Situation {
     title: &'static str,
     /// Programs that run one after the other, and how each ends. Their rows must be those of local transactions.
@@ -36,16 +47,26 @@ struct Situation {
     /// Programs that then run at once, and all commit.
     together: Vec<Program>,
     event: Option<Event>,
+    /// It takes many transactions, so only the [`DISTINCT`] ways always run it.
+    is_costly: bool,
     /// The way on which it cannot happen, and why.
     not_on: Option<(Way, &'static str)>,
 }
 
 fn all() -> Vec<Situation> {
-    [of_programs(), of_sessions(), of_crowds(), of_events()].into_iter().flatten().collect()
+    let costly = of_sessions().into_iter().chain(of_crowds()).map(|it| Situation { is_costly: true, ..it });
+    of_programs().into_iter().chain(costly).chain(of_events()).collect()
 }
 
 fn of(title: &'static str, runs: &[(Program, Ending)]) -> Situation {
-    Situation { title, runs: runs.to_vec(), together: Vec::new(), event: None, not_on: None }
+    Situation {
+        title,
+        runs: runs.to_vec(),
+        together: Vec::new(),
+        event: None,
+        is_costly: false,
+        not_on: None,
+    }
 }
 
 fn of_programs() -> Vec<Situation> {
@@ -182,8 +203,8 @@ impl Situation {
         Self { not_on: Some((way, why)), ..self }
     }
 
-    fn is_slow(&self) -> bool {
-        self.event.is_some_and(Event::is_slow)
+    fn needs_full_scale(&self, way: Way) -> bool {
+        self.event.is_some_and(Event::is_slow) || (self.is_costly && !DISTINCT.contains(&way))
     }
 
     /// Why it does not apply to this way.
@@ -213,7 +234,7 @@ impl Situation {
     }
 }
 
-/// Runs the situations that apply to the way. The slow ones run only at full scale.
+/// Runs the situations that apply to the way. Some run only at full scale.
 ///
 /// # Panics
 /// One ends otherwise than it should.
@@ -221,8 +242,9 @@ pub async fn situations(way: Way) {
     let own = super::is_full_scale().then(|| postgres::own(&[]));
     let server = own.as_ref().unwrap_or_else(|| postgres::shared());
     let mut world = World::start_on(way, server).await.expect("the way starts");
-    let runs =
-        |situation: &&Situation| situation.excuse(way).is_none() && (own.is_some() || !situation.is_slow());
+    let runs = |situation: &&Situation| {
+        situation.excuse(way).is_none() && (own.is_some() || !situation.needs_full_scale(way))
+    };
     let mut had_last_branch = None;
     for situation in all().iter().filter(runs) {
         // The pooler's login is the superuser, who may write the log on each way.
@@ -251,7 +273,7 @@ pub fn table() -> String {
     for situation in all() {
         let cells = Way::ALL.map(|way| {
             let Some(excuse) = situation.excuse(way) else {
-                return String::from(if situation.is_slow() { "full" } else { "yes" });
+                return String::from(if situation.needs_full_scale(way) { "full" } else { "yes" });
             };
             if !excuses.contains(&excuse) {
                 excuses.push(excuse);

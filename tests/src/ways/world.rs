@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use pactum_postgres_server::PostgresServer;
 use pactum_process::{Child, Forwarder};
+use pactum_timers::guards::POOLER_CHECK;
+use pactum_timers::sdk::CHECK_TIMEOUT;
 use sqlx::{Connection as _, PgConnection};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
@@ -326,6 +328,8 @@ async fn start_driver(setup: &Setup, log: &NamedTempFile) -> anyhow::Result<Chil
     } else {
         let mut command = Command::new(process::program());
         command.arg("way");
+        // On a busy machine, the checks at its start take longer than a service would wait.
+        command.envs([pactum_timers::variable(&[(CHECK_TIMEOUT, SOON), (POOLER_CHECK, SOON)])]);
         command
     };
     command.arg(serde_json::to_string(setup)?).stderr(File::options().append(true).open(log)?);

@@ -24,11 +24,12 @@ pub(crate) async fn confirm(browser: &Browser, reason: &str) {
     browser.click_on("form[action='/act'] button").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_commit() {
+pub(super) async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_commit(
+    browser: &mut Browser,
+) {
     let scene = Scene::start().await;
     let gid = scene.in_doubt().await;
-    let browser = Browser::open(scene.url(), Kind::DESK).await;
+    browser.visit(scene.url(), Kind::DESK).await;
 
     browser.go("/").await;
     browser.says("What waits").await;
@@ -63,16 +64,17 @@ async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_commit() {
 
     scene.repair();
     assert_eq!(browser.problems().await, Vec::<String>::new());
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the_reason() {
+pub(super) async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the_reason(
+    browser: &mut Browser,
+) {
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
-    let browser = Browser::open(scene.url(), Kind::DESK).await;
+    browser.visit(scene.url(), Kind::DESK).await;
     browser.go(&format!("/act?do=resolve&gid={gid}")).await;
     browser.says("What would be done").await;
     assert!(browser.text().await.contains("pactum tx resolve"));
@@ -91,7 +93,7 @@ async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the_reason() {
     assert_eq!(kept.as_deref(), Some("the application is gone"), "the form keeps the text");
 
     browser.fill("#who", "night shift").await;
-    confirm(&browser, "the application is gone").await;
+    confirm(browser, "the application is gone").await;
     browser.says("Done").await;
     let text = browser.text().await;
     assert!(text.contains("Recorded as entry"), "{text}");
@@ -108,23 +110,22 @@ async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the_reason() {
     browser.says("The audit is intact").await;
     browser.screenshot("audit-verified").await;
     assert_eq!(browser.problems().await, Vec::<String>::new());
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outdated_plan_is_refused_with_what_changed() {
+pub(super) async fn an_outdated_plan_is_refused_with_what_changed(browser: &mut Browser) {
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
-    let browser = Browser::open(scene.url(), Kind::DESK).await;
+    browser.visit(scene.url(), Kind::DESK).await;
     browser.go(&format!("/act?do=resolve&gid={gid}")).await;
     browser.says("What would be done").await;
     // Meanwhile the application commits. One branch cannot end yet, because bank-b has lost its database.
     scene.database.arm(pactum_tests::faults::Cut::Outage, "COMMIT PREPARED");
     let (outcome, ()) = futures::join!(async { tx.commit().wait_decision().await }, scene.database.fired(1));
     assert!(outcome.unwrap().is_committed());
-    confirm(&browser, "too late").await;
+    confirm(browser, "too late").await;
     browser.says("The state has changed since you looked").await;
     browser.says("It would be refused").await;
     let changed = browser.find("#changed").await.text().await.unwrap();
@@ -132,16 +133,15 @@ async fn an_outdated_plan_is_refused_with_what_changed() {
     assert!(!changed.contains("its coordinator is this one"), "only the change is shown: {changed}");
     browser.screenshot("plan-changed").await;
     scene.repair();
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_console_works_without_javascript() {
+pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) {
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
-    let browser = Browser::open(scene.url(), Kind { javascript: false, ..Kind::DESK }).await;
+    browser.visit(scene.url(), Kind { javascript: false, ..Kind::DESK }).await;
     browser.go("/transactions").await;
     browser.says(tail(&gid)).await;
     // No script runs: a button that needs one stays hidden.
@@ -161,18 +161,17 @@ async fn the_console_works_without_javascript() {
     browser.click("Ask the databases").await;
     browser.says("open, not prepared").await;
     browser.click("Resolve").await;
-    confirm(&browser, "by hand, without a script").await;
+    confirm(browser, "by hand, without a script").await;
     browser.says("Recorded as entry").await;
     drop(tx);
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_page_updates_itself_and_can_be_paused() {
+pub(super) async fn an_open_page_updates_itself_and_can_be_paused(browser: &mut Browser) {
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
-    let browser = Browser::open(scene.url(), Kind::DESK).await;
+    browser.visit(scene.url(), Kind::DESK).await;
     browser.go("/transactions").await;
     browser.says("No transaction matches").await;
     browser.run("window.untouched = true").await;
@@ -210,12 +209,13 @@ async fn an_open_page_updates_itself_and_can_be_paused() {
     assert_eq!(typed.as_deref(), Some("name=tr"));
     assert_eq!(browser.problems().await, Vec::<String>::new());
     let _aborted = second.abort().await.unwrap();
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_at_once() {
+pub(super) async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_at_once(
+    browser: &mut Browser,
+) {
     let (operator, viewer) = ("operator-".repeat(6), "viewer-".repeat(6));
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tokens.toml");
@@ -232,7 +232,7 @@ async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_at_once() {
         pactum_coordinator::Config { admin_tokens: Some(path), ..config() },
     )
     .await;
-    let browser = Browser::open(guarded.coordinator.admin_url(), Kind::DESK).await;
+    browser.visit(guarded.coordinator.admin_url(), Kind::DESK).await;
 
     browser.go("/in-doubt").await;
     browser.says("Log in").await;
@@ -260,11 +260,11 @@ async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_at_once() {
     browser.says("Log in").await;
     browser.go("/").await;
     browser.says("Log in").await;
-    browser.close().await;
+    browser.leave().await;
     guarded.coordinator.stop().await.unwrap();
 
     // Several transactions are retried at once, at the coordinator that asks for no token.
-    let browser = Browser::open(scene.url(), Kind::DESK).await;
+    browser.visit(scene.url(), Kind::DESK).await;
     browser.go("/in-doubt").await;
     browser.click_on("input[name=gid]").await;
     browser.click("Plan a retry of the selected ones").await;
@@ -276,6 +276,6 @@ async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_at_once() {
     browser.says("1 of 1 are being retried now").await;
     browser.screenshot("many-done").await;
     scene.repair();
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }

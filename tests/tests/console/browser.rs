@@ -18,6 +18,14 @@ use url::{ParseError, Url};
 /// The directory for screenshots. If it is not set, none are taken.
 const SCREENSHOTS: &str = "PACTUM_TEST_SCREENSHOTS";
 
+const COSTLY_FEATURES: [&str; 5] = [
+    "BackForwardCache",
+    "RenderDocument",
+    "SpareRendererForSitePerProcess",
+    "WebUIOmniboxPopup",
+    "WebUIOmniboxAimPopup",
+];
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Kind {
     pub(crate) javascript: bool,
@@ -87,7 +95,7 @@ async fn start_driver(directory: &Path) -> (Child, u16) {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
-        // Its temporary files are removed with the profile.
+        // It makes the profile there. With one that is named, the browser would first load its costly start page.
         .env("TMPDIR", directory)
         .kill_on_drop(true)
         .spawn()
@@ -103,8 +111,7 @@ async fn start_driver(directory: &Path) -> (Child, u16) {
 }
 
 impl Browser {
-    /// Opens a browser for pages at this address.
-    pub(crate) async fn open(base: impl Into<String>, kind: Kind) -> Self {
+    pub(crate) async fn open() -> Self {
         let profile = tempfile::tempdir().unwrap();
         let (driver, port) = start_driver(profile.path()).await;
 
@@ -117,7 +124,9 @@ impl Browser {
             "--disable-background-networking".to_owned(),
             "--disable-component-update".to_owned(),
             "--window-size=1280,900".to_owned(),
-            format!("--user-data-dir={}", profile.path().join("profile").display()),
+            // These would start more processes, at the start or for each page.
+            "--disable-extensions".to_owned(),
+            format!("--disable-features={}", COSTLY_FEATURES.join(",")),
         ];
         if rustix::process::geteuid().is_root() {
             // Chromium refuses to run its sandbox as root.
@@ -135,15 +144,25 @@ impl Browser {
             .connect(&format!("http://127.0.0.1:{port}"))
             .await
             .unwrap();
-        let browser = Self { client, base: base.into(), kind, _driver: driver, _profile: profile };
+        Self { client, base: String::new(), kind: Kind::DESK, _driver: driver, _profile: profile }
+    }
+
+    /// Becomes a browser of this kind, for pages at this address.
+    pub(crate) async fn visit(&mut self, base: impl Into<String>, kind: Kind) {
+        self.base = base.into();
+        self.kind = kind;
         let size =
             json!({"width": kind.width, "height": 800, "deviceScaleFactor": 1, "mobile": kind.width < 600});
-        browser.tools("Emulation.setDeviceMetricsOverride", size).await;
-        browser.dark(kind.dark).await;
-        if !kind.javascript {
-            browser.tools("Emulation.setScriptExecutionDisabled", json!({"value": true})).await;
-        }
-        browser
+        self.tools("Emulation.setDeviceMetricsOverride", size).await;
+        self.dark(kind.dark).await;
+        self.tools("Emulation.setScriptExecutionDisabled", json!({"value": !kind.javascript})).await;
+    }
+
+    /// Closes the page, and forgets the cookies and problems of this visit.
+    pub(crate) async fn leave(&self) {
+        self.client.goto("about:blank").await.unwrap();
+        self.tools("Network.clearBrowserCookies", json!({})).await;
+        self.problems().await;
     }
 
     /// Sets the preferred colour scheme.
@@ -181,7 +200,7 @@ impl Browser {
     pub(crate) async fn says(&self, text: &str) {
         let waited = tokio::time::timeout(pactum_tests::wait::SOON, async {
             while !self.text().await.contains(text) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                tokio::time::sleep(Duration::from_millis(100)).await;
             }
         });
         let in_time = waited.await.is_ok();

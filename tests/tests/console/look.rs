@@ -90,11 +90,10 @@ const NAMED: &str = r"
     };
 ";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_page_has_enough_contrast_and_names_its_controls() {
+pub(super) async fn every_page_has_enough_contrast_and_names_its_controls(browser: &mut Browser) {
     let scene = Scene::start().await;
     let gid = scene.in_doubt().await;
-    let browser = Browser::open(scene.url(), Kind::DESK).await;
+    browser.visit(scene.url(), Kind::DESK).await;
     for (name, path) in pages(&gid) {
         browser.go(&path).await;
         let named = browser.run(NAMED).await;
@@ -116,15 +115,14 @@ async fn every_page_has_enough_contrast_and_names_its_controls() {
     browser.dark(false).await;
     assert_ne!(browser.run(ground).await, dark);
     scene.repair();
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_page_is_wider_than_a_phone() {
+pub(super) async fn no_page_is_wider_than_a_phone(browser: &mut Browser) {
     let scene = Scene::start().await;
     let gid = scene.in_doubt().await;
-    let browser = Browser::open(scene.url(), Kind::PHONE).await;
+    browser.visit(scene.url(), Kind::PHONE).await;
     for (name, path) in pages(&gid) {
         browser.go(&path).await;
         let wider = browser.run(WIDER).await;
@@ -134,14 +132,13 @@ async fn no_page_is_wider_than_a_phone() {
         browser.screenshot(&format!("phone-{name}")).await;
     }
     scene.repair();
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keyboard_focus_is_always_visible() {
+pub(super) async fn keyboard_focus_is_always_visible(browser: &mut Browser) {
     let scene = Scene::start().await;
-    let browser = Browser::open(scene.url(), Kind::DESK).await;
+    browser.visit(scene.url(), Kind::DESK).await;
     browser.go("/transactions").await;
     for step in 0..16 {
         browser.press("\u{E004}").await;
@@ -161,6 +158,6 @@ async fn keyboard_focus_is_always_visible() {
     browser.press("\u{E004}").await;
     let first = browser.client.active_element().await.unwrap();
     assert_eq!(first.text().await.unwrap(), "Skip to content");
-    browser.close().await;
+    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }

@@ -60,11 +60,10 @@ impl Drop for Outage {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_demo_outage_can_be_resolved_with_the_console_alone() {
+pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(browser: &mut Browser) {
     let outage = tokio::task::spawn_blocking(Outage::start).await.unwrap();
     let [invoice, payroll, refund] = ["invoice", "payroll", "refund"].map(|name| outage.gid(name));
-    let browser = Browser::open(outage.server(), Kind::DESK).await;
+    browser.visit(outage.server(), Kind::DESK).await;
 
     // The first page has each trouble with the step that ends it.
     browser.go("/").await;
@@ -111,7 +110,7 @@ async fn the_demo_outage_can_be_resolved_with_the_console_alone() {
     assert!(text.contains("votes of bank-c"), "{text}");
     browser.click("Resolve").await;
     browser.says("What would be done").await;
-    confirm(&browser, "bank-c is down until noon").await;
+    confirm(browser, "bank-c is down until noon").await;
     browser.says("Done").await;
     browser.go(&format!("/act?do=resolve&gid={payroll}")).await;
     browser.says("It would be refused").await;
@@ -123,7 +122,7 @@ async fn the_demo_outage_can_be_resolved_with_the_console_alone() {
     browser.says("mixed").await;
     browser.click("Forget").await;
     browser.says("What would be done").await;
-    confirm(&browser, "booked again as 4711").await;
+    confirm(browser, "booked again as 4711").await;
     browser.says("Done").await;
 
     // The audit is complete, in the console and when it is exported.
@@ -140,5 +139,5 @@ async fn the_demo_outage_can_be_resolved_with_the_console_alone() {
     std::fs::write(&file, export).unwrap();
     let verified = Command::new(pactum()).args(["audit", "verify", "--file"]).arg(&file).output().unwrap();
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
-    browser.close().await;
+    browser.leave().await;
 }

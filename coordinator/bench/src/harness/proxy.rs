@@ -6,8 +6,10 @@ mod postgres;
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use pactum_sandbox::{Forwarder, host_and_port};
 use pactum_terminal::{Context as _, Failure};
@@ -17,6 +19,9 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// The size of a read: more than a process sends at once.
 const BUFFER_BYTES: usize = 64 * 1024;
+
+/// The least time between two entries in the history of the counts.
+const RESOLUTION: Duration = Duration::from_micros(500);
 
 /// The traffic of connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +38,7 @@ pub(crate) struct Traffic {
 
 impl Traffic {
     /// The difference from an earlier count.
-    pub(crate) fn since(self, before: Self) -> Self {
+    fn since(self, before: Self) -> Self {
         Self {
             sql_round_trips: self.sql_round_trips - before.sql_round_trips,
             sql_bytes: self.sql_bytes - before.sql_bytes,
@@ -85,23 +90,19 @@ impl Wires {
         self.through(url, Kind::Grpc).await
     }
 
-    /// The traffic of all forwarders so far. `None` if there are none.
+    /// The traffic of all forwarders in a past period. `None` if there are none. The counts have a history, because on a
+    /// busy machine this process hears late that a measurement has begun or ended.
     ///
     /// # Errors
     /// A forwarder has read data that it does not understand.
-    pub(crate) fn traffic(&self) -> Result<Option<Traffic>, Failure> {
+    pub(crate) fn traffic(&self, period: &Range<SystemTime>) -> Result<Option<Traffic>, Failure> {
         let Some(counts) = &self.counts else { return Ok(None) };
         if counts.unclear.load(Ordering::SeqCst) {
             return Err(Failure::failed(
                 "cannot count the traffic: it does not follow the expected protocol",
             ));
         }
-        Ok(Some(Traffic {
-            sql_round_trips: counts.sql_round_trips.load(Ordering::SeqCst),
-            sql_bytes: counts.sql_bytes.load(Ordering::SeqCst),
-            messages: counts.messages.load(Ordering::SeqCst),
-            bytes: counts.bytes.load(Ordering::SeqCst),
-        }))
+        Ok(Some(counts.during(period)))
     }
 
     async fn through(&mut self, url: String, kind: Kind) -> Result<String, Failure> {
@@ -131,6 +132,34 @@ struct Counts {
     messages: AtomicU64,
     bytes: AtomicU64,
     unclear: AtomicBool,
+    /// The totals at earlier times, oldest first.
+    history: Mutex<Vec<(SystemTime, Traffic)>>,
+}
+
+impl Counts {
+    fn total(&self) -> Traffic {
+        Traffic {
+            sql_round_trips: self.sql_round_trips.load(Ordering::SeqCst),
+            sql_bytes: self.sql_bytes.load(Ordering::SeqCst),
+            messages: self.messages.load(Ordering::SeqCst),
+            bytes: self.bytes.load(Ordering::SeqCst),
+        }
+    }
+
+    /// Adds the total to the history. Call it before the counts grow.
+    fn remember(&self, now: SystemTime) {
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        if history.last().is_none_or(|(last, _)| now >= *last + RESOLUTION) {
+            history.push((now, self.total()));
+        }
+    }
+
+    fn during(&self, period: &Range<SystemTime>) -> Traffic {
+        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let total = self.total();
+        let at = |time| history.iter().find(|(noted, _)| *noted >= time).map_or(total, |(_, then)| *then);
+        at(period.end).since(at(period.start))
+    }
 }
 
 /// The protocol parser for both directions of one connection.
@@ -169,6 +198,7 @@ impl Conversation {
             (Self::Grpc(own), Side::Client) => (own.client(bytes), &counts.messages, &counts.bytes),
             (Self::Grpc(own), Side::Server) => (own.server(bytes), &counts.messages, &counts.bytes),
         };
+        counts.remember(SystemTime::now());
         events.fetch_add(heard?, Ordering::SeqCst);
         volume.fetch_add(u64::try_from(bytes.len()).unwrap_or(u64::MAX), Ordering::SeqCst);
         Ok(())
@@ -224,6 +254,22 @@ mod tests {
 
     use super::*;
 
+    fn so_far() -> Range<SystemTime> {
+        SystemTime::UNIX_EPOCH..SystemTime::now()
+    }
+
+    #[test]
+    fn traffic_before_and_after_a_period_is_left_out() {
+        let at = |second| SystemTime::UNIX_EPOCH + Duration::from_secs(second);
+        let counts = Counts::default();
+        for (second, messages) in [(1, 1), (3, 10), (5, 100)] {
+            counts.remember(at(second));
+            counts.messages.fetch_add(messages, Ordering::SeqCst);
+        }
+        assert_eq!(counts.during(&(at(2)..at(4))).messages, 10);
+        assert_eq!(counts.during(&(at(2)..at(6))).messages, 110);
+    }
+
     #[tokio::test]
     async fn a_relay_passes_everything_on_and_counts_it() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
@@ -249,7 +295,7 @@ mod tests {
             assert_eq!(heard, ready);
         }
         let expected = Traffic { sql_round_trips: 1, sql_bytes: 9 + 2 * 7, ..Traffic::default() };
-        assert_eq!(wires.traffic().unwrap(), Some(expected));
+        assert_eq!(wires.traffic(&so_far()).unwrap(), Some(expected));
 
         drop(client);
         assert_eq!(server.read(&mut heard).await.unwrap(), 0, "the end is passed on");
@@ -259,6 +305,6 @@ mod tests {
     async fn straight_ways_are_not_counted() {
         let mut wires = Wires::direct();
         assert_eq!(wires.grpc("http://127.0.0.1:1".to_owned()).await.unwrap(), "http://127.0.0.1:1");
-        assert_eq!(wires.traffic().unwrap(), None);
+        assert_eq!(wires.traffic(&so_far()).unwrap(), None);
     }
 }

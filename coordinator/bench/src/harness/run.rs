@@ -159,20 +159,20 @@ pub(crate) async fn measure(
     load.tell(run)?;
     let said = load.hear().await?;
     let Report::Began = said else { return Err(load.unexpected(&said)) };
-    let (traffic_before, before) = (wires.traffic()?, watched.cpu());
+    let before = watched.cpu();
     let resident = watched.resident(run.measure).await;
     let said = load.hear().await?;
     let Report::Ending = said else { return Err(load.unexpected(&said)) };
-    let traffic = match (wires.traffic()?, traffic_before) {
-        (Some(after), Some(before)) => Some(after.since(before)),
-        _ => None,
-    };
     let mut cpu = watched.cpu();
     for (role, seconds) in &mut cpu {
         *seconds -= before.get(role).copied().unwrap_or(0.0);
     }
     let said = load.hear().await?;
     let Report::Ended(measured) = said else { return Err(load.unexpected(&said)) };
+    let traffic = match &measured.period {
+        Some(period) => wires.traffic(period)?,
+        None => None,
+    };
     Ok(Sample {
         measured,
         lasted: told.elapsed(),

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
@@ -384,6 +385,8 @@ impl Report {
 /// Results between the warm-up and the end.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Measured {
+    /// When the measured time began and ended, by the clock that all processes share.
+    pub(crate) period: Option<Range<SystemTime>>,
     /// The measured time.
     pub(crate) seconds: f64,
     /// Transactions that committed in that time, or rows or calls.

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use pactum_sandbox::report;
 use tokio::sync::Semaphore;
@@ -96,11 +96,12 @@ pub(crate) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
     }
     report(&Report::Began);
     let began = Instant::now();
+    let began_at = SystemTime::now();
     tally.phase.store(MEASURING, Ordering::SeqCst);
     sleep(measure).await;
     tally.until_done(done_min).await;
     tally.phase.store(ENDING, Ordering::SeqCst);
-    let seconds = began.elapsed().as_secs_f64();
+    let lasted = began.elapsed();
     let done = tally.done.load(Ordering::SeqCst);
     report(&Report::Ending);
     let mut conflicts = Conflicts::default();
@@ -115,7 +116,8 @@ pub(crate) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
     }
     let first_error = tally.first_error.lock().unwrap_or_else(PoisonError::into_inner).take();
     Measured {
-        seconds,
+        period: Some(began_at..began_at + lasted),
+        seconds: lasted.as_secs_f64(),
         done,
         done_in_all: tally.done_in_all.load(Ordering::SeqCst),
         errors: tally.errors.load(Ordering::SeqCst),

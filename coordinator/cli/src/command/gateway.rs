@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use futures::future::OptionFuture;
@@ -15,6 +14,7 @@ use pactum_coordinator::config::{DEFAULT_ORIGIN, Setting};
 use pactum_coordinator::{Config, Coordinator};
 use pactum_gateway::{ClientTls, Database, Gateway, Listener, Options};
 use pactum_proto::error::ErrorCode;
+use pactum_timers::command::LOGINS_PERIOD;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
@@ -32,9 +32,6 @@ use crate::service::{Signals, write_ready_file};
 
 const PORT: u16 = 7602;
 const MONITOR_PORT: u16 = 7603;
-
-/// How often the file with the databases is read for a new login.
-const READ_AGAIN: Duration = Duration::from_secs(2);
 
 /// Arguments of `pactum gateway`.
 #[derive(Debug, Args)]
@@ -444,7 +441,7 @@ async fn follow_logins(file: Option<&Path>, databases: &[Database]) -> Infallibl
     let Some(file) = file.filter(|file| file.is_file()) else { return std::future::pending().await };
     let mut told = None;
     loop {
-        tokio::time::sleep(READ_AGAIN).await;
+        tokio::time::sleep(LOGINS_PERIOD.get()).await;
         let followed = read_databases(file).map_err(|failure| failure.line()).and_then(|named| {
             named.iter().try_for_each(|(name, url)| {
                 let database = databases.iter().find(|database| database.name() == name);

@@ -1,10 +1,13 @@
 //! `pactum branch` when the log is lost, unreachable, or a file that a coordinator has open.
 
+use std::time::Duration;
+
 use pactum_postgres_server::PostgresServer;
+use pactum_timers::log::{CONNECT_LIMIT_MAX, CONNECT_LIMIT_MIN};
 
 use super::gid;
 use super::scene::Scene;
-use crate::support::{Coordinator, assert_exit, run, serve, stderr, stdout};
+use crate::support::{Coordinator, assert_exit, run, run_with, serve, stderr, stdout};
 
 #[test]
 fn branches_of_a_former_cluster_are_listed_and_can_be_ended_although_its_log_is_gone() {
@@ -133,7 +136,8 @@ fn without_the_log_only_an_overruling_that_says_so_goes_on_and_leaves_a_row() {
     let gid = gid(&third);
     let args = ["branch", "finish", "--database", &scene.bank_url, "--log", &hung, "--yes", "--reason", "r"];
     let overrule = ["--overrule", "rollback", "--log-unreachable", &gid];
-    assert_exit(&run(&[&args[..], &overrule[..]].concat()), 0);
+    let timers = [CONNECT_LIMIT_MIN, CONNECT_LIMIT_MAX].map(|timer| (timer, Duration::from_millis(300)));
+    assert_exit(&run_with(&timers, &[&args[..], &overrule[..]].concat()), 0);
     assert!(!scene.is_prepared(&third));
 }
 

@@ -15,7 +15,7 @@ use v1::participant_message::Message as Up;
 use super::scene::Scene;
 use crate::common::database::Database;
 use crate::common::{Node, Participant, config};
-use crate::support::{assert_exit, run, stdout};
+use crate::support::{ask_at, assert_exit, stdout};
 
 /// The expected answers in one situation.
 struct Expected {
@@ -132,8 +132,8 @@ pub(super) async fn inquire(
 
 pub(super) async fn ask(node: &Node, args: &[&str]) -> std::process::Output {
     let server = node.coordinator.admin_url();
-    let args: Vec<String> = [args, &["--server", &server]].concat().into_iter().map(str::to_owned).collect();
-    let asked = move || run(&args.iter().map(String::as_str).collect::<Vec<_>>());
+    let args: Vec<String> = args.iter().copied().map(str::to_owned).collect();
+    let asked = move || ask_at(&server, &args.iter().map(String::as_str).collect::<Vec<_>>());
     tokio::task::spawn_blocking(asked).await.unwrap()
 }
 

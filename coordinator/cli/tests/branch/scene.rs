@@ -2,7 +2,8 @@
 //! and prepare branches as the SDK does.
 
 use std::process::Output;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use pactum_coordinator::decision_log::{AuditEntry, AuditPage, DecisionLog, HeuristicRecord, Proposal};
 use pactum_coordinator::open_log;
@@ -13,9 +14,14 @@ use pactum_core::id::{
 use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_postgres_server::PostgresServer;
+use pactum_timers::command::HEARTBEAT_STILL;
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row as _};
 use uuid::Uuid;
 
-use crate::support::{assert_exit, run, stdout};
+use crate::support::{NO_SERVER_IS_LATE, assert_exit, run_with, stdout};
+
+const ACCOUNTS: &str = "CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL); \
+                        INSERT INTO account SELECT n, 100 FROM generate_series(1, 20) n";
 
 /// The databases and the log of one test.
 pub(crate) struct Scene {
@@ -27,6 +33,9 @@ pub(crate) struct Scene {
     pub(crate) log: Arc<dyn DecisionLog>,
     /// The incarnation that owns the transactions.
     pub(crate) owner: Incarnation,
+    /// How long a command watches the owner's heartbeat. It is short, since the first owner is no process and never beats.
+    pub(crate) heartbeat_wait: Duration,
+    bank: Mutex<PgConnection>,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -54,19 +63,31 @@ impl Scene {
 
     fn on(server: PostgresServer, log_server: Option<PostgresServer>, log_url: String) -> Self {
         let bank_url = server.create_database("bank").unwrap();
-        server.psql("bank", "CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL)").unwrap();
-        server.psql("bank", "INSERT INTO account SELECT n, 100 FROM generate_series(1, 20) n").unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
         let (log, owner) = runtime.block_on(async {
+            for (timer, length) in NO_SERVER_IS_LATE {
+                timer.set(length);
+            }
             let log = open_log(&log_url).await.unwrap();
             let owner = log.start_incarnation("127.0.0.1:7600").await.unwrap();
             (log, owner)
         });
-        Self { server, log_server, log_url, bank_url, log, owner, runtime }
+        let mut bank = runtime.block_on(PgConnection::connect(&bank_url)).unwrap();
+        runtime.block_on(sqlx::raw_sql(ACCOUNTS).execute(&mut bank)).unwrap();
+        let bank = Mutex::new(bank);
+        let heartbeat_wait = Duration::from_millis(200);
+        Self { server, log_server, log_url, bank_url, log, owner, heartbeat_wait, bank, runtime }
     }
 
     pub(crate) fn wait<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
+    }
+
+    /// Runs statements in the bank's database. Returns the first value, which must be text, if there is one.
+    fn in_bank(&self, sql: String) -> String {
+        let mut bank = self.bank.lock().unwrap();
+        let rows = self.wait(sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut *bank)).unwrap();
+        rows.first().map(|row| row.get(0)).unwrap_or_default()
     }
 
     /// Marks the owner as ended, as an orderly stop or a takeover does.
@@ -92,7 +113,7 @@ impl Scene {
         let sql = format!(
             "BEGIN; UPDATE account SET balance = balance - 10 WHERE id = {account}; PREPARE TRANSACTION '{name}'"
         );
-        self.server.psql("bank", &sql).unwrap();
+        self.in_bank(sql);
     }
 
     /// The evidence that the vote of this prepared branch would contain.
@@ -102,8 +123,8 @@ impl Scene {
                     || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8) || '/' || pg_current_wal_flush_lsn() \
                FROM pg_prepared_xacts WHERE gid = '{name}'"
         );
-        let told = self.server.psql("bank", &sql).unwrap();
-        let (xid, anchor) = told.trim().split_once(' ').unwrap();
+        let told = self.in_bank(sql);
+        let (xid, anchor) = told.split_once(' ').unwrap();
         Evidence::new(xid, anchor)
     }
 
@@ -167,7 +188,7 @@ impl Scene {
              (gid uuid, incarnation uuid, branch text, committed boolean, PRIMARY KEY (gid, incarnation, branch)); \
              INSERT INTO pactum_participant.marker VALUES ('{gid}', '{incarnation}', '{branch}', true)"
         );
-        self.server.psql("bank", &sql).unwrap();
+        self.in_bank(sql);
     }
 
     /// The decision in the log.
@@ -194,18 +215,18 @@ impl Scene {
     }
 
     pub(crate) fn is_prepared(&self, name: &PreparedName) -> bool {
-        let sql = format!("SELECT count(*) FROM pg_prepared_xacts WHERE gid = '{name}'");
-        self.server.psql("bank", &sql).unwrap().trim() == "1"
+        let sql = format!("SELECT count(*)::text FROM pg_prepared_xacts WHERE gid = '{name}'");
+        self.in_bank(sql) == "1"
     }
 
     pub(crate) fn balance(&self, account: u32) -> i64 {
-        let sql = format!("SELECT balance FROM account WHERE id = {account}");
-        self.server.psql("bank", &sql).unwrap().trim().parse().unwrap()
+        let sql = format!("SELECT balance::text FROM account WHERE id = {account}");
+        self.in_bank(sql).parse().unwrap()
     }
 
     /// Runs `pactum branch` with this bank and this log.
     pub(crate) fn pactum(&self, args: &[&str]) -> Output {
-        run(&self.args(args))
+        run_with(&[(HEARTBEAT_STILL, self.heartbeat_wait)], &self.args(args))
     }
 
     pub(crate) fn args<'a>(&'a self, args: &[&'a str]) -> Vec<&'a str> {

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI32, AtomicIsize, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use pactum_process::Forwarder;
+use pactum_timers::sdk::OWNER_GRACE;
 use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -77,6 +79,8 @@ struct Trap {
 impl Trap {
     async fn forward(self: Arc<Self>, mut client: TcpStream, port: u16) -> std::io::Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
         let (mut up, mut down) = ([0; 8192], [0; 8192]);
         loop {
             let (message, to) = tokio::select! {
@@ -99,9 +103,8 @@ impl Trap {
     }
 }
 
-/// `tests/full gateway` kills at each message, and this at every fifth.
 #[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
+#[ignore = "tests/full gateway"]
 fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
     let (shop, trap, runtime) =
         (Shop::open(), Arc::<Trap>::default(), tokio::runtime::Runtime::new().unwrap());
@@ -109,15 +112,16 @@ fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
     let forward = move |client| futures::FutureExt::map(Arc::clone(&forwarding).forward(client, port), drop);
     let forwarder = runtime.block_on(Forwarder::start(forward)).unwrap();
     let start = || {
-        Gateway::start(
-            shop.command(forwarder.address().port()).args(["--set=lease=2s", "--set=heartbeat=250ms"]),
-        )
+        let mut command = shop.command(forwarder.address().port());
+        // Only one gateway lives at a time, so none can be taken for dead by mistake.
+        command.args(["--set=lease=400ms", "--set=heartbeat=100ms"]);
+        command.envs([pactum_timers::variable(&[(OWNER_GRACE, Duration::from_millis(400))])]);
+        Gateway::start(&mut command)
     };
-    let stride = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 1 } else { 5 };
     let (mut gateway, mut sold) = (start(), 0);
     for kills_gateway in [false, true] {
         let mut outcomes = [0; 2];
-        for step in (0..).step_by(stride) {
+        for step in 0.. {
             trap.is_counting.store(false, Ordering::Relaxed);
             let service =
                 buy("django", &gateway, "lamp").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();

@@ -11,13 +11,32 @@ pub(crate) mod terminal;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::time::Duration;
 
 pub(crate) use pactum_process::wait::{SOON as LONG, blocking as until};
+use pactum_timers::{NEVER, Timer, majority};
+
+/// With these, a log on several servers leaves none out for being slow. One that is down refuses at once.
+pub(crate) const NO_SERVER_IS_LATE: [(Timer, Duration); 6] = [
+    (majority::LATE_ANSWER, NEVER),
+    (majority::LATE_CONNECTION, NEVER),
+    (majority::LATE_OPENING, NEVER),
+    (majority::LATE_START, NEVER),
+    (majority::NEEDED_ANSWER, NEVER),
+    (majority::SETTLING, NEVER),
+];
+
+/// The first `count` of these cases of one rule, and all of them in `tests/full`.
+pub(crate) fn first<T>(count: usize, cases: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    let is_full = std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full");
+    cases.into_iter().take(if is_full { usize::MAX } else { count })
+}
 
 /// The command with a clean environment.
 pub(crate) fn pactum(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pactum"));
     command.args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
+    command.envs([pactum_timers::variable(&NO_SERVER_IS_LATE)]);
     without_settings(&mut command);
     command
 }
@@ -54,6 +73,18 @@ pub(crate) fn serve(log: &str, more: &[&str]) -> Command {
 /// Runs the command until it ends.
 pub(crate) fn run(args: &[&str]) -> Output {
     pactum(args).output().unwrap()
+}
+
+/// The same with these lengths of timers.
+pub(crate) fn run_with(timers: &[(Timer, Duration)], args: &[&str]) -> Output {
+    let timers = [&NO_SERVER_IS_LATE, timers].concat();
+    pactum(args).envs([pactum_timers::variable(&timers)]).output().unwrap()
+}
+
+/// Runs the command with the coordinator at this admin address, which may be slow to answer.
+pub(crate) fn ask_at(server: &str, args: &[&str]) -> Output {
+    let patience = [("PACTUM_TIMEOUT", "1m"), ("PACTUM_CONNECT_TIMEOUT", "1m")];
+    pactum(args).args(["--server", server]).envs(patience).output().unwrap()
 }
 
 pub(crate) fn stdout(output: &Output) -> String {
@@ -107,7 +138,7 @@ impl Coordinator {
 
     /// Runs the command with this coordinator.
     pub(crate) fn ask(&self, args: &[&str]) -> Output {
-        run(&[args, &["--server", &self.admin]].concat())
+        ask_at(&self.admin, args)
     }
 
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {

@@ -14,6 +14,7 @@ use pactum_core::id::{Gid, TransactionId};
 use pactum_core::majority::{Answer, Choice, Reading, choose, read, together};
 use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::majority::NEEDED_ANSWER;
 
 use super::copying::PAGE;
 use super::merging::by_transaction;
@@ -28,9 +29,6 @@ const ROUNDS: u32 = 6;
 
 /// The longest pause before a higher ballot. It doubles with each.
 const PAUSE: Duration = Duration::from_millis(10);
-
-/// How long to wait for more servers while the answers of a majority are not enough.
-pub(super) const MORE: Duration = Duration::from_secs(1);
 
 /// A transaction that is being closed.
 struct Open {
@@ -227,7 +225,7 @@ where
         let votes = by_transaction(count, told.iter().map(|told| told.answer.clone()));
         votes.iter().all(|votes| is_enough(votes))
     };
-    let told = servers.ask_until(ask, is_enough, MORE).await.unwrap_or_default();
+    let told = servers.ask_until(ask, is_enough, NEEDED_ANSWER.get()).await.unwrap_or_default();
     by_transaction(count, told.into_iter().map(|told| told.answer))
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Incarnation};
 use pactum_proto::audit::CHAIN_STEP;
+use pactum_timers::majority::{REPLACEMENT_NOTICED, STRANGER_SILENT};
 use tokio::time::Instant;
 
 use super::merging;
@@ -20,12 +21,6 @@ use crate::postgres::member::seat::{Seat, not_admitted_by_a_reader, of_another_l
 use crate::postgres::member::{Membership, REPLACED};
 use crate::postgres::{PostgresLog, PostgresLogOptions};
 use crate::{Access, AuditPage, DecisionLog as _, DecisionLogError, IncarnationView};
-
-/// How long a heartbeat must stand still before its coordinator counts as stopped. The same as the default lease.
-const STILL: Duration = Duration::from_secs(3);
-
-/// How long a coordinator of this log may need to notice that servers were replaced, and to take a new incarnation.
-const NOTICED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The time between looks at the heartbeats.
 const LOOK: Duration = Duration::from_millis(200);
@@ -85,13 +80,13 @@ async fn refuse_strangers(
         .collect();
     let mut before = strangers(servers, &found).await;
     let (began, mut moved_at) = (Instant::now(), Instant::now());
-    while !before.is_empty() && moved_at.elapsed() < STILL {
+    while !before.is_empty() && moved_at.elapsed() < STRANGER_SILENT.get() {
         tokio::time::sleep(LOOK).await;
         let now = strangers(servers, &found).await;
         let has_moved =
             |seen: &&IncarnationView| before.get(&seen.incarnation).is_some_and(|old| old.beats < seen.beats);
         if let Some(running) = now.values().find(has_moved) {
-            if began.elapsed() > NOTICED_WITHIN {
+            if began.elapsed() > REPLACEMENT_NOTICED.get() {
                 let at = if running.address.is_empty() { "a service" } else { &running.address };
                 return Err(refused(
                     format!(

@@ -8,11 +8,10 @@
 //! interrupted, a coordinator that reaches the first server does not start until it was repeated. Each copy is written
 //! completely or not at all.
 
-use std::time::Duration;
-
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Incarnation};
 use pactum_proto::audit::CHAIN_STEP;
+use pactum_timers::majority::SILENT_BEFORE_GROWING;
 
 use super::founding::{self, at};
 use super::server::Servers;
@@ -20,9 +19,6 @@ use super::{MajorityLog, healing};
 use crate::postgres::member::seat::{Seat, given_twice, not_admitted_by_a_reader};
 use crate::postgres::{Inspected, PostgresLog, PostgresLogOptions, inspect, make_member};
 use crate::{Access, DecisionLog as _, DecisionLogError};
-
-/// How long a coordinator must be silent to count as stopped. Longer than the usual lease.
-const SILENT: Duration = Duration::from_secs(4);
 
 /// Makes one log of these servers. The first one has the log, and the others are empty. Repeatable.
 ///
@@ -134,7 +130,7 @@ async fn running(log: &PostgresLog) -> Result<Option<String>, DecisionLogError> 
     if before.is_empty() {
         return Ok(None);
     }
-    tokio::time::sleep(SILENT).await;
+    tokio::time::sleep(SILENT_BEFORE_GROWING.get()).await;
     let now = log.heartbeat(Incarnation::NIL).await?.incarnations;
     if let Some(running) = now.iter().find(|seen| !before.contains(seen)) {
         return Ok(Some(running.address.clone()));

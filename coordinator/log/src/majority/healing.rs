@@ -21,6 +21,7 @@ use std::time::{Duration, SystemTime};
 use futures::StreamExt as _;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::{majority, together};
+use pactum_timers::majority::{COMPARE_SELDOM, COMPARE_SOON};
 use tokio::time::Instant;
 
 use super::server::Servers;
@@ -29,12 +30,6 @@ use crate::postgres::PostgresLog;
 use crate::postgres::member::copies::Releases;
 use crate::postgres::member::healing::{History, Known, includes};
 use crate::{DecisionLog as _, DecisionLogError, FinishUpdate, LogView};
-
-/// How often the servers are compared while one of them lacks a vote. It takes longer after each failure.
-const SOON: Duration = Duration::from_secs(2);
-
-/// The same while all is well. A server that was away is looked at when it is back.
-const SELDOM: Duration = Duration::from_mins(1);
 
 /// How long a turn is. One coordinator alone may not reach all servers.
 const TURN_SECONDS: u64 = 600;
@@ -77,9 +72,10 @@ impl Healing {
     pub(super) fn look(&self, servers: &Arc<Servers>, own: Incarnation, view: &LogView) {
         let Ok(mut last) = Arc::clone(&self.0).try_lock_owned() else { return };
         let is_open = last.failures > 0 || servers.lack_votes();
-        let period = if is_open { SOON * 2_u32.pow(last.failures.min(8)) } else { SELDOM };
+        let period =
+            if is_open { COMPARE_SOON.get() * 2_u32.pow(last.failures.min(8)) } else { COMPARE_SELDOM.get() };
         if !servers.all().iter().all(|server| server.is_up())
-            || !(last.is_over(period) || (last.is_over(SOON) && servers.have_changed()))
+            || !(last.is_over(period) || (last.is_over(COMPARE_SOON.get()) && servers.have_changed()))
         {
             return;
         }

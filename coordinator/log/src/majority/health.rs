@@ -3,6 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use pactum_timers::majority::FULL_FOR;
 use tokio::time::Instant;
 
 use crate::ServerState;
@@ -10,10 +11,6 @@ use crate::postgres::member::OUTDATED;
 
 /// The error of a question that was not asked, because an earlier one had just failed.
 pub(super) const AGAIN: &str = "the server did not answer a moment ago";
-
-/// For so long a server counts as down after its disk was full. The trial write of a new connection may still succeed,
-/// since it needs less room than a decision.
-const FULL_FOR: Duration = Duration::from_secs(30);
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -41,7 +38,7 @@ struct State {
 
 impl State {
     fn takes_writes(&self) -> bool {
-        self.failing == 0 && self.full_at.is_none_or(|at| at.elapsed() >= FULL_FOR)
+        self.failing == 0 && self.full_at.is_none_or(|at| at.elapsed() >= FULL_FOR.get())
     }
 }
 
@@ -185,7 +182,7 @@ mod tests {
         other.failed("no space left", true);
         drop(other);
         assert_eq!(problem(), "no space left");
-        tokio::time::advance(FULL_FOR).await;
+        tokio::time::advance(FULL_FOR.get()).await;
         assert_eq!(health.seen(String::new()).down_since, None);
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::Incarnation;
+use pactum_timers::majority::{LATE_START, START_ARRIVES_WITHIN};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -17,13 +18,6 @@ use super::server::{Server, Servers};
 use crate::DecisionLogError;
 use crate::postgres::PostgresLog;
 use crate::postgres::member::was_refused;
-
-/// After this time a start cannot arrive any more: the server's own limits have ended the statement.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(15);
-
-/// How long a new incarnation waits for the servers beyond a majority. One that starts without a server has a vote less: if
-/// it ends soon, and another server is replaced, its undecided transactions cannot be closed.
-const START: Duration = Duration::from_secs(1);
 
 /// What a server knows of an incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +56,7 @@ impl Owners {
         let incarnation = Incarnation::from_uuid(Uuid::now_v7());
         let starts = vec![Start::Waits; servers.count()];
         self.own().insert(incarnation, Owner { address: address.to_owned(), starts });
-        let started = self.send(servers, incarnation, START).await;
+        let started = self.send(servers, incarnation, LATE_START.get()).await;
         if started < servers.majority() {
             // Others would end it on all servers. Most of them lack its start, and would then report that as a loss.
             for place in self.not_waiting(incarnation) {
@@ -173,7 +167,7 @@ impl Owners {
             match (live.contains(&incarnation), *start) {
                 (true, _) => *start = Start::Votes,
                 (false, Start::Votes) => lost |= voters.contains(place),
-                (false, Start::Sent(at)) => lost |= at.elapsed() > ARRIVES_WITHIN,
+                (false, Start::Sent(at)) => lost |= at.elapsed() > START_ARRIVES_WITHIN.get(),
                 (false, Start::Waits) => {}
             }
         }

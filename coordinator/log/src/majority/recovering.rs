@@ -9,6 +9,7 @@ use std::sync::Arc;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::majority::{Answer, Reading, read};
 use pactum_core::outcome::Decision;
+use pactum_timers::majority::NEEDED_ANSWER;
 
 use super::copying::PAGE;
 use super::server::{Server, Servers, Told};
@@ -99,11 +100,11 @@ async fn pages(
     let is_enough = |pages: &[Told<Left>]| {
         pages.iter().filter(|page| page.answer.votes && page.answer.ended).count() >= needed
     };
-    let mut pages = servers.ask_until(read, is_enough, closing::MORE).await?;
+    let mut pages = servers.ask_until(read, is_enough, NEEDED_ANSWER.get()).await?;
     // If it is live everywhere, this page is only for people.
     if !is_enough(&pages) && pages.iter().any(|page| page.answer.ended) {
         servers.ask(move |log, _| async move { log.end_for_ever(incarnation).await }).await?;
-        pages = servers.ask_until(read, is_enough, closing::MORE).await?;
+        pages = servers.ask_until(read, is_enough, NEEDED_ANSWER.get()).await?;
     }
     let voting = pages.iter().filter(|page| page.answer.votes).count();
     if voting < needed && voting + servers.count() - pages.len() >= needed {

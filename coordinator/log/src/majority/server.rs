@@ -1,7 +1,7 @@
 //! The servers, and how all of them are asked at once.
 //!
 //! A question runs to its end on each server, even if a majority has answered and the caller goes on. A server that does
-//! not answer is tried again by each later question, at most once in [`RETRY`].
+//! not answer is tried again by each later question, at most once in [`REOPEN_PAUSE`].
 
 use std::fmt;
 use std::future::Future;
@@ -14,6 +14,9 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use pactum_core::id::Cluster;
 use pactum_core::majority::majority;
+use pactum_timers::majority::{
+    HANGS_AFTER, LATE_ANSWER, LATE_OPENING, NEEDED_ANSWER, PROBE_WAIT, REOPEN_PAUSE,
+};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -26,12 +29,6 @@ use crate::postgres::member::{Membership, NO_SCHEMA, REPLACED};
 use crate::postgres::{PostgresLog, PostgresLogOptions};
 use crate::{Access, DecisionLogError, ServerState};
 
-/// How soon a server that could not be reached is tried again.
-const RETRY: Duration = Duration::from_millis(500);
-
-/// How long to wait for the other servers once a majority has answered. Their answers help, but are not needed.
-const LATE: Duration = Duration::from_millis(50);
-
 /// The numbers of servers that a log can have. An even one would bear no more failures than the odd one below it.
 const COUNTS: [usize; 3] = [3, 5, 7];
 
@@ -40,8 +37,6 @@ const COUNTS: [usize; 3] = [3, 5, 7];
 pub(super) struct Servers {
     all: Vec<Arc<Server>>,
     known: Arc<Known>,
-    /// Only tests set this: see [`Self::keep_step`].
-    pub(super) are_in_step: AtomicBool,
 }
 
 /// What is known of the log as a whole.
@@ -153,7 +148,7 @@ impl Servers {
             })
         };
         let all = options.into_iter().enumerate().map(server).collect();
-        Ok(Self { all, known, are_in_step: AtomicBool::new(false) })
+        Ok(Self { all, known })
     }
 
     /// Opens the log on each server. Returns those that could be opened, and the error of another one.
@@ -180,7 +175,7 @@ impl Servers {
             if found.iter().filter(|found: &&Connected| found.member.servers.is_some()).count()
                 >= self.majority()
             {
-                late.get_or_insert_with(|| Instant::now() + RETRY);
+                late.get_or_insert_with(|| Instant::now() + LATE_OPENING.get());
             }
             let next = match late {
                 Some(late) => tokio::time::timeout_at(late, opening.next()).await.unwrap_or(None),
@@ -281,7 +276,7 @@ impl Servers {
         T: Send + 'static,
         A: Future<Output = Result<T, DecisionLogError>> + Send + 'static,
     {
-        self.ask_until(ask, |_| true, LATE).await
+        self.ask_until(ask, |_| true, LATE_ANSWER.get()).await
     }
 
     /// As [`ask`](Self::ask), for what a single server may know alone: it waits a while for all that are up.
@@ -293,7 +288,7 @@ impl Servers {
         T: Send + 'static,
         A: Future<Output = Result<T, DecisionLogError>> + Send + 'static,
     {
-        self.ask_until(ask, |told| self.are_all_heard(told), super::closing::MORE).await
+        self.ask_until(ask, |told| self.are_all_heard(told), NEEDED_ANSWER.get()).await
     }
 
     /// Whether all servers that are up have answered.
@@ -302,7 +297,7 @@ impl Servers {
     }
 
     /// As [`ask`](Self::ask). If a majority has answered and this `is_enough`, the others are waited for no longer than
-    /// [`LATE`]; if it is not, no longer than `more`.
+    /// [`LATE_ANSWER`]; if it is not, no longer than `more`.
     pub(super) async fn ask_until<T, A>(
         &self,
         ask: impl Fn(Arc<PostgresLog>, Arc<Server>) -> A + Clone + Send + Sync + 'static,
@@ -344,7 +339,7 @@ impl Servers {
         let (mut told, mut failure, mut late) = (Vec::new(), None, None);
         loop {
             if told.len() >= self.majority() {
-                let patience = if is_enough(&told) { LATE.min(more) } else { more };
+                let patience = if is_enough(&told) { LATE_ANSWER.get().min(more) } else { more };
                 late.get_or_insert_with(|| Instant::now() + patience);
             }
             let next = match late {
@@ -357,7 +352,6 @@ impl Servers {
                 None => break,
             }
         }
-        self.keep_step(answered).await;
         // Only now, so that empty databases do not end the wait for a server with records.
         for place in self.empty() {
             if !told.is_empty() && told.iter().all(|told| told.place != place) {
@@ -369,13 +363,6 @@ impl Servers {
             return Ok(told);
         }
         Err(failure.unwrap_or_else(|| DecisionLogError::Database("too few servers of the log answer".into())))
-    }
-
-    /// If the servers are kept in step, waits for the answers that came too late to be used.
-    pub(super) async fn keep_step<T>(&self, mut late: mpsc::UnboundedReceiver<T>) {
-        if self.are_in_step.load(Ordering::Relaxed) {
-            while late.recv().await.is_some() {}
-        }
     }
 
     /// Asks all servers, and needs all answers.
@@ -428,11 +415,11 @@ impl Server {
     /// Questions to a server that hangs would queue up. So one at a time finds out whether it is back, and the others wait
     /// for that one, but not for long.
     async fn admit_question(&self) -> Result<Option<tokio::sync::MutexGuard<'_, ()>>, DecisionLogError> {
-        let hangs = || self.health.down_for().is_some_and(|down_for| down_for > RETRY);
+        let hangs = || self.health.down_for().is_some_and(|down_for| down_for > HANGS_AFTER.get());
         if !hangs() {
             return Ok(None);
         }
-        match tokio::time::timeout(RETRY, self.probe.lock()).await {
+        match tokio::time::timeout(PROBE_WAIT.get(), self.probe.lock()).await {
             Ok(probe) => Ok(hangs().then_some(probe)),
             Err(_late) => Err(DecisionLogError::Database(AGAIN.into())),
         }
@@ -469,7 +456,7 @@ impl Server {
         if let Some(log) = &opened.log {
             return Ok(Arc::clone(log));
         }
-        if opened.failed_at.is_some_and(|at| at.elapsed() < RETRY) {
+        if opened.failed_at.is_some_and(|at| at.elapsed() < REOPEN_PAUSE.get()) {
             return Err(DecisionLogError::Database(AGAIN.into()));
         }
         let open = async {

@@ -10,10 +10,11 @@ use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::majority::{Answer, Choice, Reading, choose, majority, read};
 use pactum_core::outcome::Decision;
 use pactum_core::proof::History;
+use pactum_timers::majority::NEEDED_ANSWER;
 
+use super::merging;
 use super::merging::by_transaction;
 use super::server::{Servers, Told};
-use super::{closing, merging};
 use crate::postgres::PostgresLog;
 use crate::postgres::member::healing;
 use crate::postgres::member::votes::{Asked, Vote, Votes};
@@ -34,7 +35,7 @@ pub(super) async fn doubted_of(
         async move { log.doubted_of(&asked).await }
     };
     let agree = |told: &[Told<_>]| told.iter().all(|other| other.answer == told[0].answer);
-    let told = servers.read(ask, || Some(all.clone()), agree, closing::MORE).await?;
+    let told = servers.read(ask, || Some(all.clone()), agree, NEEDED_ANSWER.get()).await?;
     let doubted = told.into_iter().map(|told| told.answer.into_iter().collect());
     Ok(merging::by_too_many(servers.count(), doubted).into_iter().collect())
 }
@@ -50,7 +51,7 @@ pub(super) async fn histories(
         async move { log.histories(&asked).await }
     };
     let agree = |told: &[Told<_>]| told.iter().all(|other| other.answer == told[0].answer);
-    let told = servers.read(ask, || Some(BTreeMap::new()), agree, closing::MORE).await?;
+    let told = servers.read(ask, || Some(BTreeMap::new()), agree, NEEDED_ANSWER.get()).await?;
     let history = |id: Incarnation| {
         let is_told = |history: &History| told.iter().any(|told| told.answer.get(&id) == Some(history));
         let first = [History::Released, History::Whole, History::Absent].into_iter().find(is_told);
@@ -108,7 +109,7 @@ pub(super) async fn among(
         async move { log.votes(asked).await }
     };
     let of_empty = || Some(vec![Some(Vote::NONE); ids.len()]);
-    let told = servers.read(ask, of_empty, |told| servers.are_all_heard(told), closing::MORE).await?;
+    let told = servers.read(ask, of_empty, |told| servers.are_all_heard(told), NEEDED_ANSWER.get()).await?;
     Ok(by_votes(servers.count(), ids, told.into_iter().map(|told| told.answer)))
 }
 

@@ -10,13 +10,14 @@
 //! its lane is full counts as silent. It lacks these votes for ever, which is harmless.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use pactum_core::id::Incarnation;
 use pactum_core::majority::{Answer, Reading, read};
 use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::log::IDLE_CHECK;
+use pactum_timers::majority::{LATE_CONNECTION, NEEDED_CONNECTION};
 use tokio::sync::{mpsc, watch};
 
 use super::closing;
@@ -25,18 +26,11 @@ use super::server::{Server, Servers};
 use crate::codec::DecisionColumns;
 use crate::postgres::member::is_full;
 use crate::postgres::member::votes::{Inserted, Vote};
-use crate::writer::lane::{IDLE_CHECK, RECONNECT};
+use crate::writer::lane::RECONNECT;
 use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem, batch};
 
 /// How many batches wait for one server.
 const BATCHES_MAX: usize = 4;
-
-/// How long a new writer waits for connections to more than a majority.
-const LATE: Duration = Duration::from_millis(200);
-
-/// How long a new writer waits for connections to a majority, if the servers do not refuse them. Longer than the limit of a
-/// single attempt.
-const OPEN: Duration = Duration::from_secs(12);
 
 /// A batch, and where to send the votes.
 struct Job {
@@ -85,9 +79,9 @@ impl MajorityWriter {
         };
         let (all, needed) = (servers.count(), servers.majority());
         let is_settled = |lanes: &Lanes| lanes.connected + lanes.failing == all;
-        drop(tokio::time::timeout(LATE, seen.wait_for(is_settled)).await);
+        drop(tokio::time::timeout(LATE_CONNECTION.get(), seen.wait_for(is_settled)).await);
         let is_decided = |lanes: &Lanes| lanes.connected >= needed || lanes.failing > all - needed;
-        drop(tokio::time::timeout(OPEN, seen.wait_for(is_decided)).await);
+        drop(tokio::time::timeout(NEEDED_CONNECTION.get(), seen.wait_for(is_decided)).await);
         if writer.is_connected() {
             return Ok(writer);
         }
@@ -135,7 +129,6 @@ impl MajorityWriter {
                 }
             }
             if accepted >= self.servers.majority() {
-                self.servers.keep_step(answers).await;
                 return vec![ProposalResult::Won; commits.len()];
             }
             let is_split = votes.iter().any(|votes| !votes.is_empty());
@@ -143,7 +136,6 @@ impl MajorityWriter {
                 break;
             }
         }
-        self.servers.keep_step(answers).await;
         let mut results = results(accepted, &votes, true);
         // Somebody has begun to close these, or a server that holds one is away.
         let unclear: Vec<usize> = (0..results.len())
@@ -268,7 +260,7 @@ async fn serve(server: Arc<Server>, mut jobs: mpsc::Receiver<Job>, state: watch:
         });
         attempt = 0;
         loop {
-            let job = match tokio::time::timeout(IDLE_CHECK, jobs.recv()).await {
+            let job = match tokio::time::timeout(IDLE_CHECK.get(), jobs.recv()).await {
                 Ok(Some(job)) => job,
                 Ok(None) => return,
                 Err(_idle) => match DecisionWriter::check(&mut writer).await {

@@ -1,9 +1,8 @@
 //! Upgrades the schema of a log in PostgreSQL.
 
-use std::time::Duration;
-
 use futures::future::BoxFuture;
 use pactum_guards::publications::{self, Schema};
+use pactum_timers::log::MIGRATION_PAUSE;
 use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
@@ -21,9 +20,6 @@ use crate::{Access, DecisionLogError};
 
 /// Shorter than the time after which a decision that waits for a lock counts as unknown.
 const LOCK_LIMIT: &str = "SET lock_timeout = '1s'";
-
-/// The pause between two attempts, in which statements that waited behind the last one can run.
-const AGAIN: Duration = Duration::from_secs(3);
 
 /// The table in which sqlx records the steps. Only a rehearsal creates it by this statement.
 const STEPS_TABLE: &str = "\
@@ -200,7 +196,7 @@ async fn run_migrations(options: PgConnectOptions, is_member: bool) -> Result<Mi
                              perhaps: trying again until that has ended"
                         );
                     }
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(MIGRATION_PAUSE.get()).await;
                 }
                 done => return done,
             }

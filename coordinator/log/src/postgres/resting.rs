@@ -12,8 +12,9 @@ use std::time::Instant;
 use async_trait::async_trait;
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
+use pactum_timers::log::UNUSED_MAX;
 
-use super::connections::control::{Control, UNUSED_MAX};
+use super::connections::control::Control;
 use super::writer::{PostgresWriter, Rested};
 use crate::causes::chain;
 use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};
@@ -98,7 +99,7 @@ impl DecisionWriter for RestingWriter {
         let forced = Arc::clone(&self.forced);
         let _turn = if matches!(self.state, State::Resting(_)) { forced.turn().await } else { None };
         self.connected().await?.check().await?;
-        if forced.is_starved() || self.used.is_none_or(|used| used.elapsed() >= UNUSED_MAX) {
+        if forced.is_starved() || self.used.is_none_or(|used| used.elapsed() >= UNUSED_MAX.get()) {
             self.rest();
         }
         Ok(())

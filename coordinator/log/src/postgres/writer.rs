@@ -24,6 +24,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
+use pactum_timers::log::TRY_WRITE_PERIOD;
 use sqlx::Row as _;
 use uuid::Uuid;
 
@@ -34,7 +35,7 @@ use super::rows::get;
 use super::{rows, sql};
 use crate::batch::rounds;
 use crate::codec::{self, DecisionColumns, FORMAT};
-use crate::{DecisionLogError, DecisionWriter, Proposal, TRY_WRITE_PERIOD, WriterProblem};
+use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};
 
 /// `$1` this incarnation, `$2` to `$9` the columns, `$10` the format, `$11` the owners of the aborts, without
 /// duplicates, `$12` the number of rows, `$13` the value for `synchronous_commit`, `$14` the session's mark. A commit
@@ -444,7 +445,7 @@ impl DecisionWriter for PostgresWriter {
         // Set while statements run, as in `write`.
         let was_spent = std::mem::replace(&mut self.spent, true);
         let is_current = self.server.ledger.is_current(self.era);
-        let is_due = self.written.elapsed() >= TRY_WRITE_PERIOD;
+        let is_due = self.written.elapsed() >= TRY_WRITE_PERIOD.get();
         let checked = match self.check_standbys() {
             Ok(()) if is_current && is_due => self.session.try_write().await,
             Ok(()) if is_current => self.session.execute(sql::CHECK).await,

@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use pactum_timers::log::SQLITE_CLOSE;
 use sqlx::sqlite::{
     SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqliteLockingMode, SqliteSynchronous,
 };
@@ -32,13 +33,10 @@ pub(super) fn lock(path: &Path) -> Result<File, DecisionLogError> {
     }
 }
 
-/// How long to wait for a connection of this process to close, which sqlx does in another thread.
-const LINGER: Duration = Duration::from_secs(2);
-
 /// Opens and checks a connection. The caller holds the lock file. If the file is in use anyway, an old connection is
 /// still closing, or a program that ignores the lock file uses it.
 pub(super) async fn connect(path: &Path) -> Result<SqliteConnection, DecisionLogError> {
-    let until = Instant::now() + LINGER;
+    let until = Instant::now() + SQLITE_CLOSE.get();
     loop {
         match connect_once(path).await {
             Err(DecisionLogError::InUse { .. }) if Instant::now() < until => {

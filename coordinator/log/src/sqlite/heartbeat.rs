@@ -1,19 +1,16 @@
 //! One heartbeat: advances the log's generation from time to time, and reads the state of the log.
 
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
 use pactum_core::id::{Gid, Incarnation};
+use pactum_timers::log::GENERATION_PERIOD;
 use sqlx::sqlite::SqliteConnection;
 
 use super::rows::get;
 use super::values::database;
 use super::{Inner, doubt, generation, rows, sql};
 use crate::{DecisionLogError, IncarnationView, LogView};
-
-/// How often the generation is advanced while the log runs. If a copy older than this replaces the file, it is noticed.
-/// Each advance forces two small files and one row.
-const GENERATION_PERIOD: Duration = Duration::from_mins(1);
 
 /// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat).
 pub(super) async fn beat(
@@ -54,7 +51,7 @@ impl Inner {
     /// Whether to advance the generation now. Says so once in each period.
     fn generation_is_due(&self) -> bool {
         let mut advanced = self.generation_advanced.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = advanced.elapsed() >= GENERATION_PERIOD;
+        let is_due = advanced.elapsed() >= GENERATION_PERIOD.get();
         if is_due {
             *advanced = Instant::now();
         }

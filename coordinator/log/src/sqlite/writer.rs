@@ -11,6 +11,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
+use pactum_timers::log::TRY_WRITE_PERIOD;
 use sqlx::sqlite::SqliteConnection;
 
 use super::rows::{self, get};
@@ -18,7 +19,7 @@ use super::values::{database, gids_text, json, now};
 use super::{Inner, sql};
 use crate::batch::rounds;
 use crate::codec::{DecisionColumns, FORMAT};
-use crate::{DecisionLogError, DecisionWriter, Proposal, TRY_WRITE_PERIOD, WriterProblem};
+use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};
 
 /// The writer of one lane. Lanes share the log's connection.
 #[derive(Debug)]
@@ -182,7 +183,7 @@ impl DecisionWriter for SqliteWriter {
     }
 
     async fn check(&mut self) -> Result<(), DecisionLogError> {
-        if self.written.elapsed() < TRY_WRITE_PERIOD {
+        if self.written.elapsed() < TRY_WRITE_PERIOD.get() {
             return Ok(());
         }
         let tried = self.inner.run(|connection| Box::pin(try_write(connection))).await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pactum_core::outcome::ProposalResult;
 use pactum_core::time::RetryDelay;
 use pactum_guards::panics::keep_running;
+use pactum_timers::log::IDLE_CHECK;
 
 use tokio::time::Instant;
 
@@ -17,9 +18,6 @@ use crate::causes::chain;
 /// The pause between two attempts to connect. The cap is how late a coordinator may notice that its log is back.
 pub(crate) const RECONNECT: RetryDelay =
     RetryDelay { first: Duration::from_millis(50), cap: Duration::from_secs(2) };
-
-/// How often an idle lane checks its connection, to notice the loss of the log before the next decision.
-pub(crate) const IDLE_CHECK: Duration = Duration::from_secs(1);
 
 /// Runs a lane, and restarts it after a panic. Its batch was answered when it was dropped.
 pub(super) async fn supervise(shared: Arc<Shared>) {
@@ -96,7 +94,7 @@ async fn serve(shared: &Shared, mut writer: Box<dyn DecisionWriter>) -> Served {
     let mut of_use = false;
     loop {
         let next = shared.queue.next(config.batch_rows, config.batch_bytes);
-        let batch = match tokio::time::timeout(IDLE_CHECK, next).await {
+        let batch = match tokio::time::timeout(IDLE_CHECK.get(), next).await {
             Ok(Some(batch)) => batch,
             Ok(None) => return Served::ToTheEnd,
             Err(_idle) => match writer.check().await {

@@ -122,6 +122,14 @@ impl PostgresServer {
     /// # Errors
     /// The name is not `a-z`, `0-9` and `_`, `psql` is missing, or the server refuses.
     pub fn create_database(&self, name: &str) -> Result<String, ServerError> {
+        self.copy_database("template1", name)
+    }
+
+    /// Creates a database as a copy of another one, which nobody may be connected to. Returns its address.
+    ///
+    /// # Errors
+    /// As [`create_database`](Self::create_database).
+    pub fn copy_database(&self, template: &str, name: &str) -> Result<String, ServerError> {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
         if name.is_empty() || name.len() > 63 || !name.bytes().all(plain) {
             return Err(ServerError::Invalid {
@@ -129,7 +137,9 @@ impl PostgresServer {
                 rule: "a database name is 1 to 63 of a-z, 0-9 and _",
             });
         }
-        self.psql("postgres", &format!("create database \"{name}\" {}", self.creation_strategy()))?;
+        let template = template.replace('"', "\"\"");
+        let strategy = self.creation_strategy();
+        self.psql("postgres", &format!("create database \"{name}\" template \"{template}\" {strategy}"))?;
         Ok(self.url(name))
     }
 

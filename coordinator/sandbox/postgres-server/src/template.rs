@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use crate::daemon::copy_directory;
 use crate::error::ServerError;
 
+const VARIABLE: &str = "TEST_SERVER_TEMPLATES";
+
 /// Where the data of a new server came from.
 pub(crate) enum Origin {
     /// The server's program made it.
@@ -48,8 +50,13 @@ pub(crate) fn copy_or_make(
     Ok(Origin::Made)
 }
 
+/// Whether this process uses templates, as only tests do.
+pub(crate) fn has_templates() -> bool {
+    std::env::var_os(VARIABLE).is_some()
+}
+
 fn path(program: &Path, options: &[String]) -> Option<PathBuf> {
-    let templates = std::path::absolute(std::env::var_os("TEST_SERVER_TEMPLATES")?).ok()?;
+    let templates = std::path::absolute(std::env::var_os(VARIABLE)?).ok()?;
     let installed = fs::metadata(program).and_then(|file| file.modified()).ok();
     let mut hasher = DefaultHasher::new();
     (program, installed, options, rustix::process::geteuid().as_raw()).hash(&mut hasher);

@@ -12,7 +12,7 @@ pub const SOON: Duration = Duration::from_mins(2);
 
 /// The pause between two looks grows from the one to the other, so that a short wait ends soon and a long one costs little.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Waits until the condition returns a value.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut condition: impl FnMut() -> F) -> T {

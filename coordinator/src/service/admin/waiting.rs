@@ -23,6 +23,7 @@ use pactum_core::id::{Gid, ResourceName};
 use pactum_core::outcome::LookUpResult;
 use pactum_proto::frames::transactions_service_server::TransactionsService as _;
 use pactum_proto::v1;
+use pactum_timers::coordinator::{LOG_PATIENCE, NAMES_PATIENCE, TRIAL_TIMEOUT};
 use tonic::{Code, Request, Status};
 
 use super::{Admin, branches};
@@ -40,7 +41,6 @@ const READ_MAX: u32 = 1000;
 
 /// Limit of heuristic outcomes whose transactions' names are looked up, and how long that may take.
 const NAMED_MAX: usize = 100;
-const NAMES_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The input of `judge`.
 #[derive(Debug, Default)]
@@ -150,7 +150,7 @@ impl Admin {
         if ids.is_empty() {
             return BTreeMap::new();
         }
-        let records = tokio::time::timeout(NAMES_PATIENCE, self.log.look_up_owned(&ids)).await;
+        let records = tokio::time::timeout(NAMES_PATIENCE.get(), self.log.look_up_owned(&ids)).await;
         let name = |result| match result {
             LookUpResult::Stands(record) => Some((record.id.gid, record.details.name.to_string())),
             LookUpResult::NoRecord | LookUpResult::Forgotten | LookUpResult::Unknown => None,
@@ -192,9 +192,12 @@ impl Admin {
             self.try_commit().await
         };
         let no_answer = |_elapsed| {
-            Err(NotCommitted::Failed("committing a test transaction got no answer within 3 s".to_owned()))
+            let seconds = TRIAL_TIMEOUT.get().as_secs_f32();
+            Err(NotCommitted::Failed(format!(
+                "committing a test transaction got no answer within {seconds} s"
+            )))
         };
-        tokio::time::timeout(TRIAL_TIMEOUT, tries).await.unwrap_or_else(no_answer)
+        tokio::time::timeout(TRIAL_TIMEOUT.get(), tries).await.unwrap_or_else(no_answer)
     }
 
     /// Begins and commits a transaction as an application does. It has no branches, so it affects nothing else. The
@@ -209,7 +212,7 @@ impl Admin {
             }
         };
         let details = Some(v1::Details { name: TRIAL.to_owned(), ..v1::Details::default() });
-        let timeout = TRIAL_TIMEOUT.try_into().ok();
+        let timeout = TRIAL_TIMEOUT.get().try_into().ok();
         let request = v1::BeginRequest { details, timeout, ..v1::BeginRequest::default() };
         let begun = self.transactions.begin(Request::new(request)).await;
         let begun = begun.map_err(|status| refused("beginning a test transaction", &status))?;
@@ -237,15 +240,15 @@ enum NotCommitted {
     Failed(String),
 }
 
-/// How long the log may take to answer one question.
-const LOG_PATIENCE: Duration = Duration::from_secs(2);
-
 /// An answer of the log, or why there is none.
 async fn in_time<T>(what: &str, answer: impl Future<Output = Result<T, ServiceError>>) -> Result<T, String> {
-    match tokio::time::timeout(LOG_PATIENCE, answer).await {
+    let limit = LOG_PATIENCE.get();
+    match tokio::time::timeout(limit, answer).await {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(error)) => Err(format!("{what} not known: {error}")),
-        Err(_elapsed) => Err(format!("{what} not known: the log did not answer within 2 s")),
+        Err(_elapsed) => {
+            Err(format!("{what} not known: the log did not answer within {} s", limit.as_secs_f32()))
+        }
     }
 }
 
@@ -256,5 +259,3 @@ const TRIAL_PAUSE: Duration = Duration::from_millis(300);
 
 /// The name of the test transaction.
 const TRIAL: &str = "pactum check";
-
-const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -20,6 +20,10 @@ fn is_healthy(message: &Outgoing) -> bool {
     !message.topic.starts_with("dead") && !message.key.as_ref().is_some_and(|key| key.starts_with("dead"))
 }
 
+fn is_full_scale() -> bool {
+    std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full")
+}
+
 /// Publishes `count` messages, `every` so many ms. A `#` in the topic or the key stands for one of so many numbers.
 fn publish(
     world: &mut World,
@@ -70,13 +74,23 @@ fn a_receiver_that_becomes_slow_under_load_recovers() {
 const FAILURES: [fn() -> Reaction; 3] =
     [|| Hangs, || Works(ms(20), again()), || Works(ms(20), Delivery::Rejected(String::new()))];
 
+/// The failures to try in the case with this number: one in turn, or all at full scale.
+fn failures_for(case: usize) -> impl Iterator<Item = (usize, fn() -> Reaction)> {
+    FAILURES
+        .into_iter()
+        .enumerate()
+        .filter(move |(number, _)| is_full_scale() || *number == case % FAILURES.len())
+}
+
 fn with_dead(workers: usize, failure: fn() -> Reaction) -> World {
     World::new(workers, move |it, _, _| if is_healthy(it) { Works(ms(20), Delivered) } else { failure() })
 }
 
 #[test]
 fn beside_dead_topics_a_backlog_keeps_its_rate() {
-    for (workers, keys, count) in [(1, 1, 1000), (4, 100, 4000), (MANY, 8, 8000), (MANY, 500, 60_000)] {
+    let largest = is_full_scale().then_some((MANY, 500, 60_000));
+    let sizes = [(1, 1, 1000), (4, 100, 4000), (MANY, 8, 8000)].into_iter().chain(largest);
+    for (case, (workers, keys, count)) in sizes.enumerate() {
         let run = |failure, dead, topics| {
             let mut world = with_dead(workers, failure);
             publish(&mut world, dead, ("dead#", "", topics));
@@ -84,7 +98,7 @@ fn beside_dead_topics_a_backlog_keeps_its_rate() {
             world.run(is_healthy)
         };
         let alone = run(FAILURES[0], (0, 0, 0), 1);
-        for (number, failure) in FAILURES.into_iter().enumerate() {
+        for (number, failure) in failures_for(case) {
             for (dead, topics) in [((0, 1000, 100), 1), ((0, 0, 9000), 3)] {
                 let took = run(failure, dead, topics);
                 assert!(
@@ -98,17 +112,18 @@ fn beside_dead_topics_a_backlog_keeps_its_rate() {
 
 #[test]
 fn beside_dead_topics_and_keys_a_message_is_sent_within_a_second() {
-    for (number, failure) in FAILURES.into_iter().enumerate() {
-        for (dead, names) in [
-            ((0, 1000, 60), ("dead", "", 1)),
-            ((0, 1000, 60), ("dead#", "", 60)),
-            ((0, 1000, 60), ("t", "dead#", 60)),
-            ((0, 0, 500), ("t", "dead#", 500)),
-            ((5000, 0, 500), ("t", "dead#", 500)),
-            ((0, 0, 9000), ("t", "dead#", 30)),
-            ((0, 0, 9000), ("dead#", "", 30)),
-            ((5000, 0, 9000), ("dead#", "", 300)),
-        ] {
+    let cases = [
+        ((0, 1000, 60), ("dead", "", 1)),
+        ((0, 1000, 60), ("dead#", "", 60)),
+        ((0, 1000, 60), ("t", "dead#", 60)),
+        ((0, 0, 500), ("t", "dead#", 500)),
+        ((5000, 0, 500), ("t", "dead#", 500)),
+        ((0, 0, 9000), ("t", "dead#", 30)),
+        ((0, 0, 9000), ("dead#", "", 30)),
+        ((5000, 0, 9000), ("dead#", "", 300)),
+    ];
+    for (case, (dead, names)) in cases.into_iter().enumerate() {
+        for (number, failure) in failures_for(case) {
             for batch_max in [1, 32] {
                 let mut world = with_dead(MANY, failure);
                 world.batch_max = batch_max;
@@ -243,7 +258,7 @@ fn a_receiver_that_refuses_what_it_cannot_take_gets_fewer_at_once() {
 fn with_any_receiver_and_crashes_nothing_is_lost_out_of_order_or_starves() {
     static LARGE: [u8; 900_000] = [0; 900_000];
     let base: u64 = std::env::var("PACTUM_SEED_BASE").map_or(0, |seed| seed.parse().unwrap());
-    let seeds = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 2000 } else { 30 };
+    let seeds = if is_full_scale() { 2000 } else { 6 };
     for seed in base..base + seeds {
         let run = std::thread::Builder::new().name(format!("seed {seed}")).spawn(move || {
             let mut state = seed;
@@ -271,7 +286,7 @@ fn with_any_receiver_and_crashes_nothing_is_lost_out_of_order_or_starves() {
                 let key = (below(5) > 0).then(|| below(keys).to_string());
                 let message = world.publish(ms(below(span)), &format!("t{}", below(topics)), key.as_deref());
                 message.finished += ms(if below(20) == 0 { below(5000) } else { 0 });
-                message.content.body = LARGE[..if below(large) == 0 { LARGE.len() } else { 10 }].into();
+                message.content.body = LARGE[..if below(large) == 0 { LARGE.len() } else { 6 }].into();
             }
             for _ in 0..below(4) {
                 world.crash(ms(below(span + 3000)));

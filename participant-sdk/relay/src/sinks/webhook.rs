@@ -18,6 +18,7 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use pactum_timers::relay::WEBHOOK_BODY;
 use sha2::Sha256;
 use tokio::time::timeout;
 
@@ -25,7 +26,6 @@ use crate::sink::{Delivery, Limits, Outgoing, Sink};
 
 /// The body of an answer tells operators why a message has failed, unless it is longer or slower than this.
 const ANSWER_BYTES_MAX: usize = 4096;
-const BODY_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The pauses after the statuses 429 and 410, if the receiver names none. Nothing is dropped, so one that is gone is still asked.
 const PAUSE_IF_BUSY: Duration = Duration::from_secs(1);
@@ -175,7 +175,7 @@ impl Webhook {
                 let (status, body) =
                     (response.status(), Limited::new(response.into_body(), ANSWER_BYTES_MAX));
                 // Also after a success, so that the connection can be used again.
-                let body = timeout(BODY_TIME_MAX, body.collect())
+                let body = timeout(WEBHOOK_BODY.get(), body.collect())
                     .await
                     .ok()
                     .and_then(Result::ok)

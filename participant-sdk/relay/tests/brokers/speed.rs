@@ -12,9 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use pactum_relay::async_nats::{HeaderMap, jetstream};
-use pactum_relay::rdkafka::message::{Header, OwnedHeaders};
-use pactum_relay::rdkafka::producer::{FutureProducer, FutureRecord};
-use pactum_relay::{Delivery, Kafka, Limits, Nats, Outgoing, Sink};
+use pactum_relay::{Delivery, Limits, Nats, Outgoing, Sink};
 use uuid::Uuid;
 
 use crate::stand::Shop;
@@ -154,9 +152,13 @@ async fn nats() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "tests/full relay_speed"]
+#[cfg(feature = "kafka")]
 async fn kafka() {
-    let (_broker, mut config) = super::kafka();
-    let sink = Kafka::new(config.clone()).unwrap();
+    use pactum_relay::rdkafka::message::{Header, OwnedHeaders};
+    use pactum_relay::rdkafka::producer::{FutureProducer, FutureRecord};
+
+    let (_broker, mut config) = super::kafka::start();
+    let sink = pactum_relay::Kafka::new(config.clone()).unwrap();
     config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "1");
     let producer: FutureProducer = config.create().unwrap();
     let send = async |key: String, id: String| {

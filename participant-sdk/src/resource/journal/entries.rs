@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use pactum_core::id::{BranchId, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::CLAIM_MARGIN;
 use tokio::time::timeout_at;
 use tracing::Instrument as _;
 use uuid::Uuid;
@@ -21,9 +22,6 @@ use crate::resource::hooks::{BranchContext, HookError};
 use crate::resource::postgres::tables::journal::{Change, Claim, Store, Stored};
 
 const ABORT: Fact = Fact::Decided { commit: false };
-
-/// How much longer than a call its claim lasts, for writing the result.
-const CLAIM_MARGIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Times {
@@ -188,7 +186,7 @@ impl Journal {
         fact: Fact,
         is_urgent: bool,
     ) -> Result<Option<(Option<Uuid>, State)>, HookError> {
-        let claim = Some(Claim { time: self.times.timeout + CLAIM_MARGIN, is_urgent });
+        let claim = Some(Claim { time: self.times.timeout + CLAIM_MARGIN.get(), is_urgent });
         match self.store.apply(Change { claim, ..Change::new(name, key, fact) }).await? {
             Some(stored) => Ok(Some((stored.key, self.call_owed(name, stored).await?))),
             None => Ok(None),

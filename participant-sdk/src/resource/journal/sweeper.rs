@@ -7,14 +7,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_guards::panics::keep_running;
+use pactum_timers::sdk::SWEEP_PERIOD;
 use tokio::time::{Instant, sleep};
 
 use super::entries::Journal;
 use super::rules::Fact;
 use crate::participant::Enlister;
 use crate::resource::hooks::HookError;
-
-const PERIOD: Duration = Duration::from_secs(1);
 
 /// The pause between two looks at a call that another process has claimed.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
@@ -31,7 +30,7 @@ pub(super) fn start(journal: Weak<Journal>, enlister: Enlister) {
 }
 
 async fn run(journal: Weak<Journal>, enlister: Enlister) {
-    let (mut pause, mut delete_at) = (PERIOD, Instant::now());
+    let (mut pause, mut delete_at) = (SWEEP_PERIOD.get(), Instant::now());
     loop {
         sleep(pause).await;
         let Some(journal) = journal.upgrade() else { return };
@@ -40,7 +39,7 @@ async fn run(journal: Weak<Journal>, enlister: Enlister) {
             tracing::debug!(resource = %journal.store.name(), %error, "the journal was not swept");
             false
         });
-        pause = if has_more { Duration::ZERO } else { PERIOD };
+        pause = if has_more { Duration::ZERO } else { SWEEP_PERIOD.get() };
     }
 }
 

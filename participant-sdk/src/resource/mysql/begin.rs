@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::{ABANDONED_GRACE, ROLLBACK_TIME_MAX};
 use sqlx::mysql::MySqlTransactionManager;
 use sqlx::pool::PoolConnection;
 use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
@@ -33,13 +34,6 @@ use crate::resource::limits::{bounded, limited};
 use crate::resource::options::BeginOptions;
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, Source as _};
 use crate::resource::waits::Cancelling;
-
-/// How long after the deadline the database ends an abandoned session. This leaves time for an Abort that is
-/// on its way.
-const GRACE: Duration = Duration::from_secs(5);
-
-/// How long a rollback may take before the session is closed instead.
-const ROLLBACK_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How many statements that change rows the session has run, also in routines and without effect.
 const WRITES: &str = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select', 'Com_replace', \
@@ -97,7 +91,7 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
     let sql = shorter(
         sql.text("; SET SESSION autocommit = @pactum_autocommit, wait_timeout = "),
         "@pactum_idle",
-        seconds(left.saturating_add(GRACE)),
+        seconds(left.saturating_add(ABANDONED_GRACE.get())),
     );
     let sql = lock_limits(sql.text(", "), options, left);
     let sql = sql.text(", ").text(statement_time).text(" = ");
@@ -286,7 +280,7 @@ async fn begin_on(
     let statement = statement(options, name, &xid, server, left).trusted().into_sql_str();
     // By sqlx's own begin, so that a nested one is a savepoint.
     let begin = MySqlTransactionManager::begin(beginning.session(), Some(statement));
-    limited(left.saturating_add(GRACE), begin)
+    limited(left.saturating_add(ABANDONED_GRACE.get()), begin)
         .await
         .map_err(|error| BranchError::NotBegun { message: describe(&error).into() })?;
     let how = XaRollback {
@@ -350,7 +344,7 @@ impl RollBack for XaRollback {
             let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
             Ok((is_on(row, 0)?, !is_on(row, 1)?))
         };
-        let rolled_back = limited(ROLLBACK_TIME_MAX, rolled_back).await;
+        let rolled_back = limited(ROLLBACK_TIME_MAX.get(), rolled_back).await;
         self.cancelling.over().await;
         match rolled_back {
             Ok((true, true)) => {

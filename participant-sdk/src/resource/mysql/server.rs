@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pactum_timers::sdk::LOOKING_IDLE_MAX;
 use sqlx::mysql::{MySqlConnectOptions, MySqlRow};
 use sqlx::{MySql, MySqlConnection};
 
@@ -112,8 +113,7 @@ impl connections::Purpose for Purpose {
     }
 
     fn idle_max(&self) -> Option<Duration> {
-        // An operator asks several questions in a row.
-        matches!(self, Self::Looking).then_some(Duration::from_secs(10))
+        matches!(self, Self::Looking).then_some(LOOKING_IDLE_MAX.get())
     }
 }
 

@@ -1,6 +1,9 @@
 //! Work of a called service that goes on after its answer.
 
+use std::time::Duration;
+
 use pactum::{ContextLayer, WithTransaction as _};
+use pactum_timers::sdk::TASKS_PATIENCE;
 use tower::{Layer as _, ServiceExt as _};
 
 use super::*;
@@ -17,6 +20,7 @@ async fn fail_half_way(shop: &Shop) {
 
 #[tokio::test]
 async fn work_that_a_handler_leaves_behind_is_waited_for_or_aborts() {
+    TASKS_PATIENCE.set(Duration::from_millis(50));
     let shop = Shop::lenient().await;
     for (writes, fails_in_time, words) in [
         (true, true, "had joined it failed"),

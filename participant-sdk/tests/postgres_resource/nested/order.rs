@@ -5,6 +5,7 @@ use pactum::CommitOrder;
 use pactum::resource::BeginOptions;
 
 use super::*;
+use crate::postgres_resource::bank::rounds;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_in_the_outer_database_guards_the_inner_one() {
@@ -24,10 +25,11 @@ async fn a_lock_in_the_outer_database_guards_the_inner_one() {
             sqlx::query("UPDATE ledger SET amount = $1").bind(amount + 1).execute(&mut *inner).await?;
             Ok(())
         };
-        for _ in 0..10 {
+        let rounds = rounds(4, 10);
+        for _ in 0..rounds {
             try_join_all((0..4).map(|_| shop.pactum.atomic(count))).await.unwrap();
         }
-        assert_eq!(shop.amounts(INNER).await, [40], "{lock}");
+        assert_eq!(shop.amounts(INNER).await, [4 * rounds], "{lock}");
     }
 }
 

@@ -1,7 +1,10 @@
 //! What strict mode refuses.
 
+use std::time::Duration;
+
 use pactum::resource::BeginOptions;
 use pactum::{Statement, WithTransaction as _};
+use pactum_timers::sdk::TASKS_PATIENCE;
 
 use super::*;
 
@@ -79,6 +82,7 @@ async fn a_transaction_inside_another_must_be_called_independent() {
 
 #[tokio::test]
 async fn a_task_that_nobody_waits_for_keeps_the_rest_from_committing() {
+    TASKS_PATIENCE.set(Duration::from_millis(50));
     let shop = Shop::strict().await;
     let done = shop.pactum.atomic(async |tx| {
         tokio::spawn(std::future::pending::<()>().with(&tx));

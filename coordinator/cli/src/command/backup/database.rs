@@ -1,7 +1,6 @@
 //! One database of a backup, with a session on its primary.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use pactum::ResourceName;
 use pactum_coordinator::config::LogUrl;
@@ -9,14 +8,13 @@ use pactum_coordinator::decision_log::snapshots::SnapshotError;
 use pactum_guards::address::{Address, explain};
 use pactum_guards::primary::locate_with_rivals;
 use pactum_guards::session::{self, POOLER_CURE, Pooler, SharedSessions};
+use pactum_timers::command::BACKUP_CONNECT;
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, Row as _};
 
 use super::folder::Origin;
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
-
-const CONNECT_WITHIN: Duration = Duration::from_secs(15);
 
 const IDENTITY: &str = "\
 SELECT system_identifier || '/' || extract(epoch FROM pg_postmaster_start_time()), current_database()::text, pg_is_in_recovery()
@@ -137,5 +135,5 @@ async fn open(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
 }
 
 async fn in_time<T>(work: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
-    tokio::time::timeout(CONNECT_WITHIN, work).await.map_err(std::io::Error::from)?
+    tokio::time::timeout(BACKUP_CONNECT.get(), work).await.map_err(std::io::Error::from)?
 }

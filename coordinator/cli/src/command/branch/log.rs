@@ -12,6 +12,7 @@ use pactum_core::commit_order::{CommitOrder, Nesting};
 use pactum_core::id::{Cluster, Gid, Incarnation, PreparedName, TransactionId};
 use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
+use pactum_timers::command::HEARTBEAT_STILL;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -97,9 +98,6 @@ pub(super) enum Log {
         log: Arc<dyn DecisionLog>,
     },
 }
-
-/// How long a heartbeat must stand still before its coordinator counts as silent. The same as the default `lease`.
-const STILL: Duration = Duration::from_secs(3);
 
 /// The time between looks at the heartbeats.
 const LOOK: Duration = Duration::from_millis(100);
@@ -331,7 +329,7 @@ pub(super) async fn living(
     };
     let first = look().await?;
     let mut found: BTreeMap<_, _> = first.keys().map(|incarnation| (*incarnation, Owner::Silent)).collect();
-    let until = tokio::time::Instant::now() + STILL;
+    let until = tokio::time::Instant::now() + HEARTBEAT_STILL.get();
     while found.values().any(|owner| *owner == Owner::Silent) && tokio::time::Instant::now() < until {
         tokio::time::sleep(LOOK).await;
         let now = look().await?;

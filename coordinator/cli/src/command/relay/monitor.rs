@@ -1,7 +1,6 @@
 //! Health checks and metrics of a relay, at the same paths as a coordinator's.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
@@ -10,13 +9,12 @@ use http::header::CONTENT_TYPE;
 use pactum_coordinator::decision_log::causes::chain;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_relay::{Outbox, Progress};
+use pactum_timers::command::RELAY_CHECK;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::failure::{Context as _, Failure};
-
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Returns their URL.
 pub(super) fn serve(
@@ -41,8 +39,10 @@ pub(super) fn serve(
 
 /// Whether it could send. A relay that waits for the lease is ready, and so is one whose receiver fails.
 async fn is_ready(outbox: &Outbox, progress: Option<&dyn Progress>) -> Result<(), String> {
-    let checked =
-        timeout(ANSWER_WITHIN, outbox.check()).await.ok().ok_or("the outbox's database does not answer")?;
+    let checked = timeout(RELAY_CHECK.get(), outbox.check())
+        .await
+        .ok()
+        .ok_or("the outbox's database does not answer")?;
     checked.map_err(|error| chain(&error))?;
     let Some(progress) = progress else { return Ok(()) };
     let any = [TransactionId {
@@ -50,7 +50,8 @@ async fn is_ready(outbox: &Outbox, progress: Option<&dyn Progress>) -> Result<()
         gid: Gid::from_uuid(Uuid::now_v7()),
     }]
     .into();
-    let asked =
-        timeout(ANSWER_WITHIN, progress.unfinished(&any)).await.unwrap_or_else(|_| Err("no answer".into()));
+    let asked = timeout(RELAY_CHECK.get(), progress.unfinished(&any))
+        .await
+        .unwrap_or_else(|_| Err("no answer".into()));
     asked.map(drop).map_err(|error| format!("the log or the coordinator cannot be asked: {error}"))
 }

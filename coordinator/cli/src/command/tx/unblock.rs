@@ -1,12 +1,11 @@
 //! `pactum tx unblock`: commits the branch that the coordinator shows as blocked, before its turn.
 
-use std::time::Duration;
-
 use clap::Args;
 use pactum_core::id::BranchId;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act;
+use pactum_timers::command::UNBLOCK_ANSWER;
 
 use super::show::inspect;
 use crate::act::{Strictly, Terms, act};
@@ -20,9 +19,6 @@ use crate::output::view::TransactionView;
 
 /// Every commit is blocked for a moment, and the log shows a finished one as unfinished for some seconds.
 const ORDINARY: prost_types::Duration = prost_types::Duration { seconds: 5, nanos: 0 };
-
-/// The coordinator asks the silent database before and after the act, and waits for the commit in between.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 #[group(id = "which", required = true, multiple = false, args = ["ids", "all"])]
@@ -40,7 +36,7 @@ pub(crate) struct Unblock {
 impl Unblock {
     pub(super) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
         let terms = self.doing.terms(output)?;
-        let patient = Global { timeout: global.timeout.max(ANSWER_WITHIN), ..global.clone() };
+        let patient = Global { timeout: global.timeout.max(UNBLOCK_ANSWER.get()), ..global.clone() };
         let admin = Admin::connect(&patient).await?;
         let ids = if self.all { committing(&admin).await.map_err(without_log)? } else { self.ids };
         if ids.is_empty() {

@@ -11,9 +11,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::future::BoxFuture;
+use pactum_timers::log::{IDLE_ANSWER, TRUSTED_IDLE_MAX, TURN_WAIT_MAX, UNUSED_MAX};
 use sqlx::Connection as _;
 use tokio::sync::{MutexGuard, Semaphore};
 use tokio::time::timeout;
@@ -26,21 +27,6 @@ use crate::task::{self, Answer, Work};
 /// The most connections of one kind. Heartbeats, look-ups and end records are short, so this only limits the load on a
 /// slow server.
 const CONNECTIONS_MAX: usize = 4;
-
-/// A connection that was used within this time is reused without a test. Longer than the usual heartbeat, so that this
-/// costs no round trip.
-const TRUSTED_IDLE_MAX: Duration = Duration::from_secs(3);
-
-/// How long to wait for the answer to a test.
-const TEST_LIMIT: Duration = Duration::from_secs(1);
-
-/// A connection that had no work for this long is given up. A shorter time would make work that comes every few seconds
-/// connect each time.
-pub(crate) const UNUSED_MAX: Duration = Duration::from_secs(10);
-
-/// How long periodic work waits for its turn. After that it uses another connection, so that one slow statement stops
-/// nothing else.
-const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// A small pool of connections of one kind.
 #[derive(Debug)]
@@ -96,7 +82,7 @@ impl Control {
 
     /// For periodic work: waits a moment until other such work has ended. Hold the result during the work.
     pub(crate) async fn turn(&self) -> Option<MutexGuard<'_, ()>> {
-        timeout(TURN_WAIT_MAX, self.turn.lock()).await.ok()
+        timeout(TURN_WAIT_MAX.get(), self.turn.lock()).await.ok()
     }
 
     /// An idle connection, or a new one.
@@ -122,10 +108,10 @@ impl Control {
     /// Closes the connections that were not used for [`UNUSED_MAX`], except for the `kept` most recent ones.
     pub(crate) fn close_unused(&self, kept: usize) {
         let mut idle = self.idle();
-        let unused = idle.partition_point(|(_, used_at)| used_at.elapsed() >= UNUSED_MAX);
+        let unused = idle.partition_point(|(_, used_at)| used_at.elapsed() >= UNUSED_MAX.get());
         let count = unused.min(idle.len().saturating_sub(kept));
         for (session, _) in idle.drain(..count) {
-            tokio::spawn(timeout(TEST_LIMIT, session.connection.close()));
+            tokio::spawn(timeout(IDLE_ANSWER.get(), session.connection.close()));
         }
     }
 
@@ -133,8 +119,8 @@ impl Control {
     async fn reusable(&self) -> Option<Session> {
         let idle = self.idle().pop();
         let (mut session, used_at) = idle.filter(|(session, _)| self.is_current(session))?;
-        if used_at.elapsed() > TRUSTED_IDLE_MAX {
-            let answered = timeout(TEST_LIMIT, session.connection.ping()).await;
+        if used_at.elapsed() > TRUSTED_IDLE_MAX.get() {
+            let answered = timeout(IDLE_ANSWER.get(), session.connection.ping()).await;
             if !matches!(answered, Ok(Ok(()))) {
                 // The others have been idle for longer.
                 self.idle().clear();

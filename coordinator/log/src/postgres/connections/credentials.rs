@@ -4,18 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use pactum_timers::log::CREDENTIALS_WAIT;
 use sqlx::postgres::PgConnectOptions;
 
 use super::hosts::{options_of_each, place};
 use crate::DecisionLogError;
 use crate::log_url::LogUrl;
-
-/// The longest wait for credentials. After it the attempt to connect fails.
-const LIMIT: Duration = Duration::from_secs(5);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Current =
@@ -69,11 +66,11 @@ impl Credentials {
         &self,
         options: PgConnectOptions,
     ) -> Result<PgConnectOptions, DecisionLogError> {
-        let problem = match tokio::time::timeout(LIMIT, (self.0)(options)).await {
+        let problem = match tokio::time::timeout(CREDENTIALS_WAIT.get(), (self.0)(options)).await {
             // See `connect_options`.
             Ok(Ok(options)) => return Ok(options.extra_float_digits(None)),
             Ok(Err(error)) => crate::causes::chain(&*error),
-            Err(_elapsed) => format!("they did not come within {LIMIT:?}"),
+            Err(_elapsed) => format!("they did not come within {:?}", CREDENTIALS_WAIT.get()),
         };
         Err(DecisionLogError::Database(format!("the log's credentials are not available: {problem}").into()))
     }

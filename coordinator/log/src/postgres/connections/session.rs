@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use pactum_guards::durability::{POSTGRES_CURE, Protection};
 use pactum_guards::{is_declared_durable, notices, rights};
+use pactum_timers::log::{CONNECT_LIMIT_MAX, CONNECT_LIMIT_MIN};
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Row as _};
 
@@ -29,9 +30,6 @@ use crate::{DecisionLogError, standbys_required};
 /// The oldest supported server. 14 is the first with `idle_session_timeout`, and was the oldest maintained version when
 /// this was written.
 const VERSION_MIN: i32 = 140_000;
-
-/// The range of the time limit for connecting, checks included. Within it the statement limit applies.
-const CONNECT_LIMIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(3)..=Duration::from_secs(10);
 
 /// The setting that is named when a standby is refused.
 pub(crate) const STANDBY: &str = "pg_is_in_recovery";
@@ -135,7 +133,7 @@ impl Session {
         limit: Duration,
         connecting: impl Future<Output = Result<T, DecisionLogError>>,
     ) -> Result<T, DecisionLogError> {
-        let limit = limit.clamp(*CONNECT_LIMIT.start(), *CONNECT_LIMIT.end());
+        let limit = limit.min(CONNECT_LIMIT_MAX.get()).max(CONNECT_LIMIT_MIN.get());
         match tokio::time::timeout(limit, connecting).await {
             Ok(connected) => connected,
             Err(_elapsed) => Err(SessionError::TimedOut(limit).into()),

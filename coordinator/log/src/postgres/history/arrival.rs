@@ -1,7 +1,6 @@
 //! The database's part in a move from a SQLite file (`relocation.rs`): one transaction that fills an empty log.
 
-use std::time::Duration;
-
+use pactum_timers::log::MOVE_ANSWER;
 use serde_json::json;
 use sqlx::postgres::PgConnectOptions;
 
@@ -12,9 +11,6 @@ use crate::postgres::options::PostgresLogOptions;
 use crate::postgres::{rows, sql};
 use crate::tables::Table;
 use crate::{Access, AuditDraft, AuditKind, DecisionLogError, audit};
-
-/// The longest wait for an answer. No decision waits behind a move, and its COMMIT may have gigabytes to replicate.
-const ANSWER_LIMIT: Duration = Duration::from_mins(1);
 
 /// The name of a move in the audit. Logs have stored it, so it must stay.
 const ACT: &str = "move-log";
@@ -63,7 +59,7 @@ impl Target {
     /// Connects, and checks the server's settings. Changes nothing.
     pub(crate) async fn connect(options: PostgresLogOptions) -> Result<Self, DecisionLogError> {
         let (mut session, primary) =
-            migration::checked_session(&options.with_answer_limit(ANSWER_LIMIT)).await?;
+            migration::checked_session(&options.with_answer_limit(MOVE_ANSWER.get())).await?;
         let applied = migration::applied(&mut session.connection).await.map_err(not_ready_if_denied)?;
         Ok(Self { session, primary, has_log: !applied.is_empty() })
     }
@@ -84,14 +80,14 @@ impl Target {
         }
         let statement = sqlx::query_as(LOOK).bind(ACT).fetch_optional(&mut self.session.connection);
         let (first_name, moved_from, is_used) =
-            watch(ANSWER_LIMIT, statement).await?.ok_or_else(rows::no_state)?;
+            watch(MOVE_ANSWER.get(), statement).await?.ok_or_else(rows::no_state)?;
         Ok(Found { first_name, moved_from, is_used })
     }
 
     /// Writes a page of rows, and returns their number.
     pub(crate) async fn insert(&mut self, table: &Table, page: String) -> Result<u64, DecisionLogError> {
         let statement = sqlx::query(table.write).bind(page).execute(&mut self.session.connection);
-        Ok(watch(ANSWER_LIMIT, statement).await?.rows_affected())
+        Ok(watch(MOVE_ANSWER.get(), statement).await?.rows_affected())
     }
 
     /// Adds the move to the audit. Stores the server's identity, so that a restore is noticed from the start.
@@ -127,7 +123,7 @@ impl Target {
     /// Commits. This also makes the commit of an earlier run durable. Returns whether anything is in doubt.
     pub(crate) async fn commit(mut self) -> Result<bool, DecisionLogError> {
         let statement = sqlx::query_scalar(IS_IN_DOUBT).fetch_one(&mut self.session.connection);
-        let in_doubt = watch(ANSWER_LIMIT, statement).await?;
+        let in_doubt = watch(MOVE_ANSWER.get(), statement).await?;
         self.session.barrier().await?;
         self.session.execute("COMMIT").await?;
         Ok(in_doubt)

@@ -11,26 +11,38 @@ use sha2::{Digest, Sha256};
 use super::{PostgresServer, SUPERUSER};
 use crate::daemon::{command, random_bytes, run};
 use crate::error::ServerError;
-use crate::template::{Origin, copy_or_make};
+use crate::template::{Origin, copy_or_make, has_templates};
 
 impl PostgresServer {
     /// Makes the data of an empty server, with a system identifier of its own.
     pub(super) fn initialise(&self) -> Result<Origin, ServerError> {
         let program = self.bin.join("postgres");
-        let origin = copy_or_make(&program, &[], &self.data, &self.password, || self.initdb())?;
+        let options = self.initdb_options();
+        let origin = copy_or_make(&program, &options, &self.data, &self.password, || self.initdb(&options))?;
         if matches!(origin, Origin::Copied { .. }) {
             self.renew_system_identifier()?;
         }
         Ok(origin)
     }
 
+    /// Each copy of a template, each backup and each promotion writes whole segments of the write-ahead log. So tests in
+    /// memory get the smallest ones. Other servers may be measured, and keep the usual 16 MB.
+    fn initdb_options(&self) -> Vec<String> {
+        if has_templates() && self.is_in_memory() { vec!["--wal-segsize=1".to_owned()] } else { Vec::new() }
+    }
+
+    fn is_in_memory(&self) -> bool {
+        self.data.starts_with("/dev/shm")
+    }
+
     /// `initdb`, with the password handed over in a file that only the server's user may read.
-    fn initdb(&self) -> Result<(), ServerError> {
+    fn initdb(&self, options: &[String]) -> Result<(), ServerError> {
         let password_file = self.lock().daemon.write("password", &scram_secret(&self.password)?)?;
         let mut command = self.on_data("initdb");
         command
             .args(["--auth=scram-sha-256", "--encoding=UTF8", "--locale=C", "--no-instructions", "--no-sync"])
             .args(["--username", SUPERUSER])
+            .args(options)
             .arg("--pwfile")
             .arg(&password_file)
             // Spares it the search for this machine's time zone.
@@ -61,7 +73,7 @@ impl PostgresServer {
     pub(super) fn creation_strategy(&self) -> &'static str {
         let version = fs::read_to_string(self.data.join("PG_VERSION")).unwrap_or_default();
         let has_choice = version.trim().parse::<u32>().is_ok_and(|version| version >= 15);
-        if has_choice && self.data.starts_with("/dev/shm") { "strategy file_copy" } else { "" }
+        if has_choice && self.is_in_memory() { "strategy file_copy" } else { "" }
     }
 
     /// A program that works on the data directory, as the server's user.

@@ -8,15 +8,13 @@ use std::time::Duration;
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_proto::error::ErrorCode;
+use pactum_timers::coordinator::DRAIN_HEARD;
 
 use super::super::Admin;
 use super::plan::{Work, count};
 use super::state::{ParticipantState, ParticipantsState};
 use super::{End, Proposal, Refusal};
 use crate::session::Session;
-
-/// How long to wait until participants report that they drain. One round trip is enough.
-const HEARD_WAIT: Duration = Duration::from_secs(1);
 
 /// Interval of the checks whether they have.
 const HEARD_LOOK: Duration = Duration::from_millis(10);
@@ -64,7 +62,7 @@ impl Admin {
                 tokio::time::sleep(HEARD_LOOK).await;
             }
         };
-        let heard = tokio::time::timeout(HEARD_WAIT, heard).await.is_ok();
+        let heard = tokio::time::timeout(DRAIN_HEARD.get(), heard).await.is_ok();
         let yet = if heard { "" } else { "; not all of them have confirmed it yet" };
         let what = if draining { "take no new branches" } else { "take new branches again" };
         End::Done(format!("{} asked to {what}{yet}", count(told, "participant was", "participants were")))

@@ -10,15 +10,14 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pactum_timers::coordinator::ACT_END;
+
 use crate::decision_log::causes::chain;
 use crate::decision_log::{AuditDraft, AuditEntry, AuditKind, AuditPage, DecisionLog, DecisionLogError};
 use crate::tasks::Tasks;
 
 /// Pause between attempts to write an end.
 const RETRY: Duration = Duration::from_millis(250);
-
-/// How long a caller waits until the act's end is written.
-const END_WAIT: Duration = Duration::from_secs(5);
 
 /// How often to look for a beginning whose answer was lost, after the log is available again. That is long enough for
 /// any statement that the log still runs for us.
@@ -90,7 +89,7 @@ impl Trail {
             this.under_way().remove(&number);
             entry
         });
-        match tokio::time::timeout(END_WAIT, written).await {
+        match tokio::time::timeout(ACT_END.get(), written).await {
             Ok(Ok(Some(number))) => Some(number),
             Ok(Ok(None) | Err(_)) | Err(_) => None,
         }

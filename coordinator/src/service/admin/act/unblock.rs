@@ -8,6 +8,7 @@ use std::time::Duration;
 use pactum_core::id::{Branch, Gid};
 use pactum_core::outcome::{BranchOutcome, DecisionRecord};
 use pactum_proto::error::ErrorCode;
+use pactum_timers::coordinator::UNBLOCK_CONFIRMED;
 use tokio::time::{sleep, timeout};
 
 use super::super::Admin;
@@ -17,8 +18,6 @@ use super::plan::{Work, in_database, named};
 use super::{End, Proposal, Refusal};
 use crate::shard::{Input, Inspect, Selection};
 
-/// How long the operator waits for the branch's acknowledgement.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What unblocking would do. `None` if the branch waits for no other.
@@ -54,7 +53,7 @@ impl Admin {
         let gid = record.id.gid;
         self.shards.send_all(vec![(gid, Input::Unblock(record, branch.id))]).await;
         let name = format!("branch {} at {}", branch.id, branch.resource);
-        if timeout(CONFIRMED_WITHIN, self.confirms(gid, branch)).await == Ok(true) {
+        if timeout(UNBLOCK_CONFIRMED.get(), self.confirms(gid, branch)).await == Ok(true) {
             return End::Done(format!("{name} is unblocked, and its locks are free"));
         }
         let why = format!(

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pactum_core::id::{Branch, Gid, Incarnation};
 use pactum_proto::v1;
+use pactum_timers::coordinator::FINISHED_WITHIN;
 
 use super::super::blocked::{Blocked, InDatabase};
 use super::super::branches::Answer;
@@ -18,10 +19,6 @@ use super::{READ_MAX, judge};
 use crate::decision_log::causes::chain;
 use crate::decision_log::{ListPage, StoredState, StoredTransaction};
 use crate::error::ServiceError;
-
-/// How long the log may list a finished commit as unfinished: its finish mark waits two seconds for earlier commits. A
-/// living coordinator's commit only counts as waiting after this time.
-const FINISHED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The transactions in doubt at one moment.
 #[derive(Debug, Default)]
@@ -42,7 +39,7 @@ impl Admin {
     /// full, the old ones are read separately.
     pub(super) async fn unfinished(&self) -> Result<(Vec<StoredTransaction>, bool), ServiceError> {
         let (mut found, mut more) = (BTreeMap::new(), false);
-        for age in [FINISHED_WITHIN, judge::WARNING_AFTER, judge::CRITICAL_AFTER] {
+        for age in [FINISHED_WITHIN.get(), judge::WARNING_AFTER, judge::CRITICAL_AFTER] {
             let begun = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age);
             let before = Some(Gid::last_of(u64::try_from(begun.as_millis()).unwrap_or(u64::MAX)));
             let page = ListPage { limit: READ_MAX, before, part: None, unfinished_only: true };
@@ -159,5 +156,5 @@ fn in_database(gid: Gid, branch: &Branch, answers: &[Answer]) -> InDatabase {
 fn age_at_another(found: &Found) -> Duration {
     let is_decided =
         found.stored.as_ref().is_some_and(|stored| matches!(stored.state, StoredState::Decided { .. }));
-    Some(show::age(found)).filter(|age| is_decided && *age >= FINISHED_WITHIN).unwrap_or_default()
+    Some(show::age(found)).filter(|age| is_decided && *age >= FINISHED_WITHIN.get()).unwrap_or_default()
 }

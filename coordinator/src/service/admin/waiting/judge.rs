@@ -7,14 +7,12 @@ use std::time::Duration;
 use pactum_core::majority::majority;
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 use pactum_proto::v1;
+use pactum_timers::coordinator::ORDINARY_DOUBT;
 use v1::{BranchVerdict, Concern, ReportKind, WaitingKind};
 
 use super::{Facts, words};
 use crate::decision_log::StoredHeuristic;
 use crate::examine::Silent;
-
-/// Every transaction is in doubt for a moment. Those younger than this are counted, but not listed.
-const ORDINARY: Duration = Duration::from_secs(1);
 
 /// In a healthy system, nothing waits longer than this. `pactum check` has the same defaults.
 pub(super) const WARNING_AFTER: Duration = Duration::from_mins(1);
@@ -173,7 +171,7 @@ fn log_servers(facts: &Facts) -> impl Iterator<Item = v1::Waiting> {
             let concern = if is_enough { Concern::Warning } else { Concern::Critical };
             let (text, next) = words::log_server_away(server, answering, count);
             (concern, length(server.down_for), text, next)
-        } else if server.without_vote > 0 && *without_vote_for >= ORDINARY {
+        } else if server.without_vote > 0 && *without_vote_for >= ORDINARY_DOUBT.get() {
             let concern = by_age(Some(*without_vote_for)).min(Concern::Warning);
             (
                 concern,
@@ -207,7 +205,7 @@ fn transactions(facts: &Facts, all: &mut Vec<v1::Waiting>) -> Vec<Duration> {
         let held = held.remove(gid).unwrap_or_default();
         let age = held.iter().filter_map(|(_, age)| *age).fold(*age, Duration::max);
         ages.push(age);
-        if age >= ORDINARY {
+        if age >= ORDINARY_DOUBT.get() {
             for resource in transaction.branches.iter().filter_map(without_participant) {
                 let (count, oldest) = absent.entry(resource).or_default();
                 *count += 1;
@@ -240,7 +238,8 @@ fn transactions(facts: &Facts, all: &mut Vec<v1::Waiting>) -> Vec<Duration> {
         list(one, age, &held, all);
     }
     // These transactions have ended here, and no participant can tell whether branches are still prepared.
-    for (resource, count, age) in facts.left_prepared.iter().filter(|(.., age)| *age >= ORDINARY) {
+    for (resource, count, age) in facts.left_prepared.iter().filter(|(.., age)| *age >= ORDINARY_DOUBT.get())
+    {
         let (unfinished, oldest) = absent.entry(resource.as_str()).or_default();
         *unfinished += count;
         *oldest = (*oldest).max(*age);
@@ -264,7 +263,7 @@ fn list(one: v1::Waiting, age: Option<Duration>, held: &[Held<'_>], all: &mut Ve
             text: words::quarantined(branch),
             ..one
         });
-    } else if age.is_none_or(|age| age >= ORDINARY) {
+    } else if age.is_none_or(|age| age >= ORDINARY_DOUBT.get()) {
         all.push(one);
     }
 }

@@ -7,11 +7,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use pactum_proto::v1;
+use pactum_timers::coordinator::WAITING_VALID;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-
-/// How long an answer is valid at least.
-const GOOD_FOR: Duration = Duration::from_secs(1);
 
 /// An answer is also valid for at least this many times as long as it took to make.
 const REST: u32 = 3;
@@ -63,12 +61,12 @@ impl Latest {
             return kept.answer;
         }
         let answer = look().await;
-        self.put(answer, begun, GOOD_FOR.max(begun.elapsed() * REST))
+        self.put(answer, begun, WAITING_VALID.get().max(begun.elapsed() * REST))
     }
 
     /// Stores an answer that was made separately, by a look that began at `begun`.
     pub(super) fn keep(&self, answer: v1::GetWaitingResponse, begun: Instant) -> Arc<v1::GetWaitingResponse> {
-        self.put(answer, begun, GOOD_FOR)
+        self.put(answer, begun, WAITING_VALID.get())
     }
 
     /// For how long looks have found each server without a vote on something. For a moment that is normal, for example

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
+use pactum_timers::sdk::{ABANDONED_GRACE, CANCEL_PATIENCE, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
 
 use super::guard::{AFTER_ROLLBACK, Guard};
 use super::manual_end::is_busy_outside;
@@ -28,20 +29,6 @@ use crate::resource::postgres::sessions::lock_waits::cancel_abandoned;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, one_row, run};
 use crate::resource::postgres::state::Inner;
 use crate::resource::waits::{Cancelling, SessionName};
-
-/// How long after the deadline the database ends an abandoned session. This leaves time for an Abort that is
-/// on its way.
-pub(crate) const GRACE: Duration = Duration::from_secs(5);
-
-/// If a rollback takes longer, it probably waits behind a statement whose future the service has dropped.
-const ROLLBACK_PATIENCE: Duration = Duration::from_millis(250);
-
-/// If it still waits so long after the cancel, the cancel may have missed a session that was no longer in its branch. A
-/// coordinator waits longer for the end of a branch.
-const CANCEL_PATIENCE: Duration = Duration::from_secs(2);
-
-/// How long a rollback may take before the session is closed instead. The server then rolls back by itself.
-const ROLLBACK_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The statements that begin a branch.
 fn statement(options: BeginOptions, guard: Guard, name: &PreparedName, left: Duration, usual: Limits) -> Sql {
@@ -87,7 +74,12 @@ fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -
     let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
     let sql = limit(sql, "lock_timeout", usual_lock, options.lock_time_max(left));
     // The database must end the transaction if this process is paused or disconnected.
-    let sql = limit(sql, "idle_in_transaction_session_timeout", usual.idle, left.saturating_add(GRACE));
+    let sql = limit(
+        sql,
+        "idle_in_transaction_session_timeout",
+        usual.idle,
+        left.saturating_add(ABANDONED_GRACE.get()),
+    );
     // Last, since the server sets a timer for each command that follows.
     limit(sql, "statement_timeout", usual.statement, left)
 }
@@ -168,7 +160,7 @@ impl LocalTransaction {
     /// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead
     /// connection.
     pub(crate) fn statement_time_max(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now()).saturating_add(GRACE)
+        self.deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
     }
 
     /// Returns the session to the pool. For a transaction in which nothing has happened, after the branch was prepared
@@ -189,7 +181,7 @@ impl LocalTransaction {
             let mut ending = Doubtful::new(connection);
             tokio::spawn(async move {
                 if let Ok(Ok(())) =
-                    tokio::time::timeout(ROLLBACK_TIME_MAX, ending.session().roll_back()).await
+                    tokio::time::timeout(ROLLBACK_TIME_MAX.get(), ending.session().roll_back()).await
                 {
                     drop(ending.answered());
                 }
@@ -286,8 +278,11 @@ pub(crate) async fn begin_on(
     };
     let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
     let statement = statement(options, guard, &name, left, limits);
-    let begun =
-        tokio::time::timeout(left.saturating_add(GRACE), beginning.session().begin(statement.as_str())).await;
+    let begun = tokio::time::timeout(
+        left.saturating_add(ABANDONED_GRACE.get()),
+        beginning.session().begin(statement.as_str()),
+    )
+    .await;
     let message = match begun {
         Ok(Ok(())) => {
             let how = PlainRollback {
@@ -356,7 +351,7 @@ struct PlainRollback {
 impl PlainRollback {
     async fn suspects_commit(&self) -> bool {
         let Some(reporter) = &self.reporter else { return false };
-        tokio::time::sleep(CANCEL_PATIENCE).await;
+        tokio::time::sleep(CANCEL_PATIENCE.get()).await;
         let is_suspected = is_busy_outside(&self.looking, &self.name).await;
         if is_suspected {
             reporter.found(State::Suspected, &self.name);
@@ -389,13 +384,14 @@ impl RollBack for PlainRollback {
             row.get(1)
         });
         let mut is_spoiled = self.is_spoiled;
-        let answer = if let Ok(answer) = tokio::time::timeout(ROLLBACK_PATIENCE, &mut rolled_back).await {
+        let answer = if let Ok(answer) = tokio::time::timeout(ROLLBACK_PATIENCE.get(), &mut rolled_back).await
+        {
             drop(rolled_back);
             answer
         } else {
             is_spoiled |= Box::pin(cancel_abandoned(&self.looking, &self.name)).await;
             tokio::select! {
-                answer = limited(ROLLBACK_TIME_MAX, rolled_back) => answer,
+                answer = limited(ROLLBACK_TIME_MAX.get(), rolled_back) => answer,
                 true = Box::pin(self.suspects_commit()), if was_interrupted => return false,
             }
         };

@@ -15,12 +15,12 @@ mod voting;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::JOIN_WAIT;
 use sqlx::PgPool;
 use tokio::time::timeout;
 
@@ -43,9 +43,6 @@ use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
 use crate::resource::postgres::state::Inner;
 
 const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
-
-/// How long a join waits for the transaction's coordinator. The session's program cannot cancel this wait.
-const COORDINATOR_WITHIN: Duration = Duration::from_secs(5);
 
 /// A PostgreSQL database whose branches run on sessions that other programs lend. `pactum gateway` uses it. Cheap to clone.
 ///
@@ -141,7 +138,7 @@ async fn join(
     session: &mut dyn Session,
 ) -> Result<LentBranch, JoinError> {
     let enlister = inner.enlister().ok_or(BranchError::NotStarted)?;
-    let Ok(cluster) = timeout(COORDINATOR_WITHIN, enlister.wait_for_cluster()).await else {
+    let Ok(cluster) = timeout(JOIN_WAIT.get(), enlister.wait_for_cluster()).await else {
         return Err(BranchError::NotEnlisted(EnlistError::NotAttached).into());
     };
     if context.time_left().is_zero() {
@@ -152,7 +149,7 @@ async fn join(
     let admitted = admit(inner, session, &branch).await?;
     // Before the coordinator knows the branch, since a hook may come at once.
     let (mut slot, age) = (inner.early.open(branch.name.clone()), inner.ages.begin(&branch.name));
-    let added = timeout(COORDINATOR_WITHIN, enlister.add(context, &inner.name, branch.name.branch)).await;
+    let added = timeout(JOIN_WAIT.get(), enlister.add(context, &inner.name, branch.name.branch)).await;
     let added = added.unwrap_or(Err(EnlistError::Unanswered)).map_err(BranchError::NotEnlisted)?;
     slot.keep();
     Ok(LentBranch { inner: Arc::clone(inner), branch, enlisted: added, slot, admitted, _age: age })

@@ -16,11 +16,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
+use pactum_timers::sdk::{END_CHECK_PERIOD, END_SILENCE, END_UNREACHABLE};
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::timeout;
 
-use super::end_limits::{LOOK_AGAIN, SILENCE_MAX, UNREACHABLE_MAX};
 use crate::resource::ending::{Ended, Failed, Verb};
 use crate::resource::errors::unsettled;
 use crate::resource::hooks::HookError;
@@ -64,7 +64,7 @@ async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<A
     let mut control = inner.control().await.map_err(Failed::Refused)?;
     let result = {
         let mut answer = pin!(unwarned(control.session(), order(verb, name)));
-        let (sent, mut patience, mut told) = (Instant::now(), SILENCE_MAX, false);
+        let (sent, mut patience, mut told) = (Instant::now(), END_SILENCE.get(), false);
         loop {
             if let Ok(answer) = timeout(patience, answer.as_mut()).await {
                 break answer.map(drop);
@@ -80,7 +80,7 @@ async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<A
                 }
                 // It is working. Giving up would cost the server a session for each attempt.
                 Ok(None) => {
-                    patience = LOOK_AGAIN;
+                    patience = END_CHECK_PERIOD.get();
                     if !std::mem::replace(&mut told, true) {
                         tracing::warn!(
                             branch = %name,
@@ -89,7 +89,7 @@ async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<A
                         );
                     }
                 }
-                Err(error) if sent.elapsed() >= UNREACHABLE_MAX => return Err(Failed::Lost(error)),
+                Err(error) if sent.elapsed() >= END_UNREACHABLE.get() => return Err(Failed::Lost(error)),
                 Err(error) => tracing::debug!(branch = %name, %error, "the database does not answer"),
             }
         }
@@ -102,7 +102,7 @@ async fn repeat(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Option
     let ending = inner.ending();
     let _one_at_a_time = ending.doubting.lock().await;
     let mut control = ending.connections.one_more().await?;
-    let answer = timeout(SILENCE_MAX, unwarned(control.session(), order(verb, name))).await;
+    let answer = timeout(END_SILENCE.get(), unwarned(control.session(), order(verb, name))).await;
     match answer {
         Ok(Err(error)) if refusal(&error) == Some(Refused::Busy) => {
             control.answered();

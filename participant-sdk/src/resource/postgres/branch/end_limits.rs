@@ -2,8 +2,9 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use pactum_timers::sdk::{END_ARRIVAL, END_CHECK_PERIOD, END_SILENCE, END_UNREACHABLE};
 use sqlx::PgPool;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -12,19 +13,6 @@ use crate::resource::hooks::HookError;
 use crate::resource::limits::{limited, prompt};
 use crate::resource::postgres::sessions::connections::{Connections, Control, Task};
 use crate::resource::postgres::sessions::sql::Identifier;
-
-/// If the end of a branch is not answered for this long, another connection checks why. A forced write takes
-/// milliseconds, or a second on a busy disk.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
-
-/// How often to check again. Each check needs a connection, and many branches wait if a standby is down.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(5);
-
-/// If the database cannot be reached for this long, the end of a branch counts as unknown.
-pub(crate) const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
-
-/// Extra time for an answer that was on its way during the check.
-const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Whether a server process is working on a message, which may wait for a lock or a standby. If it is idle, it never got
 /// the message, or its answer is lost. The server shows this only to members of the process's role. Others see it as working
@@ -76,18 +64,18 @@ impl Ending {
         pid: i32,
         end: impl Future<Output = Result<T, sqlx::Error>>,
     ) -> Result<T, sqlx::Error> {
-        let (mut end, sent, mut patience) = (pin!(end), Instant::now(), SILENCE_MAX);
+        let (mut end, sent, mut patience) = (pin!(end), Instant::now(), END_SILENCE.get());
         loop {
             if let Ok(answer) = timeout(patience, end.as_mut()).await {
                 return answer;
             }
-            patience = LOOK_AGAIN;
+            patience = END_CHECK_PERIOD.get();
             match Box::pin(self.is_at_work(pid)).await {
                 Ok(true) => {}
-                Err(error) if sent.elapsed() < UNREACHABLE_MAX => {
+                Err(error) if sent.elapsed() < END_UNREACHABLE.get() => {
                     tracing::debug!(%error, "could not find out whether the server is still ending a branch");
                 }
-                Ok(false) | Err(_) => return limited(ARRIVAL_TIME_MAX, end).await,
+                Ok(false) | Err(_) => return limited(END_ARRIVAL.get(), end).await,
             }
         }
     }

@@ -12,14 +12,15 @@
 //! * The database is known by its name and the start time of its server, as read in the branch's own session.
 
 use std::sync::{Arc, Once};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
+use pactum_timers::sdk::{ABANDONED_GRACE, LAST_BRANCH_ROOM};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::begin::{GRACE, LocalTransaction};
+use super::begin::LocalTransaction;
 use super::probe::{Probe, ask_settings_left, read_settings};
 use super::settings::{Usual, milliseconds};
 use crate::resource::database::Local as _;
@@ -30,9 +31,6 @@ use crate::resource::postgres::recovery::evidence;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, is_lost, run};
 use crate::resource::postgres::sessions::warnings::unwarned;
 use crate::resource::postgres::state::{Inner, Open};
-
-/// How long finished work waits for room, before it is prepared instead.
-const ROOM_WITHIN: Duration = Duration::from_millis(250);
 
 /// Limits how many connections of one pool wait for decisions. A quarter do not, since the other votes may need one, or wait
 /// for a transaction that does.
@@ -62,7 +60,10 @@ impl Room {
         if self.size == 0 {
             return None;
         }
-        tokio::time::timeout(ROOM_WITHIN, Arc::clone(&self.permits).acquire_owned()).await.ok()?.ok()
+        tokio::time::timeout(LAST_BRANCH_ROOM.get(), Arc::clone(&self.permits).acquire_owned())
+            .await
+            .ok()?
+            .ok()
     }
 
     /// A branch has found no room, and then voted no. Returns whether it would have been accepted with room, which there is
@@ -114,7 +115,7 @@ pub(crate) async fn run_deferred(
 
 /// No commit is proposed after the deadline.
 fn until(branch: &BranchContext) -> Instant {
-    branch.deadline + GRACE
+    branch.deadline + ABANDONED_GRACE.get()
 }
 
 /// Lets the work wait for its record, and returns its vote.

@@ -2,21 +2,16 @@
 //!
 //! A session has its branch's name until its transaction ends or fails.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::BranchOutcome;
+use pactum_timers::sdk::{ABORT_NOTICED, LONE_COMMIT_FINDING, MANUAL_END_QUEUE};
 
-use crate::lone_commit::{self, FINDING_TIME_MAX, Watch};
+use crate::lone_commit::{self, Watch};
 use crate::resource::limits::prompt;
 use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::waits::SessionName;
-
-/// A service usually notices an abort within this time, and no query is needed.
-const RETURN_TIME: Duration = Duration::from_millis(100);
-
-/// How long to wait for a connection on which to look.
-const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// With `$2`, a session of the same login must also have run one statement outside of a branch for a second.
 const HAS_LEFT: &str = "SELECT NOT bool_or(application_name = $1) AND (NOT $2 OR bool_or(state = 'active' \
@@ -29,7 +24,9 @@ pub(crate) async fn is_busy_outside(looking: &Connections, name: &PreparedName) 
 }
 
 async fn has_left(looking: &Connections, name: &PreparedName, must_be_busy: bool) -> bool {
-    let Ok(mut control) = looking.acquire_by(Instant::now() + QUEUE_TIME_MAX).await else { return false };
+    let Ok(mut control) = looking.acquire_by(Instant::now() + MANUAL_END_QUEUE.get()).await else {
+        return false;
+    };
     let ask = sqlx::query_scalar(HAS_LEFT).bind(SessionName::new(name).to_string()).bind(must_be_busy);
     let answer = prompt(ask.fetch_one(control.session())).await;
     matches!(control.conclude(answer, "looking for a session"), Ok(Some(true)))
@@ -43,10 +40,10 @@ pub(crate) async fn outcome(
     mut watch: Option<Watch>,
 ) -> BranchOutcome {
     if let Some(watch) = &mut watch
-        && !watch.is_returned_within(RETURN_TIME).await
+        && !watch.is_returned_within(ABORT_NOTICED.get()).await
         && has_left(looking, name, false).await
     {
-        watch.is_returned_within(FINDING_TIME_MAX).await;
+        watch.is_returned_within(LONE_COMMIT_FINDING.get()).await;
     }
     let found = lone_commit::find(watch).await;
     found.as_ref().and_then(lone_commit::outcome).map_or(BranchOutcome::Aborted, BranchOutcome::Heuristic)

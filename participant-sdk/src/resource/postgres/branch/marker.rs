@@ -8,11 +8,10 @@
 //! With [`PostgresResource::witnessed`](crate::resource::postgres::PostgresResource::witnessed) every prepared branch contains
 //! its marker. It proves the commit even after a failover or restore, when an xid does not (H6).
 
-use std::time::Duration;
-
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::{Gid, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::{RAISE_LOCK_TIME_MAX, SETTLE_LOCK_TIME_MAX};
 use sqlx::{PgConnection, Row as _};
 
 use super::probe;
@@ -52,12 +51,6 @@ INSERT INTO pactum_participant.marker_floor (floor)
 VALUES ('00000000-0000-0000-0000-000000000000')
 ON CONFLICT DO NOTHING;
 ";
-
-/// How long to wait for a transaction that holds the marker's key. The caller asks again anyway.
-const SETTLE_LOCK_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// How long raising the floor may wait for running commits. Later commits wait behind it.
-const RAISE_LOCK_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Rows that one transaction deletes. Few enough to hold locks only briefly.
 const DELETE_BATCH: i64 = 1_000;
@@ -131,7 +124,7 @@ impl Register for Inner {
         let Ok(mut control) = self.control().await else { return false };
         let sql = Sql::default()
             .text("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = ")
-            .splice(&milliseconds(SETTLE_LOCK_TIME_MAX))
+            .splice(&milliseconds(SETTLE_LOCK_TIME_MAX.get()))
             .text("; SELECT ")
             .text(SYNCHRONOUS)
             .text(", 1/");
@@ -176,7 +169,7 @@ async fn ask(session: &mut PgConnection, name: &PreparedName) -> Result<Register
     let gid = name.id.gid;
     let sql = Sql::default()
         .text("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = ")
-        .splice(&milliseconds(SETTLE_LOCK_TIME_MAX))
+        .splice(&milliseconds(SETTLE_LOCK_TIME_MAX.get()))
         .text("; SELECT ")
         .text(SYNCHRONOUS)
         .text(", ''; INSERT INTO pactum_participant.marker (gid, incarnation, branch, committed) SELECT ");
@@ -246,7 +239,7 @@ pub(crate) async fn forget_up_to(inner: &Inner, gid: Gid) -> Result<u64, HookErr
     let mut control = inner.control().await?;
     let raise = Sql::default()
         .text("BEGIN; SET LOCAL lock_timeout = ")
-        .splice(&milliseconds(RAISE_LOCK_TIME_MAX))
+        .splice(&milliseconds(RAISE_LOCK_TIME_MAX.get()))
         .text("; UPDATE pactum_participant.marker_floor SET floor = '")
         .splice(gid.as_uuid())
         .text("'::uuid WHERE floor < '")

@@ -16,11 +16,10 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use pactum_timers::sdk::SETTINGS_TRUSTED;
+
 use super::guard::writes_by_default;
 use crate::resource::postgres::driver::Row;
-
-/// The usual settings are read again after this time, since a change of the time limits does not show otherwise.
-const TRUSTED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A hash of the settings that change what statements mean or may do. It leaves out those that only affect
 /// speed or names, and the service's own (`app.tenant`), which the server does not list.
@@ -116,7 +115,7 @@ impl Usual {
     pub(crate) fn known(&self) -> Option<Before> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (before, read) = state.last?;
-        (state.settled && !state.limits_vary && read.elapsed() < TRUSTED_TIME_MAX).then_some(before)
+        (state.settled && !state.limits_vary && read.elapsed() < SETTINGS_TRUSTED.get()).then_some(before)
     }
 
     /// Notes the settings of a connection before its branch.

@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
+use pactum_timers::sdk::{CROWDED_TIME_MAX, UNFIT_PAUSE};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::in_transaction;
@@ -41,15 +42,8 @@ use crate::resource::postgres::state::Inner;
 use crate::resource::register::{self, Register as _};
 use crate::resource::waits::SessionName;
 
-/// How long a branch tries again while the server has no room for it. It votes no then, since the prepared branches may be
-/// waiting for it.
-const CROWDED_TIME_MAX: Duration = Duration::from_secs(3);
-
 /// The longest pause between these attempts.
 const CROWDED_PAUSE_MAX: Duration = Duration::from_millis(200);
-
-/// After a branch could not be the last one, its permit to try is kept for this long. Each try costs a round trip.
-const UNFIT_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs the statements and prepares the branch. `may_be_last`: see `branch/last.rs`.
 pub(crate) async fn prepare(
@@ -224,7 +218,7 @@ impl Trial {
             )));
         }
         tokio::spawn(async move {
-            tokio::time::sleep(UNFIT_PAUSE).await;
+            tokio::time::sleep(UNFIT_PAUSE.get()).await;
             drop(permit);
         });
         // With its name, so that the session is found if the answer is lost.
@@ -312,7 +306,7 @@ async fn work(
         }
         if is_crowded(&error) {
             inner.declared.turns.crowded();
-            let until = *crowded_since.get_or_insert_with(Instant::now) + CROWDED_TIME_MAX;
+            let until = *crowded_since.get_or_insert_with(Instant::now) + CROWDED_TIME_MAX.get();
             let next = Instant::now() + CROWDED_PAUSE_MAX.mul_f32(rand::random_range(0.1..1.0));
             if next < until.min(branch.deadline) {
                 tokio::time::sleep_until(next.into()).await;

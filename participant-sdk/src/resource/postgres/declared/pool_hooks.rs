@@ -7,8 +7,9 @@
 //! sqlx does not tell whether a pool has hooks. But the server numbers a session's transactions, which shows whether
 //! anything ran between two uses of a connection.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use pactum_timers::sdk::POOL_HOOKS_CONNECT;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgPool, Row as _};
 use tokio::sync::OnceCell;
@@ -25,9 +26,6 @@ const MARK: &str = "SELECT pid, split_part(virtualtransaction, '/', 2)::int8 FRO
 
 /// How often to look, since the server sometimes runs a transaction of its own in an idle session.
 const LOOKS: usize = 3;
-
-/// How long the connection for this may take.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A pool with the service's hooks, if these send statements. Unlike the service's own, it does not log statements, which
 /// contain their values. Known after the first use.
@@ -67,7 +65,7 @@ fn connect_options(pool: &PgPool) -> PgConnectOptions {
 
 async fn pool_if_hooked(pool: &PgPool, connections_max: u32) -> Result<Option<PgPool>, sqlx::Error> {
     let options = pool.options().clone().min_connections(0).test_before_acquire(true);
-    let single = options.clone().max_connections(1).acquire_timeout(CONNECT_TIME_MAX);
+    let single = options.clone().max_connections(1).acquire_timeout(POOL_HOOKS_CONNECT.get());
     let single = single.connect_lazy_with(connect_options(pool));
     let is_hooked = sends_statements(&single).await?;
     single.close().await;

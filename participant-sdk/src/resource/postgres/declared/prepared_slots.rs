@@ -11,18 +11,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::SLOTS_STANDSTILL;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::resource::hooks::BranchContext;
 use crate::resource::waits::{Named, SessionName};
-
-/// After this time without a new turn, one is given beyond the limit.
-const STANDSTILL_MAX: Duration = Duration::from_millis(250);
 
 /// The turns of one resource.
 #[derive(Debug, Default)]
@@ -60,7 +58,7 @@ impl Turns {
         let key = SessionName::new(&branch.name).0;
         let turn = Turn { turns: self, key: Some(key) };
         let Some(mut called) = self.lock().ask(key, branch.deadline) else { return Ok(turn) };
-        while timeout(STANDSTILL_MAX, &mut called).await.is_err() {
+        while timeout(SLOTS_STANDSTILL.get(), &mut called).await.is_err() {
             if Instant::now() >= branch.deadline {
                 let message = "the branch waited in vain for room among the prepared transactions: raise \
                                max_prepared_transactions, on the standbys first, each with a restart";
@@ -124,7 +122,7 @@ impl State {
         let now = Instant::now();
         self.taken.retain(|_, deadline| now < *deadline);
         self.fill();
-        if self.moved.is_none_or(|moved| now.saturating_duration_since(moved) >= STANDSTILL_MAX) {
+        if self.moved.is_none_or(|moved| now.saturating_duration_since(moved) >= SLOTS_STANDSTILL.get()) {
             self.call_oldest();
         }
     }

@@ -1,8 +1,8 @@
 //! Lists the branches that are prepared in this database.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use pactum_timers::sdk::LISTING_TURN;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 use tokio::time::timeout;
@@ -12,15 +12,11 @@ use crate::resource::hooks::{HookError, PreparedBranch};
 use crate::resource::limits::bounded;
 use crate::resource::postgres::state::Inner;
 
-/// How long the list waits for its turn. Well below the time limit of a scan, so that a long queue cannot
-/// prevent it.
-const TURN_TIME_MAX: Duration = Duration::from_secs(5);
-
 /// The hook `recover`: lists the names of our cluster only.
 pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
     // Wait behind the branches whose decisions are known. After an outage those are the most, and they need not
     // be listed once they have ended. But limit the wait, since only this list finds the others.
-    let _turn = timeout(TURN_TIME_MAX, inner.ending().turns.acquire()).await;
+    let _turn = timeout(LISTING_TURN.get(), inner.ending().turns.acquire()).await;
     let mut control = inner.control().await?;
     let scan = async {
         let rows = sqlx::query(
@@ -81,6 +77,8 @@ pub(crate) async fn still_prepared(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use sqlx::postgres::PgPoolOptions;
 
     use super::*;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use pactum_guards::{no_time_limits, place, session};
+use pactum_timers::sdk::LOOKING_IDLE_MAX;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{PgConnection, Postgres, Row as _};
 
@@ -198,8 +199,7 @@ impl connections::Purpose for Purpose {
     }
 
     fn idle_max(&self) -> Option<Duration> {
-        // An operator asks several questions in a row.
-        matches!(self.task, Task::Looking).then_some(Duration::from_secs(10))
+        matches!(self.task, Task::Looking).then_some(LOOKING_IDLE_MAX.get())
     }
 }
 

@@ -10,10 +10,11 @@
 //! Copies of a service with embedded coordinators share nothing but their databases. So a process whose pool is full tells
 //! the others in the text of a query, which the server shows until the session's next one.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::PreparedName;
+use pactum_timers::sdk::CANCEL_QUEUE_MAX;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
@@ -86,9 +87,6 @@ const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_acti
 const CANCEL_ABANDONED: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
       WHERE datname = current_database() AND application_name = $1 AND state = 'active' AND query <> 'ROLLBACK'";
 
-/// How long a rollback waits for a connection on which to cancel. A busy server makes many rollbacks slow at once.
-const CANCEL_QUEUE_MAX: Duration = Duration::from_secs(1);
-
 /// Ends a server process whose last message is that of this branch. The number alone proves nothing: after a restart or a
 /// failover, or behind a pooler, it can be another client's.
 const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.pg_stat_activity \
@@ -152,7 +150,9 @@ async fn cancel(inner: &Inner, name: SessionName) {
 /// Cancels a statement that the service has stopped waiting for. It would keep the branch's locks until its time limit.
 /// Returns false only if no signal was sent. A signal may arrive late, and hit a later statement of the session.
 pub(crate) async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
-    let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX).await else { return false };
+    let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX.get()).await else {
+        return false;
+    };
     let cancel = sqlx::query(CANCEL_ABANDONED).bind(SessionName::new(name).to_string());
     let cancelled = prompt(cancel.execute(control.session())).await;
     !control.conclude(cancelled, "cancelling a statement").is_ok_and(|done| done.rows_affected() == 0)
@@ -190,6 +190,8 @@ fn edge(row: &PgRow) -> Result<Edge<i32>, sqlx::Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use pactum_core::id::Cluster;
     use sqlx::{Connection as _, PgPool};
 

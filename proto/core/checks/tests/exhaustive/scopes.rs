@@ -340,14 +340,14 @@ fn branches_that_are_open_yet_prepared() {
     let trouble = Trouble { participant_crashes: 1, timeouts: 1, scans: 1, prepared_refusals: 1, ..NONE };
     let whole = Trouble { refusals: 1, repeats: 1, ..trouble };
     Explorer::new(1, PAIR, sized(trouble, whole))
-        .with(|scope| scope.gateways = vec![0, 1])
+        .with(|scope| scope.gateways = if full() { vec![0, 1] } else { vec![0] })
         .sees(&[
             Sight::CommittedReported,
             Sight::OpenYetPrepared,
             Sight::PreparedAfterItsGateway,
             Sight::RefusedUndone,
         ])
-        .explore("two gateways' branches, open yet prepared");
+        .explore("branches of gateways, open yet prepared");
 }
 
 /// Law 9: a client's ROLLBACK or COMMIT races with a commit that does not name its branch.

@@ -43,7 +43,7 @@ fn servers_may_get_their_votes_back() {
         |losses, ballots| Scope { heals: true, ends: true, losses, backups: full(), ..three(ballots) };
     Scope { in_turn: true, ..heals(2, &[1]) }.explore("votes back between two losses");
     heals(2, &[1]).explore("votes back and two losses at any time");
-    heals(1, &[1]).with_two_lists().explore("votes back and two lists");
+    heals(1, if full() { &[1] } else { &[] }).with_two_lists().explore("votes back and two lists");
     Scope { starts: true, in_turn: true, ..heals(1, &[1]) }
         .explore("votes back after a start without a server");
     Scope { floor: true, ..heals(1, &[]) }.explore("votes back and the floor");

@@ -149,7 +149,7 @@ impl Simulation {
             return Err(what);
         }
         self.check_heuristics_kept()?;
-        for transaction in &self.world.transactions {
+        for transaction in self.world.transactions.iter() {
             match transaction.reported.first() {
                 Some(Reported::Committed | Reported::ReadOnly) => self.counts.committed += 1,
                 Some(Reported::Aborted) => self.counts.aborted += 1,

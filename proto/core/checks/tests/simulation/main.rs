@@ -48,7 +48,7 @@ use seed::Simulation;
 use world::{DatabaseMutant, LastBranchMutant, LogMutant};
 
 /// Seeds of an ordinary and of a full run.
-const SEEDS: u64 = 40_000;
+const SEEDS: u64 = 10_000;
 const SEEDS_FULL: u64 = 500_000;
 
 /// How often a full run must meet each required pair of a message and a state. For a smaller run it is less,

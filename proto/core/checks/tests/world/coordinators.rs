@@ -8,12 +8,12 @@ use pactum_core_checked::participant::BranchKey;
 use pactum_core_checked::time::Timestamp;
 
 use super::network::Pending;
-use super::{Message, ParticipantNode, Reported, ToParticipant, World, Write, incarnation};
+use super::{Message, Part, ParticipantNode, Reported, ToParticipant, World, Write, incarnation};
 
 /// One coordinator's place: the run that is in it, if it is up.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct CoordinatorNode {
-    pub core: Option<Coordinator>,
+    pub core: Option<Part<Coordinator>>,
     /// Which run is, or was last, in this place: the number of its incarnation.
     pub run: usize,
     /// Stopped by a signal: it takes no step and receives nothing, but its writes go on.
@@ -28,7 +28,7 @@ impl World {
         self.runs += 1;
         self.log.live.insert(incarnation(run));
         let core = Coordinator::new(self.scope.coordinator.clone(), Some(incarnation(run)), self.log.floor);
-        self.coordinators[place] = CoordinatorNode { core: Some(core), run, paused: false };
+        self.coordinators[place] = CoordinatorNode { core: Some(Part::new(core)), run, paused: false };
         for other in 0..self.coordinators.len() {
             self.read_live(other, now);
         }

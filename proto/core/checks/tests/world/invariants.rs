@@ -44,7 +44,7 @@ fn stored(world: &World, number: usize) -> SmallVec<[Stored<'_>; 4]> {
     let found = transaction.branches.iter().filter_map(|branch| {
         let node = world.participants.iter().find(|node| node.resource() == &branch.resource)?;
         let key = BranchKey { id: transaction.id, branch: branch.id };
-        Some((key, &node.database, node.database.branches.get(&key)))
+        Some((key, &*node.database, node.database.branches.get(&key)))
     });
     found.collect()
 }

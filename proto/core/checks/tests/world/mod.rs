@@ -26,6 +26,7 @@ pub mod message;
 mod nesting;
 pub mod network;
 mod order;
+mod part;
 pub mod participants;
 pub mod rare_events;
 pub mod scope;
@@ -50,6 +51,7 @@ pub use last_branch::LastBranchMutant;
 pub use log::{Log, LogMutant, Write};
 pub use message::{Message, Request, ToCoordinator, ToParticipant};
 use network::Pending;
+use part::Part;
 pub use participants::ParticipantNode;
 pub use scope::{Scope, Shared};
 
@@ -98,10 +100,10 @@ pub struct World {
     pub scope: Shared,
     pub coordinators: Vec<CoordinatorNode>,
     pub runs: usize,
-    pub log: Log,
+    pub log: Part<Log>,
     pub participants: Vec<ParticipantNode>,
     pub network: BTreeMap<Message, u8>,
-    pub transactions: Vec<Transaction>,
+    pub transactions: Part<Vec<Transaction>>,
     /// The first broken invariant that a step has noticed, in words.
     pub broken: Option<String>,
     /// Requests that are not answered yet, by the coordinator's place and their id.
@@ -123,10 +125,10 @@ impl World {
         let mut world = Self {
             coordinators: Vec::new(),
             runs: 0,
-            log: Log::new(&scope),
+            log: Part::new(Log::new(&scope)),
             participants: Vec::new(),
             network: BTreeMap::new(),
-            transactions: Vec::new(),
+            transactions: Part::new(Vec::new()),
             broken: None,
             pending: BTreeMap::new(),
             consented: BTreeSet::new(),

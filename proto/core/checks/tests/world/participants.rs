@@ -11,7 +11,7 @@ use pactum_core_checked::time::Timestamp;
 use pactum_core_checked::vote::{AbortKind, Evidence, Vote};
 
 use super::database::Database;
-use super::{Held, Message, Scope, ToCoordinator, World, branch_id, instance, reason, resource};
+use super::{Held, Message, Part, Scope, ToCoordinator, World, branch_id, instance, reason, resource};
 
 /// A running hook, which has not taken effect yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -27,8 +27,8 @@ pub struct ParticipantNode {
     pub place: usize,
     /// How often the process has died.
     pub life: usize,
-    pub core: Option<Participant>,
-    pub database: Database,
+    pub core: Option<Part<Participant>>,
+    pub database: Part<Database>,
     pub hooks: Vec<Hook>,
     /// Branches whose abort this life has acknowledged.
     pub aborted: BTreeSet<BranchKey>,
@@ -42,8 +42,8 @@ impl ParticipantNode {
         Self {
             place,
             life: 0,
-            core: Some(Participant::new(scope.participant.clone())),
-            database: Database { mutant: scope.database_mutant, ..Database::default() },
+            core: Some(Part::new(Participant::new(scope.participant.clone()))),
+            database: Part::new(Database { mutant: scope.database_mutant, ..Database::default() }),
             hooks: Vec::new(),
             aborted: BTreeSet::new(),
             quarantined: BTreeSet::new(),
@@ -121,7 +121,7 @@ impl World {
         let is_gateway = self.scope.gateways.contains(&place);
         node.hooks.retain(|hook| !is_gateway && prepares(&hook.command).is_some());
         let hooks = node.hooks.clone();
-        let database = &mut self.participants[home].database;
+        let database = &mut *self.participants[home].database;
         database.withdraw(|key, _| super::place_of(key.branch) == place);
         database.orphan_early(place);
         for (key, held) in &mut database.branches {
@@ -140,7 +140,7 @@ impl World {
 
     /// Starts the process again. It attaches to all coordinators and scans its database.
     pub fn start_participant(&mut self, place: usize, now: Timestamp) {
-        let core = Participant::new(self.scope.participant.clone());
+        let core = Part::new(Participant::new(self.scope.participant.clone()));
         self.participants[place].core = Some(core);
         for coordinator in 0..self.coordinators.len() {
             let node = &self.participants[place];

@@ -118,7 +118,7 @@ async fn a_pooler_that_was_noticed_is_looked_for_at_the_host_that_is_used() {
     let url = pooler.url("log").replace("/log", &format!(",{}/log", silent.local_addr().unwrap()));
     let server = Arc::new(Server {
         hosts: Hosts::from_url(&url).unwrap(),
-        limit: *CONNECT_LIMIT.start(),
+        limit: CONNECT_LIMIT_MIN.get(),
         standbys_min: 0,
         is_member: false,
         ledger: Ledger::default(),

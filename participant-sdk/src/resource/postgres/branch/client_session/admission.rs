@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use pactum_core::commit_order::CommitOrder;
+use pactum_timers::sdk::ABANDONED_GRACE;
 
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::hooks::{BranchContext, HookError};
 use crate::resource::limits::limited;
 use crate::resource::options::{BeginOptions, Isolation};
-use crate::resource::postgres::branch::begin::GRACE;
 use crate::resource::postgres::branch::guard::forbid_commit;
 use crate::resource::postgres::branch::same_database;
 use crate::resource::postgres::branch::settings::{milliseconds, session_settings};
@@ -80,7 +80,7 @@ pub(super) async fn mark(
     owner: Option<&str>,
 ) -> Result<Row, sqlx::Error> {
     let left = branch.deadline.saturating_duration_since(Instant::now());
-    let limits = [BeginOptions::new().lock_time_max(left), left.saturating_add(GRACE), left]
+    let limits = [BeginOptions::new().lock_time_max(left), left.saturating_add(ABANDONED_GRACE.get()), left]
         .map(|it| milliseconds(it).to_string());
     let names = [branch.name.to_string(), SessionName::new(&branch.name).to_string()];
     let values: Vec<_> =
@@ -144,5 +144,5 @@ pub(super) async fn in_time<T>(
 
 /// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead connection.
 pub(super) fn time_max(branch: &BranchContext) -> Duration {
-    branch.deadline.saturating_duration_since(Instant::now()).saturating_add(GRACE)
+    branch.deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
 }

@@ -1,0 +1,78 @@
+//! The coordinator.
+
+use std::time::Duration;
+
+timers! {
+    /// The pause between attempts to store heuristic outcomes.
+    HEURISTICS_RETRY = Duration::from_secs(1);
+
+    /// How long recovery may take before it counts as behind. A takeover of a few thousand commits takes less, so readiness
+    /// does not change with each.
+    BEHIND_AFTER = Duration::from_secs(10);
+
+    /// The time that each sample covers in the history of the metrics.
+    SAMPLE_PERIOD = Duration::from_secs(10);
+
+    /// How long a scrape waits for the current list of what waits. After that it shows the previous one, so that a
+    /// participant that hangs cannot make it fail.
+    SCRAPE_PATIENCE = Duration::from_secs(3);
+
+    /// How long a participant's stream waits for the heartbeat that may show a new coordinator. A log that takes longer
+    /// cannot close a transaction soon either.
+    NEWCOMER_WAIT = Duration::from_millis(500);
+
+    /// A commit that recovery has not finished after this time waits for a resource in trouble, and no longer counts
+    /// against the limit. A longer time delays the commits behind it. With a shorter one, more of them pile up at a slow
+    /// resource.
+    RECOVERY_MOVING = Duration::from_secs(3);
+
+    /// How long recovery waits for room in the shards before it goes on listing without handing over. A longer wait delays
+    /// the mark and the log's floor. After a shorter one, commits may be read a second time that could soon have been
+    /// handed over.
+    RECOVERY_ROOM = Duration::from_millis(500);
+
+    /// How long a report of a resource that cannot attach is shown.
+    REPORT_KEPT = Duration::from_secs(15);
+
+    /// How long a participant may work on a decision before it is resent. If this is shorter, slow participants get
+    /// decisions twice. If it is longer, a branch waits longer when a participant has dropped its decision.
+    IN_HAND_MAX = Duration::from_secs(30);
+
+    /// How long peers may take to read their last answers when the coordinator stops.
+    LAST_ANSWERS = Duration::from_secs(1);
+
+    /// How often to look whether the files for TLS have changed.
+    TLS_FILES_PERIOD = Duration::from_secs(1);
+
+    /// How long a client whose handshake was refused may take to read why. If the connection were closed at once, the
+    /// system could drop the alert.
+    TLS_ALERT = Duration::from_secs(1);
+
+    /// How long to wait until participants report that they drain. One round trip is enough.
+    DRAIN_HEARD = Duration::from_secs(1);
+
+    /// How long an operator waits until the end of an act is in the audit trail.
+    ACT_END = Duration::from_secs(5);
+
+    /// How long an operator waits for the acknowledgement of an unblocked branch.
+    UNBLOCK_CONFIRMED = Duration::from_secs(5);
+
+    /// How long the log may take to answer one question for the list of what waits.
+    LOG_PATIENCE = Duration::from_secs(2);
+
+    /// How long the log may take to name the transactions in the list of what waits.
+    NAMES_PATIENCE = Duration::from_millis(500);
+
+    /// The time limit of a trial transaction, with its repetitions.
+    TRIAL_TIMEOUT = Duration::from_secs(3);
+
+    /// How long the log may list a finished commit as unfinished: its finish mark waits two seconds for earlier commits. A
+    /// living coordinator's commit only counts as waiting after this time.
+    FINISHED_WITHIN = Duration::from_secs(5);
+
+    /// Every transaction is in doubt for a moment. Those younger than this are counted, but not listed.
+    ORDINARY_DOUBT = Duration::from_secs(1);
+
+    /// The least time for which a list of what waits is used again.
+    WAITING_VALID = Duration::from_secs(1);
+}
