@@ -31,8 +31,8 @@ pub(crate) fn start_server(settings: &[(&str, &str)]) -> PostgresServer {
     let roles = ["app", "other", "scram", "trusted"]
         .map(|role| format!("CREATE ROLE {role} LOGIN PASSWORD '{STORED_PASSWORD}'"));
     server.psql("postgres", &roles.join("; ")).unwrap();
-    let rules = ["app,other all password", "trusted all trust", "all all scram-sha-256"];
-    write_file(&server, "pg_hba.conf", &rules.map(|rule| format!("host all {rule}")).join("\n"));
+    let hba = ["app,other all password", "trusted all trust", "all all scram-sha-256"];
+    write_file(&server, "pg_hba.conf", &hba.map(|rule| format!("host all {rule}")).join("\n"));
     server.set("log_min_messages", "warning").unwrap();
     server
 }
