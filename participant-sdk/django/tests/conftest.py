@@ -6,23 +6,30 @@ import django
 import pytest
 from django.core.management import call_command
 from django.db import connections
-from gateway_stage import ENVIRONMENT, postgres, processes, start_gateway, start_server
+from gateway_stage import ENVIRONMENT, postgres, processes, start_server
+from stalls import Stalls
+
+STALLS = pytest.StashKey()
 
 
-def pytest_configure():
-    server = start_server(postgres.temporary_directory() / "server")
+def pytest_configure(config):
+    server = start_server(postgres.temporary_directory() / "server", max_connections=200)
     names = ["orders", "stock", "third", "plain", "log"]
     server.sql(f"CREATE ROLE me LOGIN CREATEDB PASSWORD '{postgres.scram_secret('secret')}'")
     server.sql(*(f"CREATE DATABASE {name} OWNER me" for name in names))
     server.sql("CREATE ROLE pactum_snapshots ROLE me", "CREATE ROLE guest LOGIN PASSWORD 'secret'")
-    urls = {name: f"postgres://me:secret@127.0.0.1:{server.port}/{name}" for name in names[:3]}
-    patient = "--set=timeout_default=5min", "--set=lease=1min", "--set=finished_bound=1min"
-    port = start_gateway(os.environ["PACTUM"], urls["orders"], urls, *patient)
-    processes.run([os.environ["PACTUM"], "outbox", "install", "--keys", "--database", urls["orders"]], env=ENVIRONMENT)
-    os.environ.update(SERVER_PORT=str(server.port), GATEWAY_PORT=str(port), DJANGO_SETTINGS_MODULE="settings")
+    stalls = config.stash[STALLS] = Stalls(server.port)
+    os.environ.update(SERVER_PORT=str(server.port), GATEWAY_PORT=str(stalls.port), DJANGO_SETTINGS_MODULE="settings")
+    install = [os.environ["PACTUM"], "outbox", "install", "--keys", "--database", stalls.urls["orders"]]
+    processes.run(install, env=ENVIRONMENT)
     django.setup()
     for alias in connections:
         call_command("migrate", *([] if alias == "default" else ["shop"]), database=alias, run_syncdb=True, verbosity=0)
+
+
+@pytest.fixture(scope="session")
+def stalls(pytestconfig):
+    return pytestconfig.stash[STALLS]
 
 
 @pytest.fixture(autouse=True)
