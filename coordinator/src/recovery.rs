@@ -146,7 +146,10 @@ impl Keeper {
             problem = None;
             self.log_availability(None);
             if !view.live {
-                tracing::warn!(incarnation = %own, "our incarnation was ended by another coordinator");
+                // A coordinator that stops ends its incarnation itself.
+                if !self.lifecycle.is_draining() {
+                    tracing::warn!(incarnation = %own, "our incarnation was ended by another coordinator");
+                }
                 self.membership.send_replace(None);
                 self.lifecycle.ended();
                 self.shards.tell_all(&Event::IncarnationEnded);
