@@ -72,6 +72,7 @@
 //! Database Systems* (1987), chapter 7, for AC1 to AC5; the X/Open XA specification (1991), section
 //! 2.3, for read-only votes, one-phase commit and heuristic outcomes.
 
+pub mod catch_up;
 pub mod commit_order;
 pub mod coordinator;
 pub mod deadlock;
