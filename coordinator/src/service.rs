@@ -1,6 +1,7 @@
 //! The services: convert, call, convert. [`wire`](crate::wire) converts.
 
 pub(crate) mod admin;
+pub(crate) mod decisions;
 pub(crate) mod http;
 pub(crate) mod in_flight;
 pub(crate) mod participants;

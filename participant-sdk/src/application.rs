@@ -14,9 +14,11 @@
 //! all futures below it again.
 
 mod ask;
+mod ask_any;
 mod claims;
 mod closure;
 pub(crate) mod connector;
+pub(crate) mod decided;
 mod deprecated;
 mod details;
 mod drivers;
@@ -34,7 +36,6 @@ mod runs;
 mod snapshot;
 mod submit;
 mod transaction;
-#[cfg(feature = "outbox")]
 mod unfinished;
 
 use std::fmt;

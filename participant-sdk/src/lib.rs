@@ -141,6 +141,7 @@
 //! # Where to look
 //!
 //! * [`application`]: begin, commit, abort or submit a transaction, and ask for its outcome
+//! * [`catch_up`]: see all of a transaction, once you have seen a part of it
 //! * [`context`]: pass a transaction along with calls, by one tower layer for tonic and axum
 //! * `embedded`: run a coordinator inside the service (with the feature of that name)
 //! * [`error`]: errors, which say whether something may have happened
@@ -160,6 +161,7 @@
 //! reader of two databases can briefly see the changes in only one. A [snapshot](Pactum::snapshot) prevents this.
 
 pub mod application;
+pub mod catch_up;
 pub mod context;
 #[cfg(feature = "embedded-lean")]
 pub mod embedded;

@@ -11,6 +11,7 @@
 //! blocking or long computations in `tokio::task::spawn_blocking`.
 
 mod ages;
+pub(crate) mod backlog;
 mod begun;
 mod branch;
 mod connections;

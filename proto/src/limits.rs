@@ -23,6 +23,8 @@ pub const MESSAGE_BYTES_MAX: usize = pactum_core::vote::AbortReason::MESSAGE_BYT
 /// Most messages in one batch of a stream: enough that a wake-up costs little per message, few enough that a batch
 /// is handled in about a millisecond.
 pub const BATCH_MESSAGES_MAX: usize = 1024;
+/// Most transactions in one `GetDecided`. With all their branches, its answer stays below the usual limit of gRPC.
+pub const DECIDED_IDS_MAX: usize = 256;
 /// Most bytes in one batch of a stream.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// The timeout of a transaction if none is given.

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod atomicity;
+mod catch_up;
 mod closures;
 mod conformance;
 mod console;

@@ -31,7 +31,7 @@ impl Needed {
 }
 
 /// The table. Planning changes nothing, so viewers may do it.
-const CALLS: [(&str, &str, Needed); 36] = {
+const CALLS: [(&str, &str, Needed); 37] = {
     use Needed::{Application, Identity, Nothing, Participant, Role as Of};
     const ADMIN: &str = "pactum.v1.AdminService";
     const TRANSACTIONS: &str = "pactum.v1.TransactionsService";
@@ -51,6 +51,7 @@ const CALLS: [(&str, &str, Needed); 36] = {
         (HTTP, "abort", Application),
         (HTTP, "ask", Application),
         ("pactum.v1.ParticipantsService", "Attach", Participant),
+        ("pactum.v1.DecisionsService", "GetDecided", Application),
         ("pactum.v1.RelaysService", "GetUnfinished", Application),
         ("pactum.v1.ReportsService", "Report", Participant),
         // It also needs `Identity::takes_snapshots`.

@@ -10,6 +10,7 @@ use pactum_core::time::Timestamp;
 use pactum_guards::last_branch::LastBranches;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
+use pactum_proto::v1::decisions_service_server::DecisionsServiceServer;
 use pactum_proto::v1::relays_service_server::RelaysServiceServer;
 use pactum_proto::v1::reports_service_server::ReportsServiceServer;
 use pactum_proto::v1::snapshots_service_server::SnapshotsServiceServer;
@@ -30,6 +31,7 @@ use crate::outbox::{BATCH_MESSAGES_MAX, OutboxLimits};
 use crate::registry::Registry;
 use crate::service::UNARY_BYTES_MAX;
 use crate::service::admin::{Admin, Latest, Trail};
+use crate::service::decisions::Decisions;
 use crate::service::participants::Participants;
 use crate::service::pipeline::PipelineContext;
 use crate::service::relays::Relays;
@@ -197,9 +199,12 @@ impl Parts {
         )
     }
 
-    /// These services, and those for relays, reports and snapshots.
+    /// These services, and those for decisions, relays, reports and snapshots.
     pub(super) fn routes(&self, config: &Config) -> Routes {
         let (transactions, participants) = self.calls(config);
+        let decisions =
+            Decisions { lifecycle: Arc::clone(&self.lifecycle), log: Arc::clone(&self.journal.log) };
+        let decisions = DecisionsServiceServer::new(decisions).max_decoding_message_size(UNARY_BYTES_MAX);
         let relays = Relays {
             shards: Arc::clone(&self.shards),
             lifecycle: Arc::clone(&self.lifecycle),
@@ -213,6 +218,7 @@ impl Parts {
             SnapshotsServiceServer::new(self.readers.clone()).max_decoding_message_size(STREAM_BYTES_MAX);
         Routes::new(transactions)
             .add_service(participants)
+            .add_service(decisions)
             .add_service(relays)
             .add_service(reports)
             .add_service(snapshots)

@@ -55,6 +55,15 @@ timers! {
     /// How long one coordinator may take to say which transactions are unfinished.
     UNFINISHED_ANSWER = Duration::from_secs(5);
 
+    /// How long programs wait for one decided branch. This is enough for a takeover.
+    CATCH_UP = Duration::from_secs(10);
+
+    /// How long they wait for one coordinator, or for a database that they have used. They then ask again.
+    CATCH_UP_ANSWER = Duration::from_secs(2);
+
+    /// A decided branch usually ends within this time. Only after it is the log asked for the other branches.
+    CATCH_UP_LINGERS = Duration::from_millis(50);
+
     /// How long to wait for the tasks that still run in a transaction. A task may have sent its result, and not have ended
     /// yet.
     TASKS_PATIENCE = Duration::from_secs(1);

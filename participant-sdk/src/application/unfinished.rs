@@ -9,9 +9,8 @@ use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::relays_service_client::RelaysServiceClient;
 use pactum_timers::sdk::UNFINISHED_ANSWER;
-use tokio::time::timeout;
 
-use super::pipeline::Pipeline;
+use super::ask_any::{ask_any, malformed};
 use super::{Pactum, Shared};
 use crate::error::Unreachable;
 
@@ -44,33 +43,16 @@ fn unfinished<'a>(
             questions.entry(address.ok_or_else(|| shared.unreachable())?).or_default().push(*id);
         }
         let parts = questions.values().flat_map(|ids| ids.chunks(BATCH_MESSAGES_MAX));
-        let asked: Vec<_> = parts.map(|ids| ask_any(shared, ids)).collect();
+        let asked: Vec<_> = parts.map(|ids| ask(shared, ids)).collect();
         Ok(try_join_all(asked).await?.into_iter().flatten().collect())
     })
 }
 
-/// Asks the owner of the first, and then the other coordinators.
-async fn ask_any(shared: &Shared, ids: &[TransactionId]) -> Result<Vec<TransactionId>, Unreachable> {
-    let connected = shared.pipelines().iter().filter(|pipeline| pipeline.is_up()).count();
-    let mut problems = Vec::new();
-    for silent in 0..connected {
-        let Some(pipeline) = shared.choose(&ids[0], silent) else { break };
-        match timeout(UNFINISHED_ANSWER.get(), ask(&pipeline, ids)).await {
-            Ok(Ok(unfinished)) => return Ok(unfinished),
-            Ok(Err(problem)) => problems.push(format!("{}: {problem}", pipeline.address())),
-            Err(_) => problems.push(format!("{}: it did not answer in time", pipeline.address())),
-        }
-    }
-    Err(if problems.is_empty() { shared.unreachable() } else { Unreachable { problems } })
-}
-
-async fn ask(pipeline: &Pipeline, ids: &[TransactionId]) -> Result<Vec<TransactionId>, String> {
-    let mut client = RelaysServiceClient::new(pipeline.connection().ok_or("it is not connected")?);
-    let request = v1::GetUnfinishedRequest { ids: ids.iter().copied().map(Into::into).collect() };
-    let answer = client.get_unfinished(request).await.map_err(|status| {
-        let is_old = status.code() == tonic::Code::Unimplemented;
-        String::from(if is_old { "its version is too old for relays: upgrade it" } else { status.message() })
-    })?;
-    let ids = answer.into_inner().ids.into_iter().map(TransactionId::try_from);
-    ids.collect::<Result<_, _>>().map_err(|error| format!("its answer is malformed: {error}"))
+async fn ask(shared: &Shared, ids: &[TransactionId]) -> Result<Vec<TransactionId>, Unreachable> {
+    let call = |connection| {
+        let request = v1::GetUnfinishedRequest { ids: ids.iter().copied().map(Into::into).collect() };
+        async { RelaysServiceClient::new(connection).get_unfinished(request).await }
+    };
+    let answer = ask_any(shared, &ids[0], UNFINISHED_ANSWER.get(), "relays", call).await?;
+    answer.ids.into_iter().map(|id| id.try_into().map_err(malformed)).collect()
 }

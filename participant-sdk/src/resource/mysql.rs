@@ -31,6 +31,7 @@
 //! by [`install`](MysqlResource::install). They grow by one row for each branch: call
 //! [`forget_markers_older_than`](MysqlResource::forget_markers_older_than) regularly.
 
+mod backlog;
 mod begin;
 mod branch;
 mod checks;
@@ -97,6 +98,7 @@ impl MysqlResource {
                 server: OnceLock::new(),
                 ending: OnceLock::new(),
                 looking: OnceLock::new(),
+                backlog: super::backlog::Backlog::default(),
                 turns: Semaphore::new(turns as usize),
                 listings: sessions::Listings::default(),
                 owners: sessions::Owners::default(),

@@ -41,6 +41,7 @@
 
 // `hooks` leads to the work of each hook. The folders: the life of a `branch`, `declared` statements, `recovery` and evidence,
 // `sessions` and their checks, and the optional `tables`. All reach a service's connection through `driver`.
+mod backlog;
 mod branch;
 mod declared;
 pub mod driver;

@@ -14,6 +14,7 @@ use super::server::{Connections, Control, Purpose, Server};
 use super::sessions;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
+use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
 use crate::resource::hooks::HookError;
@@ -33,12 +34,13 @@ pub(super) struct Inner {
     pub(super) server: OnceLock<Arc<Server>>,
     /// Connections that end branches of other sessions, and check on them. Made at first use.
     pub(super) ending: OnceLock<Connections>,
-    /// Connections that answer operators. Made at the first question.
+    /// Connections that answer operators and programs that catch up. Made at the first question.
     pub(super) looking: OnceLock<Connections>,
     /// Limits how many branches of other sessions are ended at once. Further orders wait here without a time limit, which
     /// waiting for a connection has.
     pub(super) turns: Semaphore,
     pub(super) listings: sessions::Listings,
+    pub(super) backlog: Backlog,
     pub(super) owners: sessions::Owners,
     /// Branches that have not been asked to vote.
     pub(super) begun: Arc<BegunBranches<Finished>>,

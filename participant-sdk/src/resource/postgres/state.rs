@@ -20,6 +20,7 @@ use super::sessions::connections::{Connections, Control, Task};
 use super::sessions::sql::Identifier;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
+use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
 use crate::resource::hooks::HookError;
@@ -53,6 +54,7 @@ pub(super) struct Inner {
     pub(super) commits: Commits,
     /// Pending look-ups of prepared transactions.
     pub(super) look_ups: lookup::LookUps,
+    pub(super) backlog: Backlog,
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
     /// connection.
     pub(super) begun: Arc<BegunBranches<Finished>>,
@@ -115,6 +117,7 @@ impl Inner {
             declared: Declared::default(),
             commits: Commits::default(),
             look_ups: lookup::LookUps::default(),
+            backlog: Backlog::default(),
             begun: Arc::default(),
             early: Early::default(),
             ages: Arc::default(),
@@ -148,7 +151,7 @@ impl Inner {
         })
     }
 
-    /// Connections that answer operators, so that questions do not use those that end branches. Call this
+    /// Connections that answer operators and programs that catch up, while those that end branches may all wait. Call this
     /// only inside a tokio runtime, as in a hook.
     pub(super) fn looking(&self) -> &Connections {
         self.looking

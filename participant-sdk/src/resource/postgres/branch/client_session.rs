@@ -10,6 +10,7 @@
 //! ```
 
 mod admission;
+mod messages;
 mod voting;
 
 use std::fmt;
@@ -50,7 +51,7 @@ const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT D
 /// transactions never commit in one phase.
 #[derive(Clone)]
 pub struct LentResource {
-    inner: Arc<Inner>,
+    pub(in crate::resource::postgres) inner: Arc<Inner>,
 }
 
 impl LentResource {
@@ -217,6 +218,20 @@ impl LentBranch {
             }
             mark(session, &self.branch, None).await.map(drop)
         }))
+    }
+
+    /// Makes relays hold back the messages that it has published before it joined, until all branches have committed. Call
+    /// this after its work, unless it commits last.
+    ///
+    /// # Errors
+    /// The branch must [fail](Self::fail).
+    pub fn claim_messages<'a>(
+        &'a self,
+        session: &'a mut dyn Session,
+    ) -> BoxFuture<'a, Result<(), AbortReason>> {
+        Box::pin(async move {
+            if self.admitted.has_published { messages::claim(session, &self.branch).await } else { Ok(()) }
+        })
     }
 
     /// Its program has rolled it back. The transaction can still commit, unless it names this branch.

@@ -1,0 +1,122 @@
+//! The prepared branches of one database that are decided, or may be. Programs that [catch up](crate::catch_up) wait for them.
+
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::future::BoxFuture;
+use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
+use pactum_timers::sdk::CATCH_UP_LINGERS;
+use tokio::time::Instant;
+
+use super::hooks::HookError;
+use super::lookup::LookUps;
+use crate::error::Unreachable;
+
+/// What a database does for programs that catch up. Only this crate can name it.
+pub trait Listing: Send + Sync {
+    fn resource(&self) -> &ResourceName;
+
+    fn backlog(&self) -> &Backlog;
+
+    /// Includes each prepared branch whose rows are not visible yet.
+    fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>>;
+
+    /// Includes no other. A server lists a branch for a moment after its rows have become visible.
+    fn hidden(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>>;
+}
+
+/// What is known of a transaction that has a commit, or may have one.
+#[derive(Clone, Debug)]
+pub(crate) enum Decided {
+    /// With its branches, once they are known.
+    Commit(Option<Arc<[Branch]>>),
+    /// With the reason why that is not known.
+    Perhaps(Arc<str>),
+}
+
+impl Decided {
+    pub(crate) fn branches(&self) -> Option<&[Branch]> {
+        match self {
+            Self::Commit(branches) => branches.as_deref(),
+            Self::Perhaps(_) => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) decided: Decided,
+    /// When this process first found it in this state.
+    pub(crate) since: Instant,
+}
+
+pub(crate) type Entries = Arc<BTreeMap<PreparedName, Entry>>;
+
+/// Lets the programs of one process share their queries, and what they have learnt of each commit.
+#[derive(Debug, Default)]
+pub struct Backlog {
+    looks: LookUps<(), Entries>,
+    last: Mutex<Entries>,
+}
+
+impl Backlog {
+    /// The entries at some moment after this call began. `ask` gets transactions, and whether their branches are needed.
+    pub(crate) async fn look<L, A>(
+        &self,
+        list: impl Fn() -> L,
+        ask: impl Fn(Vec<TransactionId>, bool) -> A,
+    ) -> Result<Entries, HookError>
+    where
+        L: Future<Output = Result<Vec<PreparedName>, HookError>>,
+        A: Future<Output = Result<BTreeMap<TransactionId, Decided>, Unreachable>>,
+    {
+        let (list, ask) = (&list, &ask);
+        let look = |callers: Vec<()>| async move {
+            let last = Arc::clone(&self.last.lock().unwrap_or_else(PoisonError::into_inner));
+            let prepared = list().await?;
+            let (ids, with_branches) = questions(&prepared, &last);
+            let answers = ask(ids, with_branches).await.map_err(|error| Arc::from(error.to_string()));
+            let entry = |name: PreparedName| {
+                let answer = match &answers {
+                    Ok(answers) => answers.get(&name.id).cloned(),
+                    Err(problem) => Some(Decided::Perhaps(Arc::clone(problem))),
+                };
+                renewed(last.get(&name), answer).map(|entry| (name, entry))
+            };
+            let entries = Entries::new(prepared.into_iter().filter_map(entry).collect());
+            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&entries);
+            Ok(vec![entries; callers.len()])
+        };
+        self.looks.ask(&(), look).await
+    }
+}
+
+/// The transactions to ask about, and whether the branches of one are needed.
+fn questions(prepared: &[PreparedName], last: &Entries) -> (Vec<TransactionId>, bool) {
+    let (mut ids, mut with_branches) = (Vec::new(), false);
+    for name in prepared {
+        match last.get(name) {
+            Some(Entry { decided: Decided::Commit(None), since })
+                if since.elapsed() >= CATCH_UP_LINGERS.get() =>
+            {
+                with_branches = true;
+                ids.push(name.id);
+            }
+            Some(Entry { decided: Decided::Commit(_), .. }) => {}
+            Some(_) | None => ids.push(name.id),
+        }
+    }
+    (ids, with_branches)
+}
+
+/// A commit stays one, whatever is answered later.
+fn renewed(last: Option<&Entry>, answer: Option<Decided>) -> Option<Entry> {
+    let decided = match (last.map(|last| &last.decided), answer) {
+        (_, Some(complete @ Decided::Commit(Some(_)))) => complete,
+        (Some(known @ Decided::Commit(_)), _) => known.clone(),
+        (_, answer) => answer?,
+    };
+    let unchanged = last.filter(|last| discriminant(&last.decided) == discriminant(&decided));
+    Some(Entry { since: unchanged.map_or_else(Instant::now, |last| last.since), decided })
+}

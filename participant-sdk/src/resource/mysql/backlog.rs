@@ -1,0 +1,33 @@
+//! This database's part when a program [catches up](crate::catch_up).
+
+use futures::future::BoxFuture;
+use pactum_core::id::{PreparedName, ResourceName};
+
+use super::{MysqlResource, sessions};
+use crate::resource::backlog::{Backlog, Listing};
+use crate::resource::hooks::HookError;
+use crate::resource::limits::prompt;
+
+impl Listing for MysqlResource {
+    fn resource(&self) -> &ResourceName {
+        &self.inner.name
+    }
+
+    fn backlog(&self) -> &Backlog {
+        &self.inner.backlog
+    }
+
+    fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
+        Box::pin(async {
+            let server = self.inner.server().await?;
+            let mut control = self.inner.looking().acquire().await?;
+            let found = prompt(sessions::prepared(control.session(), &server)).await;
+            Ok(control.conclude(found, "listing the prepared branches")?)
+        })
+    }
+
+    /// The server does not tell whether a listed branch has just become visible.
+    fn hidden(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+}
