@@ -15,11 +15,13 @@
 //! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.
 //! * `login`: the start of a connection. `database` and `tls`: connections to a server.
 //! * `outcome`: questions about a transaction. `neighbours`: the coordinators of other gateways on this machine.
+//! * `catch_up`: the wait for branches that are decided.
 //! * `snapshot`: one view of several databases. `exporter`: the sessions that keep it for the clients.
 //! * `gateway`: listening and draining. `metrics`, `monitor` and `watch`: what operators see.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "most types of messages are only passed on")]
 
+mod catch_up;
 mod database;
 mod escapes;
 mod exporter;

@@ -1,5 +1,8 @@
 //! The metrics of a gateway. `docs/gateway.md` lists them.
 
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -22,12 +25,27 @@ pub(crate) enum Ending {
 /// The labels of [`Ending`], in its order.
 const ENDINGS: [&str; 6] = ["committed", "prepared", "rolled_back", "aborted", "unknown", "escaped"];
 
+/// What has happened in a call of `pactum.catch_up`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wait {
+    None,
+    Ended,
+    Failed,
+}
+
+/// The labels of [`Wait`], in its order.
+const WAITS: [&str; 3] = ["at_once", "waited", "failed"];
+
+type Seconds = Counter<f64, AtomicU64>;
+
 #[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,
     connections: Family<Labels, Gauge>,
     open: Family<Labels, Gauge>,
     ended: Family<Labels, Counter>,
+    catch_ups: Family<Labels, Counter>,
+    catching_up: Family<Labels, Seconds>,
     attached: Family<Labels, Gauge>,
     quarantined: Family<Labels, Gauge>,
     refused: Counter,
@@ -40,6 +58,8 @@ pub(crate) struct DatabaseMetrics {
     connections: Gauge,
     open: Gauge,
     ended: [Counter; ENDINGS.len()],
+    catch_ups: [Counter; WAITS.len()],
+    catching_up: Seconds,
     pub(crate) attached: Gauge,
     pub(crate) quarantined: Gauge,
 }
@@ -67,6 +87,8 @@ impl Metrics {
             connections: add(&mut registry, "connections", "Clients that are logged in"),
             open: add(&mut registry, "branches_open", "Branches whose COMMIT was not answered yet"),
             ended: add(&mut registry, "branches", "Branches by how they ended for their client"),
+            catch_ups: add(&mut registry, "catch_ups", "Calls of pactum.catch_up by their result"),
+            catching_up: add(&mut registry, "catch_up_seconds", "The time that these calls have taken"),
             attached: add(
                 &mut registry,
                 "coordinators_attached",
@@ -98,6 +120,8 @@ impl Metrics {
             connections: self.connections.get_or_create_owned(&labels),
             open: self.open.get_or_create_owned(&labels),
             ended: ENDINGS.map(|result| self.ended.get_or_create_owned(&ended(result))),
+            catch_ups: WAITS.map(|result| self.catch_ups.get_or_create_owned(&ended(result))),
+            catching_up: self.catching_up.get_or_create_owned(&labels),
             attached: self.attached.get_or_create_owned(&labels),
             quarantined: self.quarantined.get_or_create_owned(&labels),
         }
@@ -127,6 +151,11 @@ impl DatabaseMetrics {
 
     pub(crate) fn open(&self, awaited: Option<TaskTrackerToken>) -> OpenBranch {
         (Counted::new(&self.open), awaited)
+    }
+
+    pub(crate) fn caught_up(&self, wait: Wait, time: Duration) {
+        self.catch_ups[wait as usize].inc();
+        self.catching_up.inc_by(time.as_secs_f64());
     }
 
     pub(crate) fn ended(&self, ending: Ending) {

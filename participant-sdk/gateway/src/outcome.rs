@@ -14,7 +14,7 @@ use crate::protocol::Report;
 use crate::refusals;
 use crate::shared::Shared;
 
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The error for a branch that a hook has taken before its COMMIT. Only the coordinator knows whether repeating may help.
 pub(crate) async fn why_aborted(shared: &Shared, context: &Context) -> Report {
@@ -90,7 +90,7 @@ pub(crate) fn receipt(context: &Context) -> String {
 }
 
 /// A context alone is a receipt without branches.
-fn read_receipt(text: &str) -> Option<(TransactionId, Vec<Branch>)> {
+pub(crate) fn read_receipt(text: &str) -> Option<(TransactionId, Vec<Branch>)> {
     let (context, branches) =
         text.split_once('/').map_or((text, None), |(context, list)| (context, Some(list)));
     let branches = branches.map(headers::parse_enlisted).transpose().ok()?.unwrap_or_default().branches;

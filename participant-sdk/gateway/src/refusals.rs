@@ -29,8 +29,8 @@ pub(crate) fn not_prepared(reason: &AbortReason, sent: Option<Report>) -> Report
         |sent: &Report| sent.field(Field::Sqlstate).as_deref() == cause.as_ref().and_then(SqlError::sqlstate);
     match sent.filter(is_cause) {
         Some(sent) if sent.field(Field::Message).is_some_and(|message| message.contains("UNLISTEN")) => sent.hint(
-            "Send the NOTIFY after the commit. If a job queue sends it, turn that off, and let its workers poll: see \
-             \"Job queues\" in docs/gateway.md.",
+            "Send the NOTIFY after the commit. If a job queue sends it, keep the log in the queue's database, and in Django set \
+             PACTUM_JOB_QUEUE: see \"Job queues\" in docs/gateway.md.",
         ),
         Some(sent) => sent,
         None => aborted(reason),
@@ -86,6 +86,11 @@ pub(crate) fn no_snapshot(error: &SnapshotError) -> Report {
         SnapshotError::Refused { is_temporary: false, .. } => Report::error("55000", &problem),
         _ => unavailable(&problem),
     }
+}
+
+/// A session outside of a transaction could not catch up.
+pub(crate) fn behind(problem: &str) -> Report {
+    Report::error("55000", problem)
 }
 
 pub(crate) fn may_not_hold() -> Report {

@@ -155,8 +155,27 @@ impl Session {
                     return Break(refusals::not_joined(&error));
                 }
             }
+            Event::IsolationLevel(statement) => return self.set_level(&statement).await,
             Event::Replied(_) => {}
         }
+        Continue(())
+    }
+
+    /// The call has run a query, so only a new local transaction accepts the statement.
+    async fn set_level(&mut self, statement: &str) -> Step {
+        if let Err(error) = self.link.commands(&["ROLLBACK AND CHAIN", statement]).await {
+            let Some(sent) = self.link.error.take() else {
+                return Break(refusals::unavailable(&error.to_string()));
+            };
+            self.link.proxy.refuse(sent);
+            return Continue(());
+        }
+        if let Some(open) = &self.open
+            && let Err(error) = open.branch.mark_again(&mut self.link).await
+        {
+            return Break(refusals::not_joined(&error));
+        }
+        self.link.proxy.level_is_set();
         Continue(())
     }
 
@@ -168,13 +187,20 @@ impl Session {
                 .fail_commit(error.unwrap_or_else(|| refusals::aborted_for("it is not open", false)))
                 .await;
         };
-        if let Some(flaw) = flaw {
-            branch.fail(AbortReason::new(AbortKind::LocalFailure, flaw)).await;
+        let (is_aborted, order) = (branch.aborted(), branch.commit_order());
+        let commits_last = root.is_some() && order.unwrap_or_default() == CommitOrder::Unlimited;
+        let checked = match flaw.or(self.link.proxy.behind()) {
+            Some(flaw) => Err(AbortReason::new(AbortKind::LocalFailure, flaw)),
+            None if commits_last => Ok(()),
+            None => branch.claim_messages(&mut self.link).await,
+        };
+        if let Err(reason) = checked {
+            let error = refusals::aborted(&reason);
+            branch.fail(reason).await;
             self.served.metrics.ended(Ending::Aborted);
             drop(root);
-            return self.fail_commit(refusals::aborted_for(flaw, false)).await;
+            return self.fail_commit(error).await;
         }
-        let (is_aborted, order) = (branch.aborted(), branch.commit_order());
         // Only a root's session waits for the decision, and a root commits after its other branches.
         let commits_first =
             root.is_some() && (order == Some(CommitOrder::None) || context.enlisted().len() == 1);
@@ -219,8 +245,9 @@ impl Session {
         }
     }
 
-    /// A strict session is read-only by default, but some drivers begin each transaction with READ WRITE.
+    /// Also for a strict session: it is read-only by default, but some drivers begin each transaction with READ WRITE.
     async fn commit_without_writes(&mut self) -> Step {
+        let behind = self.link.proxy.behind().map(|problem| refusals::aborted_for(problem, false));
         let written = self
             .link
             .query("SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL", &[])
@@ -229,7 +256,7 @@ impl Session {
             self.link.proxy.committed(None);
             return Continue(());
         }
-        let error = self.link.error.take().unwrap_or_else(refusals::no_branch);
+        let error = self.link.error.take().or(behind).unwrap_or_else(refusals::no_branch);
         self.fail_commit(error).await
     }
 

@@ -4,6 +4,7 @@
 
 mod aborts;
 mod bad_input;
+mod catch_up;
 mod client;
 mod commits;
 mod forwarding;

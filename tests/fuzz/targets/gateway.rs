@@ -12,7 +12,8 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     while let [head, after @ ..] = rest {
         let (piece, after) = after.split_at(usize::from(head & 0x7f).min(after.len()));
         rest = after;
-        if head & 0x80 == 0 { &mut proxy.from_client } else { &mut proxy.from_server }.extend_from_slice(piece);
+        if head & 0x80 == 0 { &mut proxy.from_client } else { &mut proxy.from_server }
+            .extend_from_slice(piece);
         loop {
             match proxy.advance() {
                 Err(_) | Ok(Some(Event::Escaped | Event::Ping)) => return,
@@ -22,9 +23,14 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
                     proxy.answer("x");
                 }
                 Ok(Some(
-                    Event::Commit(_) | Event::LocalCommit | Event::Clear | Event::FirstStatement | Event::Unguarded,
+                    Event::Commit(_)
+                    | Event::LocalCommit
+                    | Event::Clear
+                    | Event::FirstStatement
+                    | Event::Unguarded,
                 )) => proxy.run(["ROLLBACK"].into_iter()),
                 Ok(Some(Event::Replied(_))) => proxy.refuse(Report::error("40000", "x")),
+                Ok(Some(Event::IsolationLevel(_))) => proxy.level_is_set(),
                 Ok(Some(Event::RolledBack)) => {}
             }
         }

@@ -36,6 +36,8 @@ pub(super) struct Block {
     is_half_undone: bool,
     pub(super) role: Option<Role>,
     pub(super) snapshot: Snapshot,
+    /// Why it could not catch up. It then commits no change.
+    pub(super) behind: Option<String>,
     /// Why its global transaction has aborted. The client gets this instead of any error.
     pub(super) doom: Option<Report>,
     /// Whether it still has the work and the locks of that transaction.
@@ -90,6 +92,14 @@ impl Block {
         (self.is_unguarded, self.savepoints.around_guard) = (false, self.savepoints.depth());
     }
 
+    /// Whether it is a branch that would lose nothing if its local transaction began again.
+    pub(super) fn can_begin_again(&self) -> bool {
+        self.role.is_some()
+            && self.status == Status::Open
+            && self.doom.is_none()
+            && !self.snapshot.has_statements
+    }
+
     /// Why the branch cannot commit.
     pub(super) fn flaw(&self) -> Option<&'static str> {
         match (self.status, self.is_half_undone) {
@@ -112,7 +122,7 @@ impl Block {
         }
         match (function, self.status, self.role) {
             (_, Status::Failed, _) => refuse("25P02", "cannot run in a failed transaction", "Roll it back."),
-            (Function::Outcome, ..)
+            (Function::Outcome | Function::CatchUp, ..)
             | (Function::Snapshot, _, None)
             | (Function::Include, Status::Open, Some(Role::Root)) => None,
             (Function::Snapshot, ..) => refuse(

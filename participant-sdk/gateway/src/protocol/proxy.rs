@@ -64,9 +64,12 @@ pub enum Event {
     Replied(Reply),
     /// After [`Proxy::took_snapshot`]: the branch has no work yet, and its first statement has arrived.
     FirstStatement,
+    /// A branch without work sets its level with this statement. Needs [`Proxy::level_is_set`] or [`Proxy::refuse`].
+    IsolationLevel(Arc<str>),
     /// A rollback to a savepoint may have undone the guard of the branch.
     Unguarded,
-    /// In a [strict](Proxy::is_strict) session, the COMMIT of a transaction that is no branch. It needs the same as a branch's.
+    /// The COMMIT of a transaction that is no branch and must not write, because it is [strict](Proxy::is_strict) or
+    /// [behind](Proxy::behind). It needs the same as a branch's.
     LocalCommit,
     /// With [`Proxy::is_leaving`]: a pool checks this idle connection. If it ends now, the pool opens another one.
     Ping,
@@ -354,6 +357,26 @@ impl Proxy {
     /// The new branch keeps one snapshot for all its statements.
     pub fn took_snapshot(&mut self, is_serializable: bool) {
         self.block.snapshot.taken(self.block.role == Some(Role::Joined), is_serializable);
+    }
+
+    /// Answers [`Event::IsolationLevel`].
+    pub fn level_is_set(&mut self) {
+        self.complete(b"SET\0");
+    }
+
+    /// The client has waited for the decided branches of its database.
+    pub fn caught_up(&mut self) {
+        self.block.snapshot.caught_up();
+    }
+
+    /// That wait has failed in an open transaction.
+    pub fn stays_behind(&mut self, problem: String) {
+        self.block.behind = Some(problem);
+    }
+
+    /// What was given to [`stays_behind`](Self::stays_behind) in this transaction.
+    pub fn behind(&self) -> Option<&str> {
+        self.block.behind.as_deref()
     }
 
     /// Gives the held call its result, which must be ASCII. The server must have answered everything.

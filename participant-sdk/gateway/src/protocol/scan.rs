@@ -17,10 +17,13 @@ pub enum Function {
     Outcome,
     /// `pactum.snapshot(databases)`
     Snapshot,
+    /// `pactum.catch_up([databases])`
+    CatchUp,
 }
 
 impl Function {
-    const ALL: [Self; 5] = [Self::Begin, Self::Join, Self::Include, Self::Outcome, Self::Snapshot];
+    const ALL: [Self; 6] =
+        [Self::Begin, Self::Join, Self::Include, Self::Outcome, Self::Snapshot, Self::CatchUp];
 
     /// Its name in SQL, without the schema.
     pub fn name(self) -> &'static str {
@@ -30,6 +33,7 @@ impl Function {
             Self::Include => "include",
             Self::Outcome => "outcome",
             Self::Snapshot => "snapshot",
+            Self::CatchUp => "catch_up",
         }
     }
 }
@@ -127,6 +131,17 @@ pub fn scan(text: &[u8]) -> Option<Statement<'_>> {
 pub(super) fn is_ping(text: &[u8]) -> bool {
     let mut text = Text(text);
     (!text.word("select") || text.word("1")) && text.ends()
+}
+
+/// Whether the text is `SET TRANSACTION ISOLATION LEVEL …` alone, and if so, whether that level is REPEATABLE READ.
+pub(super) fn isolation_level(text: &[u8]) -> Option<bool> {
+    const MODES: [&str; 8] =
+        ["read", "committed", "uncommitted", "serializable", "only", "write", "not", "deferrable"];
+    let mut text = Text(text);
+    ["set", "transaction", "isolation", "level"].into_iter().all(|word| text.word(word)).then_some(())?;
+    let is_repeatable_read = text.word("repeatable");
+    while text.sign(b",") || MODES.into_iter().any(|word| text.word(word)) {}
+    text.ends().then_some(is_repeatable_read)
 }
 
 /// The rest of a text. A method that finds nothing takes only blanks and comments.

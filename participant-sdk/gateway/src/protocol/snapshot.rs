@@ -1,5 +1,6 @@
 //! Above READ COMMITTED, a transaction takes its snapshot at its first query. A helper's `pactum.join` would take it before the
-//! program has its lock in the root. So a branch without work begins again at the program's first statement.
+//! program has its lock in the root. So a branch without work begins again at the program's first statement. It also does when
+//! the program sets its isolation level, which the server accepts only before the snapshot.
 
 /// What the client has run in its transaction, apart from BEGIN and the calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,8 +15,15 @@ enum Work {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct Snapshot {
     work: Work,
+    /// Whether the client has run anything that a new beginning would undo.
+    pub(super) has_statements: bool,
+    /// Whether the running statement sets the isolation level. A new beginning keeps that, like the rest of BEGIN.
+    pub(super) sets_level: bool,
+    /// Whether a call has taken it.
+    is_taken: bool,
     pub(super) must_be_renewed: bool,
 }
 
@@ -23,6 +31,7 @@ impl Snapshot {
     /// A call has taken the snapshot, unless earlier work has.
     pub(super) fn taken(&mut self, is_inner: bool, is_serializable: bool) {
         if self.work == Work::Nothing {
+            self.is_taken = true;
             self.must_be_renewed = is_inner;
             if !is_serializable {
                 self.work = Work::NothingUnderRepeatableRead;
@@ -30,11 +39,24 @@ impl Snapshot {
         }
     }
 
+    /// The client has waited for commits, and expects to see them.
+    pub(super) fn caught_up(&mut self) {
+        self.must_be_renewed = self.is_taken && !self.has_statements;
+    }
+
+    /// The branch begins again at another isolation level.
+    pub(super) fn at_level(is_repeatable_read: bool) -> Self {
+        let mut snapshot = Self::default();
+        snapshot.taken(true, !is_repeatable_read);
+        snapshot
+    }
+
     /// A statement of the client has a result. The tag is empty for a suspended portal or a function call.
     pub(super) fn ran(&mut self, tag: &[u8]) {
-        if matches!(tag, b"BEGIN\0" | b"START TRANSACTION\0") {
+        if std::mem::take(&mut self.sets_level) || matches!(tag, b"BEGIN\0" | b"START TRANSACTION\0") {
             return;
         }
+        self.has_statements = true;
         self.must_be_renewed = false;
         self.work = match (self.work, tag) {
             (Work::NothingUnderRepeatableRead, b"SET\0" | b"SAVEPOINT\0") | (Work::LateLock, _) => self.work,

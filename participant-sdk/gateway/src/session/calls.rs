@@ -12,7 +12,8 @@ use pactum::{Context, Transaction};
 use pactum_proto::headers;
 
 use super::{Open, Session, Step};
-use crate::outcome::{list, outcome, receipt};
+use crate::catch_up::catch_up;
+use crate::outcome::{list, outcome, receipt, why_aborted};
 use crate::protocol::scan::Function;
 use crate::protocol::{ALLOW_WRITES, Report, Role};
 use crate::refusals;
@@ -48,6 +49,7 @@ impl Session {
             Function::Join => self.join(argument).await,
             Function::Include => self.include(argument).await.map_err(Failed::from),
             Function::Outcome => outcome(&self.shared, argument).await.map_err(Failed::from),
+            Function::CatchUp => self.catch_up(argument).await.map_err(Failed::from),
             Function::Snapshot => {
                 snapshot(&self.shared, &self.served, &self.login, argument).await.map_err(Failed::from)
             }
@@ -99,6 +101,33 @@ impl Session {
         let enlisted = list(vec![branch.enlisted().clone()]);
         self.opened(branch, context, None);
         Ok(enlisted)
+    }
+
+    /// An error would end an open transaction. That may go on reading, so it gets the problem as the result.
+    async fn catch_up(&mut self, seen: Option<&str>) -> Result<String, Report> {
+        let (shared, open) = (&self.shared, &self.open);
+        let aborted = async {
+            let open = open.as_ref()?;
+            open.branch.aborted().await;
+            Some(why_aborted(shared, &open.context).await)
+        };
+        let waited = tokio::select! {
+            waited = catch_up(&self.shared, &self.served, seen) => waited,
+            // Its locks must be freed now.
+            Some(error) = aborted => return Err(error),
+        };
+        match waited {
+            Ok(()) => {
+                self.link.proxy.caught_up();
+                Ok(String::from("ok"))
+            }
+            Err(problem) if self.link.proxy.is_in_transaction() => {
+                let problem = problem.replace(|letter: char| !letter.is_ascii(), "?");
+                self.link.proxy.stays_behind(problem.clone());
+                Ok(problem)
+            }
+            Err(problem) => Err(refusals::behind(&problem)),
+        }
     }
 
     /// Gets the session ready to become a branch.

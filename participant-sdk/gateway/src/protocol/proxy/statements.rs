@@ -6,7 +6,8 @@ use crate::protocol::message::{Backend, Frontend, Object, Status};
 use crate::protocol::names::{Meaning, Undo, Value};
 use crate::protocol::own;
 use crate::protocol::savepoints::Savepoints;
-use crate::protocol::scan::{Function, Statement, Verb, is_ping, scan};
+use crate::protocol::scan::{Function, Statement, Verb, is_ping, isolation_level, scan};
+use crate::protocol::snapshot::Snapshot;
 use crate::protocol::wire::{Reader, Report, put};
 
 /// What the server has instead of a call. It runs only if the gateway has missed the Execute, and then fails.
@@ -35,6 +36,18 @@ impl Proxy {
         if self.is_leaving && self.flow.is_quiet() && !self.is_in_transaction() && text.is_some_and(is_ping) {
             self.up.is_hidden = true;
             return Taken::Held(Event::Ping);
+        }
+        if kind == Frontend::Query
+            && self.flow.is_quiet()
+            && self.down.bytes == 0
+            && let Some(is_repeatable_read) = text.and_then(isolation_level)
+        {
+            self.block.snapshot.sets_level = true;
+            if self.block.can_begin_again() {
+                self.hold(kind, first, body);
+                self.block.snapshot = Snapshot::at_level(is_repeatable_read);
+                return Taken::Held(Event::IsolationLevel(String::from_utf8_lossy(first).into()));
+            }
         }
         let statement = text.and_then(scan);
         if self.is_strict && !self.flow.is_deaf() && self.prepares_branch(kind, statement, reader) {
@@ -118,7 +131,8 @@ impl Proxy {
         let (is_branch, may_change) = (self.block.role.is_some(), self.flow.is_busy());
         match meaning {
             Meaning::Commit => {
-                is_branch || self.is_strict && (may_change || self.block.status == Status::Open)
+                let must_not_write = self.is_strict || self.block.behind.is_some();
+                is_branch || must_not_write && (may_change || self.block.status == Status::Open)
             }
             Meaning::RollBack => is_branch && (may_change || self.block.savepoints.depth() > 0),
             Meaning::Savepoint(verb, _) => *verb != Verb::Define && self.block.doom.is_some(),
