@@ -123,6 +123,27 @@ def test_the_isolation_level_can_be_set_first(named):
     assert rows() == {"one"}
 
 
+@pytest.mark.parametrize("first", ALIASES)
+@pytest.mark.parametrize("options", [{}, {"timeout": 300}])
+def test_a_named_database_sets_its_level_after_work_in_another(first, options):
+    with atomic(*ALIASES, **options):
+        write("one", first)
+        for alias in set(ALIASES) - {first}:
+            sql(alias, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+            write("one", alias)
+            assert sql(alias, "SHOW transaction_isolation") == [("repeatable read",)]
+    assert rows() == names("third") == {"one"}
+
+
+def test_a_connection_that_django_opens_for_a_moment_stays():
+    connections.close_all()
+    with atomic():
+        with connections["stock"].temporary_connection():
+            pass
+        write("one")
+    assert rows() == {"one"}
+
+
 def test_a_commit_by_hand_is_refused_or_reported():
     with pytest.raises(Aborted), atomic():
         sql("default", "DO $$BEGIN PERFORM '; commit;'; END; $$")
@@ -190,13 +211,22 @@ def test_another_backend_reads_and_writes_only_if_it_is_independent():
     assert [text for text in reads + writes if may_write(text)] == writes
 
 
+@pytest.mark.parametrize("inner", [ExitStack(), transaction.atomic("plain")])
+def test_another_backend_cannot_hide_a_write_in_a_function(inner):
+    insert = "INSERT INTO shop_row (name) VALUES ('x')"
+    sql("plain", f"CREATE OR REPLACE FUNCTION hidden() RETURNS void LANGUAGE sql AS $${insert}$$")
+    with pytest.raises(TransactionManagementError, match="commit alone"), atomic(), inner:
+        sql("plain", "SELECT hidden()")
+    assert names("plain") == set()
+
+
 def test_a_database_that_is_added_meanwhile_is_refused():
     with pytest.MonkeyPatch.context() as patch, pytest.raises(TransactionManagementError, match="added"), atomic():
         patch.setitem(connections.settings, "late", connections.settings["stock"])
         write("one", "late")
 
 
-def test_the_first_database_of_an_inner_block_guards_the_others_or_its_lock_is_refused():
+def test_the_lock_of_an_inner_block_guards_the_other_databases():
     @atomic("stock", "default")
     def number():
         sql("stock", "SELECT pg_advisory_xact_lock(1)")
@@ -212,16 +242,10 @@ def test_the_first_database_of_an_inner_block_guards_the_others_or_its_lock_is_r
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(requests, range(4)))
     assert len(rows()) == 60
-    with pytest.raises(TransactionManagementError, match="would not guard"), atomic():
+    with atomic():
         write("earlier")
         number()
-
-
-def test_a_write_without_a_read_needs_no_order():
-    with atomic("default", "stock"), atomic("stock", "default"):
-        sql("stock", "SELECT pg_advisory_xact_lock(1)")
-        write("one")
-    assert rows() == {"one"}
+    assert len(rows()) == 62
 
 
 def test_reads_are_not_prepared_and_a_write_inside_one_is_found():
@@ -229,7 +253,8 @@ def test_reads_are_not_prepared_and_a_write_inside_one_is_found():
     write("one")
     with atomic():
         sql("default", "NOTIFY news")
-        assert names("stock") == {"one"}
+        Row.objects.update(parent=None)
+        assert sql("stock", "SELECT count(*) FROM shop_row") == [(1,)]
     with pytest.raises(IntegrityError), atomic():
         write("orphan", "default", parent_id=-1)
         sql("stock", 'SELECT hidden() FROM "shop_row"')

@@ -40,7 +40,7 @@ def no_gateway():
 )
 def test_its_tests_need_no_gateway(command, more, no_gateway):
     status, output = python(*command.split(), MORE=more, **no_gateway)
-    assert status == 0 and ("Ran 10 tests" in output or "10 passed" in output), output
+    assert status == 0 and ("Ran 12 tests" in output or "12 passed" in output), output
 
 
 def test_a_pool_works_and_sqlite_is_only_for_tests():
@@ -54,9 +54,9 @@ def test_a_pool_works_and_sqlite_is_only_for_tests():
     [
         ("PACTUM_INDEPENDENT = 'log'; PACTUM_TRUSTED_CALLER = True", "E001 E005"),
         ("DATABASES['third'].update(GATEWAY='host:1', AUTOCOMMIT=False)", "E002 E004 W001"),
-        ("DATABASES['third']['GATEWAY']['dbname'] = 'third_strict'", "E003"),
+        ("DATABASES['third']['GATEWAY']['dbname'] = 'third_strict'; PACTUM_JOB_QUEUE = 'stock'", "E003 E010"),
         ("DATABASES['stock']['GATEWAY']['port'] = SERVER['PORT']", "E006 W002"),
-        ("DATABASES['third'].update(NAME='stock', PORT=1)", "E008"),
+        ("DATABASES['third'].update(NAME='stock', PORT=1); PACTUM_JOB_QUEUE = 'log'", "E008 E009"),
         ("MIDDLEWARE.pop()\nfor each in DATABASES.values(): each['ATOMIC_REQUESTS'] = True", "W003"),
     ],
 )

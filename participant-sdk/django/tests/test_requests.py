@@ -15,7 +15,7 @@ from django.core.wsgi import get_wsgi_application
 from django.db import connections, transaction
 from django.test import Client, modify_settings
 from gateway_stage import processes
-from shop.models import write
+from shop.models import names, write
 from shop.urls import hooks
 from support import IS_FULL, No, rows
 
@@ -66,11 +66,10 @@ def test_the_lock_of_a_view_guards_another_database(service, lock, post, query):
 
 
 @pytest.mark.parametrize("query", ["late", "late&bare"])
-def test_a_lock_that_comes_too_late_is_refused(query):
+def test_a_lock_may_come_after_work_in_two_other_databases(query):
     write("lock")
-    with pytest.raises(transaction.TransactionManagementError, match="would not guard"):
-        Client().post(f"/number/select?{query}")
-    assert rows() == {"lock"}
+    Client().post(f"/number/select?{query}")
+    assert names("default") == {"lock", "select", "0"}
 
 
 def test_a_view_can_stay_outside():

@@ -46,7 +46,7 @@ def backend(wrapper):
 
     with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(1) as waiters:
         patch.setattr(connections, "create_connection", create_connection)
-        patch.setattr("pactum_django.gateway._waiters", waiters)
+        patch.setattr("pactum_django.hooks._waiters", waiters)
         for alias in BOTH:
             del connections[alias]
         try:

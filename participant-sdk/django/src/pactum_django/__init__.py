@@ -3,9 +3,10 @@
 * `blocks`, `middleware`, `services`, `idempotency`, `snapshots`: what a project uses. `checks`: the system checks.
 * `backend`, `base`: the database backend. It reports each block and statement to a `shared` transaction.
 * `branches`: the local transactions of that, and their commit. `gateway`: the statements for the gateway.
-* `order`: which database commits last. `reading`: one database's part of a snapshot.
-* `foreign`: databases with another backend. `statements`: what the words of SQL tell.
-* `tenants`: for which tenant a request works.
+* `waiting`: the wait before a statement in another database. `reading`: one database's part of a snapshot.
+* `hooks`: when `on_commit` hooks run. `config`: the settings.
+* `foreign`: databases with another backend. `statements`: early warnings from the words of SQL.
+* `tenants`: for which tenant a request works. `testing`: test databases, which have no gateway.
 """
 
 from . import checks as checks

@@ -1,11 +1,10 @@
-"""What the backend adds to one of Django's. Outside of a shared transaction, it only connects elsewhere."""
+"""What the backend adds to one of Django's. Outside of a shared transaction, it connects elsewhere, and waits."""
 
 from __future__ import annotations
 
 import itertools
-import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any
@@ -13,11 +12,13 @@ from typing import TYPE_CHECKING, Any
 from asgiref.local import Local
 from django.db import DEFAULT_DB_ALIAS, Error, transaction
 from django.db.backends.base.base import NO_DB_ALIAS, BaseDatabaseWrapper
-from django.db.backends.base.creation import BaseDatabaseCreation
 
-from . import statements, tenants
+from . import gateway, statements, tenants, testing
+from .config import independent
 from .errors import Aborted, as_database_errors
 from .foreign import replaced
+from .testing import IS_FOR_TESTS as IS_FOR_TESTS
+from .waiting import program
 
 if TYPE_CHECKING:
     from .reading import Reading
@@ -27,8 +28,6 @@ if TYPE_CHECKING:
 PREFIX = "pactum_"
 #: In the place of a savepoint: the beginning of the local transaction.
 BEGINNING = f"{PREFIX}beginning"
-#: A key in the settings of a database that the test runner has made.
-IS_FOR_TESTS = "_PACTUM_FOR_TESTS"
 
 #: As Django keeps it: the savepoints that drop it, the function, and whether its errors are only logged.
 Hook = tuple[set[Any], Callable[[], object], bool]
@@ -61,37 +60,15 @@ def tick_of(hook: Hook) -> int:
     return next((each for each in hook[0] if isinstance(each, int)), 0)
 
 
-class Creation(BaseDatabaseCreation):
-    """No gateway knows a test database, so its connections lead to the server."""
-
-    def create_test_db(self, *args: Any, **kwargs: Any) -> str:
-        self._leave_gateway()
-        return super().create_test_db(*args, **kwargs)
-
-    def set_as_test_mirror(self, primary_settings_dict: Any) -> None:
-        self._leave_gateway()
-        super().set_as_test_mirror(primary_settings_dict)
-
-    def setup_worker_connection(self, _worker_id: int) -> None:
-        self.connection.settings_dict[IS_FOR_TESTS] = True
-        super().setup_worker_connection(_worker_id)
-
-    def _leave_gateway(self) -> None:
-        self.connection.settings_dict[IS_FOR_TESTS] = True
-        self.connection.close()
-        if close_pool := getattr(self.connection, "close_pool", None):
-            close_pool()
-
-
 @cache
 def _joining(usual: Any) -> type:
     """A class of cursors whose other ways to run a statement join too. Django has no `execute_wrapper` for them."""
 
     def method(name: str) -> property:
         def get(cursor: Any) -> Any:
-            if cursor.db.shared:
-                cursor.db.shared.use(cursor.db, name)
             cursor.db.before_statement(name)
+            if cursor.db.is_behind and cursor.db.autocommit:
+                raise program.refusal()
             return getattr(usual, name).__get__(cursor) if hasattr(usual, name) else getattr(cursor.cursor, name)
 
         return property(get)
@@ -109,6 +86,11 @@ class PactumMixin(BaseDatabaseWrapper):
     shared: SharedTransaction | None = None
     reading: Reading | None = None
     work = Work.NONE
+    #: What the transaction of a `TestCase` had before the program's: its locks, and its obstacles to a PREPARE.
+    locks_before = obstacles_before = 0
+    #: Whether its connection takes part in the waiting rule.
+    _waits = False
+    _runs_own_statements = False
     atomic_blocks: list[transaction.Atomic]
     run_on_commit: list[Any]
     rollback_exc: BaseException | None
@@ -116,7 +98,7 @@ class PactumMixin(BaseDatabaseWrapper):
     def __init__(self, settings_dict: dict[str, Any], alias: str = DEFAULT_DB_ALIAS) -> None:
         # A gateway that stops closes a connection at this check, and Django opens a new one.
         settings_dict["CONN_HEALTH_CHECKS"] = True
-        self.creation_class = type("DatabaseCreation", (Creation, self.creation_class), {})
+        self.creation_class = type("DatabaseCreation", (testing.Creation, self.creation_class), {})
         super().__init__(settings_dict, alias)
         self.execute_wrappers.append(self._execute)
         #: The beginning and the savepoints of its own transaction, with their ticks.
@@ -133,9 +115,22 @@ class PactumMixin(BaseDatabaseWrapper):
     def is_for_tests(self) -> bool:
         return IS_FOR_TESTS in self.settings_dict or self.test_blocks > 0
 
+    @property
+    def is_behind(self) -> bool:
+        return self._waits and program.behind is not None
+
+    @property
+    def _has_gateway(self) -> bool:
+        given = self.settings_dict
+        return self.vendor == "postgresql" and IS_FOR_TESTS not in given and given["NAME"] is not None
+
+    @property
+    def _is_traced(self) -> bool:
+        return self.vendor == "postgresql" and IS_FOR_TESTS in self.settings_dict
+
     def get_connection_params(self) -> dict[str, Any]:
         params = super().get_connection_params()
-        if self.vendor != "postgresql" or IS_FOR_TESTS in self.settings_dict or self.settings_dict["NAME"] is None:
+        if not self._has_gateway:
             return params
         return {**params, "host": "127.0.0.1", "hostaddr": "", "port": 7602, **self.settings_dict.get("GATEWAY", {})}
 
@@ -209,7 +204,7 @@ class PactumMixin(BaseDatabaseWrapper):
             "in_atomic_block": True,
             "health_check_done": True,
             "_opened": {},
-            "work": self.work,
+            "_runs_own_statements": True,
         }
         # assertNumQueries counts only what a plain atomic block would send.
         if not are_counted:
@@ -217,27 +212,62 @@ class PactumMixin(BaseDatabaseWrapper):
         with replaced(self, state), as_database_errors(), self.wrap_database_errors:
             yield
 
-    # For snapshots.
+    def begin_in_test(self) -> None:
+        """The program's transaction begins inside that of a `TestCase`."""
+        if self.vendor == "postgresql":
+            self.locks_before, self.obstacles_before = gateway.locks(self), testing.obstacles(self)
 
-    def before_statement(self, sql: Any) -> None:
+    def before_statement(self, sql: str) -> None:
         if self.reading:
-            self.reading.check(statements.text(sql, self.connection))
-        elif self.in_atomic_block and self.work != Work.MORE:
-            sql = statements.text(sql, self.connection)
-            if not statements.is_savepoint_of_django(sql):
-                self.work = Work.READS if statements.leaves_nothing(sql) else Work.MORE
+            self.reading.check(sql)
+        if self.shared:
+            self.shared.open(self)
+        # First, since a join takes the snapshot.
+        self._wait()
+        if self.shared:
+            self.shared.branches.before_statement(self, sql)
+        if not self.autocommit and self.work != Work.MORE and not statements.is_savepoint_of_django(sql):
+            self.work = Work.READS if statements.leaves_nothing(sql) else Work.MORE
+
+    def _wait(self) -> None:
+        if self._waits and self.connection:
+            program.turn_to(self, begins=self.work == Work.NONE)
 
     # What Django calls.
 
     def connect(self) -> None:
         if self.reading:
             raise transaction.TransactionManagementError(f"A new connection {self.alias!r} would leave the snapshot.")
+        self._waits = self._has_gateway and self.alias not in (*independent(), NO_DB_ALIAS)
         super().connect()
+        if self._waits and self.autocommit:
+            gateway.check_version(self)
+        elif self._is_traced and self.autocommit:
+            gateway.run(self, testing.TRACE)
+
+    def temporary_connection(self) -> Any:
+        # Django would close a connection that it opens for this.
+        if self.shared:
+            self.ensure_connection()
+        return super().temporary_connection()
+
+    def commit(self) -> None:
+        if self.is_behind and gateway.has_written(self):
+            raise program.refusal()
+        super().commit()
 
     def chunked_cursor(self) -> Any:
-        cursor = super().chunked_cursor()
+        cursor: Any = super().chunked_cursor()
         if self.reading:
             self.reading.cursors.add(cursor)
+        fetch = cursor.fetchmany
+
+        # Each chunk of a `select_for_update` takes new locks.
+        def fetch_in_turn(*args: Any, **kwargs: Any) -> Any:
+            self._wait()
+            return fetch(*args, **kwargs)
+
+        cursor.fetchmany = fetch_in_turn
         return cursor
 
     def ensure_connection(self) -> None:
@@ -258,20 +288,24 @@ class PactumMixin(BaseDatabaseWrapper):
         usual: Any = type(super().make_debug_cursor(cursor))
         return _joining(usual)(cursor, self)
 
-    def _execute(self, execute: Callable[..., Any], *statement: Any) -> Any:
-        if not self.shared:
-            self.before_statement(statement[0])
-            return execute(*statement)
-        sql = statements.text(statement[0], self.connection)
+    def _execute(self, execute: Callable[..., Any], sql: Any, values: Any, many: bool, context: Any) -> Any:
+        if self._runs_own_statements:
+            return execute(sql, values, many, context)
+        text = statements.text(sql, self.connection)
         try:
-            self.shared.use(self, sql)
-            self.before_statement(sql)
-            result = execute(*statement)
+            self.before_statement(text)
+            with (
+                # Its commit then finds a write.
+                transaction.atomic(self.alias) if self.autocommit and self.is_behind else nullcontext(),
+                testing.counting_notifications(self) if self._is_traced and self.connection else nullcontext(),
+            ):
+                result = execute(sql, values, many, context)
         except Error:
-            if statements.only_unlocks(sql):
-                self.shared.branches.unlocks.append((self, sql, statement[1]))
+            if self.shared and statements.only_unlocks(text):
+                self.shared.branches.unlocks.append((self, text, values))
             raise
-        self.shared.branches.has_run(self)
+        if self.shared:
+            self.shared.branches.has_run(self, getattr(context["cursor"], "statusmessage", None) or "")
         return result
 
     def get_autocommit(self) -> bool:
@@ -285,7 +319,7 @@ class PactumMixin(BaseDatabaseWrapper):
             # That is done. Django would connect for it, and could fail after the commit.
             return
         super().set_autocommit(autocommit, force_begin_transaction_with_broken_autocommit)
-        self.work = Work.NONE
+        self.work, self.locks_before, self.obstacles_before = Work.NONE, 0, 0
         self._opened = {} if autocommit else {BEGINNING: next(_ticks)}
 
     def rollback(self) -> None:
@@ -294,13 +328,10 @@ class PactumMixin(BaseDatabaseWrapper):
 
     def savepoint(self) -> str | None:
         if self.shared:
-            # Whoever has entered the block.
-            caller = sys._getframe(1).f_back
-            return self.shared.savepoint(
-                self, is_of_orm=caller is not None and caller.f_globals.get("__package__") == "django.db.models"
-            )
-        if len(self.atomic_blocks) == self.test_blocks:
+            return self.shared.savepoint(self)
+        if len(self.atomic_blocks) == self.test_blocks > 0 and not self._runs_own_statements:
             self.work = Work.NONE
+            self.begin_in_test()
         if name := super().savepoint():
             self._opened[name] = next(_ticks)
         return name

@@ -16,9 +16,10 @@ from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.utils.asyncio import async_unsafe
 
 from .backend import PactumMixin, current, in_snapshot
+from .config import independent
 from .errors import may_pass
 from .gateway import TIMEOUT_MAX
-from .shared import SharedTransaction, independent
+from .shared import SharedTransaction
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -54,14 +55,10 @@ def block(
     if in_snapshot():
         raise transaction.TransactionManagementError("A snapshot only reads. Use pactum_django.atomic after its block.")
     shared = current() or SharedTransaction(first, without, caller)
-    depth = len(shared.levels)
-    is_outermost = depth == 0
+    is_outermost = not shared.levels
     try:
         with transaction.atomic(first.alias, savepoint=savepoint or is_outermost):
-            if len(shared.levels) > depth:
-                shared.levels[-1].named = named
-            if len(named) > 1:
-                shared.branches.name(named)
+            shared.branches.name(named)
             yield shared
     finally:
         # Only after an interrupt. Later blocks of this thread would be inside it, and never commit.
@@ -147,7 +144,7 @@ def atomic(
 ) -> Any:
     """Like `transaction.atomic`, for all databases. Those that are not named join when they are used.
 
-    They commit like nested blocks, the first one last. So its locks guard the work in the others.
+    A lock in any of them guards the work in all. They commit like nested blocks, the first one last.
 
     `timeout`: the transaction aborts after so many seconds. The default is the gateway's.
     `retries`: how often a function runs again after a conflict or a lost connection, if nothing has committed.

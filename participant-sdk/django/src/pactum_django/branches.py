@@ -1,18 +1,28 @@
 """The local transactions of a shared one. When a second one locks or writes, they become branches at the gateway."""
 
+import logging
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from django.db import Error
+from django.db import Error, NotSupportedError
 
-from . import gateway, tenants
+from . import gateway, statements, testing
 from .backend import PactumMixin
+from .config import job_queue
 from .errors import Aborted, OutcomeUnknown, sqlstate
 from .gateway import Status
-from .order import CommitOrder
+from .hooks import when_committed, when_visible
+from .waiting import program
+
+logger = logging.getLogger("pactum_django")
+
+#: With these tags, the server says that a statement has taken locks.
+_LOCKING = "INSERT", "UPDATE", "DELETE", "MERGE", "LOCK"
+
+_LIMIT_WAITS = "SELECT CASE current_setting('lock_timeout') WHEN '0' THEN set_config('lock_timeout', '30s', true) END"
 
 _ASK_AGAIN = "Ask again: pactum_django.outcome({!r})"
 
@@ -25,13 +35,21 @@ _ADVICE = {
 
 
 class Branches:
-    def __init__(self, root: PactumMixin, begun: list[PactumMixin], caller: str | None, is_test: bool) -> None:
+    def __init__(
+        self, members: list[PactumMixin], root: PactumMixin, begun: list[PactumMixin], caller: str | None
+    ) -> None:
         self.root, self.begun = root, begun
-        #: Those that may have locks or changes.
-        self.holders = set(begun)
-        self.order = CommitOrder(begun)
+        #: Those that have locks or changes, and those that had none at their last statement.
+        self._holders: set[PactumMixin] = set()
+        self._readers: set[PactumMixin] = set()
+        #: Those whose waits for a lock have a limit, which a rollback to a savepoint may undo.
+        self.limited: set[PactumMixin] = set()
+        #: The commit order, from the one that commits last: as blocks have named it, and then by the first use.
+        self._named, self._used = list(begun), list(begun)
+        self._queue = [each for each in members if each.alias == job_queue() and caller is None]
+        self._has_several_names = False
         #: Tests have no gateway. Their databases commit one after the other.
-        self.is_test = is_test
+        self.is_test = any(each.is_for_tests for each in members)
         #: Whether another service has the root. A commit then only prepares.
         self.has_caller = caller is not None
         self.context = caller
@@ -47,7 +65,7 @@ class Branches:
         self._has_committed = False
         self._joined: dict[PactumMixin, str] = {}
         self._in_transaction: set[PactumMixin] = set()
-        self._hooks_can_run = not self.has_caller or is_test
+        self._hooks_can_run = not self.has_caller or self.is_test
 
     @property
     def enlisted(self) -> str:
@@ -80,56 +98,116 @@ class Branches:
             if member in self.begun and gateway.status(member) in (Status.FAILED, Status.LOST):
                 gateway.run(member, "SELECT 1")
 
-    def has_run(self, member: PactumMixin) -> None:
-        self._in_transaction.add(member)
-
     def name(self, members: list[PactumMixin]) -> None:
-        """A block has named several databases."""
-        self.order.named(members)
-        self.holders.update(members)
-        # A test may have no access to all of them.
-        for member in [] if self.is_test else members:
-            self.begin(member)
+        """A block of Pactum has begun."""
+        self.place(members)
+        if len(members) > 1:
+            self._named += [each for each in members if each not in self._named]
+            self._has_several_names = True
+            # A test may have no access to all of them.
+            for member in [] if self.is_test else members:
+                self.begin(member)
+
+    def place(self, members: list[PactumMixin]) -> None:
+        self._used += [each for each in members if each not in self._used]
+
+    def before_statement(self, member: PactumMixin, sql: str) -> None:
+        """Joins now if the statement can close a deadlock across databases, since only those of branches are found.
+
+        If its words hide a lock, a time limit ends the deadlock, and it joins later.
+        """
+        if statements.ends_transaction(sql):
+            self.fail(Aborted("COMMIT and ROLLBACK are not allowed inside an atomic block."))
+        self.check()
+        if statements.is_no_query(sql):
+            return
+        self._readers.discard(member)
+        if self._must_join:
+            self.join_all(except_readers=True)
+        elif any(self._holds(other) for other in self.begun if other is not member):
+            if member in self._holders or statements.takes_lock(sql) or member.vendor != "postgresql":
+                self.join_all()
+            elif member not in self.limited:
+                gateway.run(member, _LIMIT_WAITS)
+                self.limited.add(member)
+
+    def has_run(self, member: PactumMixin, tag: str = "") -> None:
+        self._in_transaction.add(member)
+        if tag.startswith(_LOCKING):
+            self._holders.add(member)
+
+    @property
+    def _must_join(self) -> bool:
+        return self.is_global or self._has_several_names or self.deadline is not None
+
+    def _holds(self, member: PactumMixin) -> bool:
+        if member.vendor != "postgresql":
+            return not self.is_test
+        if member not in self._holders | self._readers and gateway.status(member) == Status.OPEN:
+            (self._holders if gateway.locks(member) > member.locks_before else self._readers).add(member)
+        return member in self._holders
 
     def join_for_commit(self) -> None:
-        """The servers know whether what looked like a read has written."""
-        if len(self.begun) > 1 and not (self.context or self.is_test):
-            self.holders.update([each for each in self.begun if each not in self.holders and gateway.has_written(each)])
-        # A caller needs a branch, even if no database was used.
-        if self.has_caller:
+        """An ordinary commit is enough if the servers say that all databases but one have only read."""
+        if program.behind and (self.has_caller or self.remote or any(map(gateway.has_written, self.begun))):
+            raise program.refusal()
+        # The program may have used the driver's connection.
+        self._readers.clear()
+        candidates = list(self.begun)
+        for member in [] if self._must_join else self.begun:
+            if len(candidates) > 1 and not self._holds(member):
+                candidates.remove(member)
+        self._holders.update(candidates)
+        if self._must_join or len(candidates) > 1:
             self.join_all()
-        self.join_if_needed()
+        if self.is_test and self.is_global:
+            self._refuse_as_in_production()
 
-    def join_if_needed(self) -> None:
-        has_others = len(self.holders) > 1 or self.context or self.deadline
-        if self.holders if self.has_caller else has_others:
-            self.join_all()
+    def _refuse_as_in_production(self) -> None:
+        for member in self.begun:
+            if member not in self._queue and testing.obstacles(member) > member.obstacles_before:
+                raise NotSupportedError(testing.REFUSAL.format(member.alias))
 
-    def join_all(self) -> None:
+    def join_all(self, except_readers: bool = False) -> None:
+        """A join takes the snapshot. So those without locks may wait, if no other must join after them."""
         self.is_global = True
-        self.root, *others = self.order.fix(self.begun, self.root)
         if self.is_test:
             return
+        order = dict.fromkeys([*self._queue, *self._named, *self._used, self.root])
+        while except_readers and ((last := next(reversed(order))) in self._readers or last not in self.begun):
+            del order[last]
         with self.or_abort():
+            if not (self._joined if self.has_caller else self.context):
+                self.root = next(iter(order))
+            # Even if it was not used. A caller needs a branch, and the root's place cannot be taken later.
             self.begin(self.root)
             if not self.context:
-                seconds = math.ceil(self.deadline - time.monotonic()) if self.deadline else None
-                if seconds is not None and seconds <= 0:
-                    raise Aborted("The timeout has passed.")
-                self.context = gateway.call(self.root, "begin", seconds)
-                self.has_run(self.root)
-            for member in [self.root, *others] if self.has_caller else others:
-                if member not in self._joined:
+                self._begin_at_gateway()
+            for member in order:
+                if member in self.begun and member not in self._joined and (self.has_caller or member is not self.root):
                     self._joined[member] = gateway.call(member, "join", self.context)
                     self.has_run(member)
+
+    def _begin_at_gateway(self) -> None:
+        seconds = math.ceil(self.deadline - time.monotonic()) if self.deadline else None
+        if seconds is not None and seconds <= 0:
+            raise Aborted("The timeout has passed.")
+        if self._queue:
+            gateway.run(self.root, gateway.WITHOUT_ORDER)
+        self.context = gateway.call(self.root, "begin", seconds)
+        self.has_run(self.root)
 
     def begin(self, member: PactumMixin) -> None:
         self.check()
         if member not in self.begun:
-            if not member.test_blocks:
+            if member.test_blocks:
+                member.begin_in_test()
+            else:
                 with member.unshared():
                     member.set_autocommit(False, force_begin_transaction_with_broken_autocommit=True)
             self.begun.append(member)
+            self._readers.add(member)
+            self.place([member])
 
     def withdraw(self, member: PactumMixin) -> None:
         """Rolls one database back. It can join again."""
@@ -146,23 +224,33 @@ class Branches:
         if self.is_test and len(members) > 1:
             for member in members:
                 member.check_constraints()
+            # Deferred triggers have run only now.
+            if self.is_global:
+                self._refuse_as_in_production()
         if self.has_caller or self.is_test:
             for member in reversed(members):
                 member.commit()
+        elif self.context and program.behind:
+            # Nothing was written, and the gateway would prepare no such branch.
+            self.context = None
         elif self.context:
             # Only now, so that no rollback to a savepoint follows.
             receipt = gateway.call(self.root, "include", self.enlisted) if self.enlisted else self.context
             for member in reversed(self._joined):
                 member.commit()
-            self._commit_last(self.root, receipt)
+            self._decide(self.root, receipt)
         elif members:
-            *readers, last = sorted(members, key=self.holders.__contains__)
+            *readers, writer = sorted(members, key=self._holders.__contains__)
+            self._decide(writer, None)
+            # Only now, since one may have a NOTIFY about those rows.
             for reader in readers:
-                reader.commit()
-            self._commit_last(last, None)
+                try:
+                    reader.commit()
+                except Error:
+                    logger.warning("The transaction has committed, but %r is lost.", reader.alias, exc_info=True)
         self.may_have_committed = self._has_committed = True
 
-    def _commit_last(self, member: PactumMixin, receipt: str | None) -> None:
+    def _decide(self, member: PactumMixin, receipt: str | None) -> None:
         self.may_have_committed = True
         try:
             member.commit()
@@ -210,7 +298,9 @@ class Branches:
             self._hooks_can_run = True
 
     def after_commit(self, hooks: Callable[[], None]) -> None:
-        if self.has_caller and self.context and not self.is_test:
-            gateway.when_committed(self.context, self.root.alias, tenants.carried(hooks))
-        else:
+        if self.is_test or not self.context:
             hooks()
+        elif self.has_caller:
+            when_committed(self.context, self.root.alias, hooks)
+        else:
+            when_visible(self.context, self.root.alias, hooks)

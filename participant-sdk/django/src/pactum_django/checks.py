@@ -7,12 +7,12 @@ from typing import Any
 from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, Error, connections
+from django.db import DEFAULT_DB_ALIAS, Error, NotSupportedError, connections
 
 from . import gateway, middleware
 from .backend import PactumMixin
 from .blocks import member
-from .shared import independent
+from .config import independent, job_queue
 
 
 @checks.register("pactum")
@@ -24,6 +24,9 @@ def _databases() -> Iterator[checks.CheckMessage]:
     if not isinstance(independent(), list | tuple | set) or not set(independent()) <= set(connections):
         yield checks.Error("PACTUM_INDEPENDENT must be a list of aliases from DATABASES.", id="pactum.E001")
         return
+    ours = [each.alias for each in connections.all() if isinstance(each, PactumMixin)]
+    if job_queue() is not None and (job_queue() not in ours or job_queue() in independent()):
+        yield checks.Error("PACTUM_JOB_QUEUE must be the alias of a database that takes part.", id="pactum.E009")
     servers: dict[str, tuple[str, str]] = {}
     for database in connections.all():
         alias, given = database.alias, database.settings_dict
@@ -100,8 +103,15 @@ def check_gateway(databases: Sequence[str] | None = None, **_: Any) -> list[chec
             try:
                 stack.enter_context(closing(database)).set_autocommit(False)
                 stack.callback(_roll_back, database)
+                if alias == job_queue():
+                    gateway.run(database, "NOTIFY pactum_django_check")
+                    gateway.call(database, "begin")
+                    database.commit()
                 answer = gateway.call(database, "join" if context else "begin", context)
                 context = context or answer
+            except NotSupportedError:
+                hint = "The gateway needs --log in this database, and this login the rights of a last branch."
+                return [checks.Error(f"The job queue in {alias!r} cannot NOTIFY.", hint, id="pactum.E010")]
             except (Error, ImproperlyConfigured) as error:
                 hint = "Start `pactum gateway` with this database, and compare its address with GATEWAY."
                 return [checks.Error(f"Database {alias!r} cannot take part: {error}", hint, id="pactum.E006")]

@@ -6,8 +6,9 @@ from functools import partial
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.transaction import TransactionManagementError
+from django.db.transaction import TransactionManagementError, atomic
 
+from . import gateway
 from .statements import UNWRAPPED, may_write, text
 
 
@@ -25,14 +26,28 @@ def replaced(database: BaseDatabaseWrapper, attributes: Mapping[str, object]) ->
 
 @contextmanager
 def only_reads(database: BaseDatabaseWrapper, root: BaseDatabaseWrapper) -> Iterator[None]:
-    def guard(execute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        # The name of a procedure or a table counts as a write too.
-        if guard in database.execute_wrappers and (not args or may_write(text(args[0], database.connection))):
+    """Any backend's writes are recognised by their words. PostgreSQL is also asked before each commit."""
+    is_asked = database.vendor == "postgresql" and database.settings_dict["AUTOCOMMIT"] and not database.in_atomic_block
+    commit = database.commit
+
+    def refuse_if(has_written: bool) -> None:
+        if has_written:
             raise TransactionManagementError(
                 f"A write to {database.alias!r} would commit alone. Give it the ENGINE 'pactum_django', "
                 "or list it in PACTUM_INDEPENDENT."
             )
+
+    def guard(execute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        if guard in database.execute_wrappers:
+            # The name of a procedure or a table counts as a write too.
+            refuse_if(not args or may_write(text(args[0], database.connection)))
+            if is_asked and database.autocommit and database.connection.info.parameter_status("in_hot_standby") != "on":
+                execute = atomic(database.alias)(execute)
         return execute(*args, **kwargs)
+
+    def guarded_commit() -> None:
+        refuse_if(is_asked and gateway.has_written(database))
+        commit()
 
     def guarded_cursor(make: Callable[[Any], Any], of_driver: Any) -> Any:
         cursor = make(of_driver)
@@ -45,7 +60,7 @@ def only_reads(database: BaseDatabaseWrapper, root: BaseDatabaseWrapper) -> Iter
         name: partial(guarded_cursor, getattr(database, name)) for name in ("make_cursor", "make_debug_cursor")
     }
     if not database.in_atomic_block:
-        methods["on_commit"] = root.on_commit
+        methods |= {"on_commit": root.on_commit, "commit": guarded_commit}
 
     # Not execute_wrapper(), which removes the last one. The program's own may end before this does.
     database.execute_wrappers.insert(0, guard)

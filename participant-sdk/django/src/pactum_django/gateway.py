@@ -1,11 +1,9 @@
 """The statements for the gateway. They bypass Django's cursors, which belong to the program."""
 
-import logging
 import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from enum import IntEnum
+from urllib.parse import quote
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, OperationalError, ProgrammingError, connections
@@ -16,10 +14,16 @@ from .errors import as_database_errors, sqlstate
 #: The longest timeout of a transaction, in seconds.
 TIMEOUT_MAX = 3600
 
-logger = logging.getLogger("pactum_django")
+#: Lets the root commit together with the decision, if its database has the log. It is then not prepared.
+WITHOUT_ORDER = "SET LOCAL pactum.commit_order = 'none'"
 
-# Each has a connection while it waits. Python waits for them before it exits.
-_waiters = ThreadPoolExecutor(4, "pactum-on-commit")
+#: The locks of this session that no plain query takes. A transaction that has written has one on its own id.
+_LOCKS = """
+SELECT count(*) FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid()
+AND locktype <> 'virtualxid' AND mode NOT IN ('AccessShareLock', 'SIReadLock')"""
+
+#: The aliases whose gateway is new enough.
+_checked: set[str] = set()
 
 
 class Status(IntEnum):
@@ -40,7 +44,10 @@ def status(database: BaseDatabaseWrapper) -> Status:
 
 def run(database: BaseDatabaseWrapper, sql: str, *values: object) -> str:
     """Returns the first value, if there is one. Not for savepoints, commits or rollbacks: a backend must see those."""
-    with as_database_errors(), database.wrap_database_errors, closing(database.connection.cursor()) as cursor:
+    # A statement that the server parses would take the snapshot, before the gateway has waited.
+    driver = database.Database  # type: ignore[attr-defined]
+    make = getattr(driver, "ClientCursor", lambda connection: connection.cursor())
+    with as_database_errors(), database.wrap_database_errors, closing(make(database.connection)) as cursor:
         cursor.execute(sql, values)
         return str(cursor.fetchone()[0]) if cursor.description else ""
 
@@ -57,14 +64,41 @@ def call(database: BaseDatabaseWrapper, function: str, argument: object = None) 
     except ProgrammingError as error:
         if sqlstate(error) in ("3F000", "42883"):
             raise ImproperlyConfigured(
-                f"The GATEWAY of database {database.alias!r} is no `pactum gateway`, or is too old."
+                f"The GATEWAY of database {database.alias!r} is no `pactum gateway`, or is too old for {function}."
             ) from error
         raise
 
 
+def check_version(database: BaseDatabaseWrapper) -> None:
+    """Refuses a gateway that cannot wait, at the first connection and not in the middle of some request."""
+    if database.alias not in _checked:
+        try:
+            call(database, "catch_up", "")
+        except BaseException:
+            database.close()
+            raise
+        _checked.add(database.alias)
+
+
+def catch_up(database: BaseDatabaseWrapper, seen: list[BaseDatabaseWrapper]) -> str:
+    """Returns "ok", or why the database is still behind."""
+    names = (each.settings_dict.get("GATEWAY", {}).get("dbname") or each.settings_dict["NAME"] or "?" for each in seen)
+    try:
+        return call(database, "catch_up", ",".join(map(quote, names)))
+    except OperationalError as error:
+        if sqlstate(error) != "55000":
+            raise
+        return str(error)
+
+
+def locks(database: BaseDatabaseWrapper) -> int:
+    return int(run(database, _LOCKS))
+
+
 def has_written(database: BaseDatabaseWrapper) -> bool:
-    ask = "SELECT (pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL)::text"
-    return database.vendor != "postgresql" or run(database, ask) == "true"
+    """Row locks and advisory locks do not count."""
+    ask = f"{_LOCKS} AND locktype IN ('relation', 'object') AND mode <> 'RowShareLock'"
+    return database.connection is not None and status(database) == Status.OPEN and run(database, ask) != "0"
 
 
 def _limit_connecting(database: BaseDatabaseWrapper, seconds: float) -> None:
@@ -84,6 +118,10 @@ def outcome(receipt: str, *, using: str = DEFAULT_DB_ALIAS, wait: float = 10) ->
     It asks again for `wait` seconds, while the transaction is undecided or no gateway answers.
     After "forgotten" or "heuristic" it may have committed, and another question does not help.
     """
+    return ask_patiently("outcome", receipt, using, wait)
+
+
+def ask_patiently(function: str, receipt: str, using: str, wait: float) -> str:
     until, pause = time.monotonic() + wait, 0.01
     with closing(connections[using].copy()) as database:
         # The transaction may need all connections of the pool before it can end.
@@ -92,29 +130,10 @@ def outcome(receipt: str, *, using: str = DEFAULT_DB_ALIAS, wait: float = 10) ->
             _limit_connecting(database, until - time.monotonic())
             try:
                 database.ensure_connection()
-                answer = call(database, "outcome", receipt)
+                answer = call(database, function, receipt)
             except OperationalError:
                 answer = "unknown"
                 database.close()
             if answer not in ("pending", "unknown") or time.monotonic() >= until:
                 return answer
             time.sleep(pause := min(2 * pause, 0.25))
-
-
-def when_committed(context: str, using: str, hooks: Callable[[], None]) -> None:
-    """Runs the hooks of a called service in another thread, if its caller commits."""
-    until = time.monotonic() + int(context.rpartition("-")[2]) / 1000 + 30
-
-    def wait() -> None:
-        try:
-            answer = outcome(context, using=using, wait=until - time.monotonic())
-            if answer == "committed":
-                hooks()
-            elif answer != "aborted":
-                logger.error("The on_commit hooks of %s do not run: its outcome is %r.", context, answer)
-        except Exception:
-            logger.exception("The on_commit hooks of %s have failed.", context)
-        finally:
-            connections.close_all()
-
-    _waiters.submit(wait)

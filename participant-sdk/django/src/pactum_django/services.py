@@ -24,10 +24,10 @@ def call(send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
     if not (shared := current()):
         raise TransactionManagementError("pactum_django.call needs pactum_django.atomic or the middleware.")
     branches = shared.branches
-    if branches.is_test:
-        return send(*args, **kwargs)
     branches.check()
     branches.join_all()
+    if branches.is_test:
+        return send(*args, **kwargs)
     kwargs["headers"] = {**dict(kwargs.get("headers") or {}), CONTEXT: branches.context}
     result = send(*args, **kwargs)
     with branches.or_abort():

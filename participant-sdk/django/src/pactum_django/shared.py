@@ -12,20 +12,16 @@ from collections.abc import Collection
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from django.conf import settings
 from django.db import Error, connections
 from django.db.transaction import TransactionManagementError
 
-from . import foreign, statements
+from . import foreign
 from .backend import BEGINNING, PREFIX, Hook, PactumMixin, thread, tick_of
 from .branches import Branches
+from .config import independent
 from .errors import Aborted
 
 logger = logging.getLogger("pactum_django")
-
-
-def independent() -> Collection[str]:
-    return getattr(settings, "PACTUM_INDEPENDENT", ())
 
 
 @dataclass(eq=False)
@@ -36,10 +32,6 @@ class Level:
     sid: str
     #: For each database that was used inside: the savepoint before that. Several levels may have the same.
     savepoints: dict[PactumMixin, str] = field(default_factory=dict)
-    #: What a block of Pactum has named. A plain block stands for its owner.
-    named: list[PactumMixin] | None = None
-    #: A block such as that of `get_or_create` is not meant to guard another database.
-    is_of_orm: bool = False
     has_called_service: bool = False
     is_rolled_back: bool = False
     #: The exception in whose handler it began.
@@ -66,7 +58,7 @@ class SharedTransaction:
             outer.savepoints = {**inner.savepoints, **outer.savepoints}
         begun = list(dict.fromkeys(level.owner for level in self.levels))
         root = begun[0] if begun else first
-        self.branches = Branches(root, begun, caller, is_test=any(each.is_for_tests for each in self.members))
+        self.branches = Branches(self.members, root, begun, caller)
         #: Django's flag, for all databases, and whether `set_rollback` has set it.
         self.needs_rollback = False
         self.is_rollback_asked = False
@@ -81,29 +73,10 @@ class SharedTransaction:
                 self._guards.enter_context(foreign.only_reads(each, root))
         thread.shared = self
 
-    def use(self, member: PactumMixin, sql: str) -> None:
-        """The program is about to run this statement."""
-        branches = self.branches
-        if statements.ends_transaction(sql):
-            branches.fail(Aborted("COMMIT and ROLLBACK are not allowed inside an atomic block."))
-        branches.begin(member)
-        if not statements.is_plain_read(sql):
-            branches.holders.add(member)
-        branches.order.runs(member, sql, self._nesting(), self.levels[-1].is_of_orm)
-        if statements.publishes(sql):
-            branches.join_all()
-        elif not statements.sets_mode(sql):
-            branches.join_if_needed()
-        self.open(member)
-
-    def _nesting(self) -> list[PactumMixin]:
-        """The databases of the open blocks, from the outside. Several names in one block count before the others."""
-        blocks = [[level.owner] if level.named is None else level.named for level in self.levels if not level.is_of_orm]
-        several = [named for named in reversed(blocks) if len(named) > 1]
-        return [*itertools.chain(self.branches.order.outer, *several, *blocks)]
-
     def open(self, member: PactumMixin) -> None:
-        """Begins its local transaction and the savepoints. Until it joins, its isolation level can be set."""
+        """Begins its local transaction and the savepoints."""
+        if member not in self.branches.begun:
+            self.branches.place([level.owner for level in self.levels[1:]])
         self.branches.begin(member)
         if not member.test_blocks:
             self.levels[0].savepoints.setdefault(member, BEGINNING)
@@ -113,8 +86,8 @@ class SharedTransaction:
             for level in self.levels:
                 level.savepoints.setdefault(member, name)
 
-    def savepoint(self, owner: PactumMixin, is_of_orm: bool) -> str:
-        self.levels.append(level := Level(owner, next(self._names), is_of_orm=is_of_orm))
+    def savepoint(self, owner: PactumMixin) -> str:
+        self.levels.append(level := Level(owner, next(self._names)))
         try:
             # At once, for libraries that use the driver's connection.
             if owner in self.branches.begun:
@@ -130,6 +103,7 @@ class SharedTransaction:
         level = self.levels[place]
         del self.levels[place + 1 :]
         self._refuse_silent_rollback(level)
+        self.branches.limited.clear()
         level.is_rolled_back, self.is_rollback_asked = True, self.is_rollback_asked and self.needs_rollback
         if level.has_called_service:
             self.branches.fail(Aborted("An inner block was rolled back after it had called a service."))

@@ -18,8 +18,8 @@ from django.utils.asyncio import async_unsafe
 
 from . import foreign, gateway
 from .backend import PactumMixin, current, in_snapshot, thread, tick_of
+from .config import independent
 from .reading import ADVICE, Reading, check_can_pause
-from .shared import independent
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -1,4 +1,4 @@
-"""What the words of a program's SQL tell. A function that is called in it may do anything."""
+"""Early warnings from the words of a program's SQL. What a statement has done, only its server can say."""
 
 import re
 from functools import lru_cache
@@ -12,13 +12,17 @@ READ = re.compile(
 )
 WRITE = re.compile(r"\b(into|update|delete|merge|create|drop|alter|truncate(?!\s*\())\b", re.I)
 LOCK = re.compile(r"\bfor\s+(no\s+key\s+)?update\b", re.I)
-TAKES_LOCK = re.compile(r"^\s*lock\b|\bfor\s+(update|share|no\s+key|key)\b|advisory_xact_lock|\.claim_key\(", re.I)
+TAKES_LOCK = re.compile(
+    r"^\s*(lock|insert|update|delete|merge)\b|\bfor\s+(update|share|no\s+key|key)\b|advisory_(xact_)?lock\w*\s*\(|"
+    r"\bpactum_participant\.\w+\s*\(",
+    re.I,
+)
 OF_ORM = re.compile(r'\sFROM "|^\s*(SET|SHOW)\s', re.I)
+ENDS_WITH_TRANSACTION = re.compile(r"\b(set\s+(local|transaction|constraints)|set_config|pg_notify)\b", re.I)
 END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
 UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\(([^()]|%\(\w+\)|\bhashtext\w*\([^()]*\))*\)\s*", re.I)
 SAVEPOINT = re.compile(r'(RELEASE |ROLLBACK TO )?SAVEPOINT "s\d+_x\d+"')
-MODE = re.compile(r"\s*set\s+transaction\s[\w\s,]*;?\s*", re.I)
-
+SETTING = re.compile(r"\s*(set|show)\s", re.I)
 
 #: The methods of a cursor that run a statement without Django's `execute_wrapper`.
 UNWRAPPED = "callproc", "copy", "copy_expert", "copy_from", "stream"
@@ -46,9 +50,9 @@ def ends_transaction(sql: str) -> bool:
     return any(map(END.fullmatch, each)) and not re.search(r"\bbegin\s+atomic\b", ";".join(each), re.I)
 
 
-def sets_mode(sql: str) -> bool:
-    """Whether it must come before the first query of its transaction."""
-    return bool(MODE.fullmatch(sql))
+def is_no_query(sql: str) -> bool:
+    """Whether the isolation level can still be set after it."""
+    return all(map(SETTING.match, _statements(sql)))
 
 
 def is_savepoint_of_django(sql: str) -> bool:
@@ -63,20 +67,7 @@ def takes_lock(sql: str) -> bool:
     return any(map(TAKES_LOCK.search, _statements(sql)))
 
 
-def is_plain_read(sql: str) -> bool:
-    """Whether it looks like a query of the ORM. Other queries often call a function."""
-    return bool(OF_ORM.search(sql)) and not may_write(sql) and not takes_lock(sql)
-
-
 def leaves_nothing(sql: str) -> bool:
-    """Whether its transaction could commit after it, and later statements would not notice."""
-    return is_plain_read(sql) and not has_word(sql, r"set\s+(local|transaction|constraints)|set_config|pg_notify")
-
-
-def publishes(sql: str) -> bool:
-    """The relay holds a message back for the other databases only if it is published in a branch."""
-    return any("pactum_participant.publish" in each.lower() for each in _statements(sql))
-
-
-def has_word(sql: str, pattern: str) -> bool:
-    return any(re.search(rf"\b({pattern})\b", each, re.I) for each in _statements(sql))
+    """Whether it looks like a read of the ORM. A snapshot is refused after all else, as no server shows a SET LOCAL."""
+    is_local = any(map(ENDS_WITH_TRANSACTION.search, _statements(sql)))
+    return bool(OF_ORM.search(sql)) and not (may_write(sql) or takes_lock(sql) or is_local)

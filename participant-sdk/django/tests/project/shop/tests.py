@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from django.contrib.auth.models import User
-from django.db import DatabaseError, IntegrityError, transaction
+from django.db import DatabaseError, IntegrityError, NotSupportedError, connections, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 
 from pactum_django import atomic, snapshot
@@ -39,6 +39,35 @@ class Cases:
             snapshot("default", "stock")(self.fail)()
         self.client.post("/report/200")
         self.assert_rows("one", "1 rows")
+
+    def test_what_cannot_be_prepared(self):
+        if connections["default"].vendor != "postgresql":
+            return
+        notify = "DO $$BEGIN PERFORM pg_notify('jobs', ''); END$$"
+
+        def run(sql):
+            with connections["default"].cursor() as cursor:
+                cursor.execute(sql)
+
+        write("before")
+        for sql in notify, "CREATE TEMPORARY TABLE scratch ()", "DECLARE kept CURSOR WITH HOLD FOR SELECT":
+            with self.assertRaisesRegex(NotSupportedError, "cannot PREPARE"), atomic():
+                run(sql)
+                write("refused")
+        with atomic():
+            write("alone", "default")
+            run(notify)
+            names("stock")
+        write("alone", "stock")
+        with atomic():
+            write("undone")
+            with suppress(KeyError), transaction.atomic():
+                run(notify)
+                raise KeyError
+        with self.settings(PACTUM_JOB_QUEUE="default"), atomic():
+            write("queue")
+            run(notify)
+        self.assert_rows("before", "alone", "undone", "queue")
 
     def test_views(self):
         self.client.force_login(User.objects.create_superuser("admin"))

@@ -1,0 +1,183 @@
+"""What a program sees while a database commits late."""
+
+import os
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, nullcontext
+
+import pytest
+from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import request_finished, request_started
+from django.db import NotSupportedError, connections, transaction
+from django.test import override_settings
+from shop.models import Row, names, write
+from support import rows, sql
+
+from pactum_django import Aborted, atomic, branches, gateway
+
+
+@contextmanager
+def request():
+    request_started.send(None)
+    try:
+        yield
+    finally:
+        request_finished.send(None)
+
+
+@contextmanager
+def half_committed(stalls, *aliases):
+    """A transaction in these databases is decided. `stock` does not commit, nor do those that are named before it."""
+    with stalls.impatient(), stalls.held("stock"):
+        with request(), atomic(*aliases):
+            write("late", *aliases)
+        stalls.wait_until_held("stock")
+        yield
+
+
+@pytest.fixture
+def waits(monkeypatch):
+    """Where the package has waited, and after which databases."""
+    found, catch_up = [], gateway.catch_up
+
+    def noted(database, seen):
+        found.append((database.alias, *(each.alias for each in seen)))
+        return catch_up(database, seen)
+
+    monkeypatch.setattr(gateway, "catch_up", noted)
+    return found
+
+
+def test_only_a_turn_to_another_database_waits(waits):
+    names("stock")
+    waits.clear()
+    with request(), atomic():
+        write("one", "default", "log")
+        names("default")
+    assert waits == []
+    with request(), atomic():
+        for alias in "default", "stock", "stock", "third", "stock", "default":
+            with transaction.atomic():
+                names(alias)
+    assert waits == [
+        ("stock", "default"),
+        ("third", "default", "stock"),
+        ("stock", "third"),
+        ("default", "third", "stock"),
+    ]
+
+
+def test_each_chunk_of_an_iterator_counts_as_a_use(waits):
+    write("one")
+    write("two")
+    with request(), atomic():
+        waits.clear()
+        for _ in Row.objects.select_for_update().iterator(1):
+            names("stock")
+    assert waits.count(("stock", "default")) == 2
+
+
+@pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ"])
+@pytest.mark.parametrize("named", [[], ["stock", "default"], ["default", "stock"]])
+def test_the_wait_comes_before_the_snapshot(stalls, named, level):
+    def commit():
+        atomic("stock", "default")(write)("late")
+        connections.close_all()
+
+    @atomic(*named)
+    def read(has_read):
+        transaction.on_commit(connections.close_all)
+        sql("stock", f"SET TRANSACTION ISOLATION LEVEL {level}")
+        first = names("default")
+        has_read.set()
+        return first, names("stock")
+
+    with ThreadPoolExecutor() as threads, stalls.held("stock"):
+        threads.submit(commit)
+        stalls.wait_until_held("stock")
+        reader = threads.submit(read, has_read := threading.Event())
+        has_read.wait(60)
+        with pytest.raises(TimeoutError):
+            reader.result(0.1)
+    assert reader.result() == ({"late"}, {"late"})
+
+
+def test_an_outage_stops_no_request_that_has_seen_nothing_of_it(stalls):
+    with half_committed(stalls, "default", "third", "stock"), request(), atomic():
+        write("other", "default", "third")
+        assert names("default") == names("third") == {"other"}
+
+
+def test_after_the_limit_a_page_reads_and_a_write_has_no_effect(stalls):
+    with half_committed(stalls, "stock", "default"):
+        for block in (
+            nullcontext(),
+            transaction.atomic(),
+            transaction.atomic("stock"),
+            atomic(),
+            atomic("default", "stock"),
+        ):
+            with request(), block:
+                assert (names("default"), names("stock")) == ({"late"}, set())
+            for alias in "default", "stock":
+                with request(), pytest.raises(Aborted, match="stock is behind: the branch pactum:"), block:
+                    write(f"{names('default')} {names('stock')}", alias)
+        assert (names("default"), names("stock")) == ({"late"}, set())
+        # A worker is told once.
+        with pytest.raises(Aborted):
+            write("done", "default")
+        write("failed", "default")
+
+
+def test_a_hook_runs_when_all_rows_are_visible(stalls):
+    found, has_run = [], threading.Event()
+    with stalls.impatient():
+        with stalls.held("stock"), atomic():
+            write("late")
+            transaction.on_commit(lambda: (found.append(rows()), has_run.set()))
+        assert has_run.wait(60) and found == [{"late"}]
+
+
+def test_a_job_queue_notifies_and_its_worker_waits(waits):
+    @atomic
+    def enqueue():
+        write("job", "stock", "third", "default")
+        sql("default", "NOTIFY jobs")
+
+    with pytest.raises(NotSupportedError, match="PACTUM_JOB_QUEUE"):
+        enqueue()
+    with override_settings(PACTUM_JOB_QUEUE="default"):
+        enqueue()
+        assert rows() == {"job"}
+        names("stock")
+        waits.clear()
+        names("stock")
+    assert waits == [("stock", "default")]
+
+
+@pytest.mark.parametrize("call", ['"pactum_participant"."publish"', "publish"])
+def test_a_message_names_its_branch_however_it_was_published(call):
+    with atomic("stock"):
+        sql("default", "SET LOCAL search_path = pactum_participant, public")
+        with transaction.atomic():
+            sql("default", f"SELECT {call}('shop', 'orders', 'one'::text)")
+        write("one")
+    assert sql("default", "DELETE FROM pactum_participant.outbox RETURNING branch LIKE 'pactum:%'") == [(True,)]
+
+
+def test_a_deadlock_of_hidden_locks_cannot_last(monkeypatch):
+    monkeypatch.setattr(branches, "_LIMIT_WAITS", branches._LIMIT_WAITS.replace("30s", "10ms"))
+    sql("stock", "CREATE FUNCTION take() RETURNS void LANGUAGE sql AS 'SELECT pg_advisory_xact_lock(9)'")
+    with closing(connections["stock"].copy()) as other:
+        other.cursor().execute("SELECT pg_advisory_lock(9)")
+        with pytest.raises(Exception, match="lock timeout"), atomic():
+            write("one", "default")
+            sql("stock", "SELECT take()")
+
+
+def test_a_gateway_without_the_call_is_refused_at_the_first_connection():
+    database = connections["stock"].copy("old")
+    database.settings_dict["GATEWAY"]["port"] = os.environ["SERVER_PORT"]
+    for _ in range(2):
+        with pytest.raises(ImproperlyConfigured, match="too old"):
+            database.ensure_connection()
