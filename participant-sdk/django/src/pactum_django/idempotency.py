@@ -1,23 +1,39 @@
-"""The header `Idempotency-Key`. The rules are in two SQL functions: see docs/idempotency.md."""
+"""The header `Idempotency-Key`. The rules are in two SQL functions: see docs/idempotency.md.
+
+A view must not notice the key. So its request is rewound after the digest, and a lazy response is stored only when
+Django produces it.
+"""
 
 import base64
 import hashlib
 import inspect
 import json
 import logging
-from collections.abc import Callable
+import re
+import shutil
+import time
+import weakref
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial, wraps
+from io import BytesIO
+from tempfile import SpooledTemporaryFile
 from typing import Any
-from uuid import UUID
+from uuid import UUID, uuid4
 
-from django.core.exceptions import ImproperlyConfigured, PermissionDenied
+from asgiref.sync import sync_to_async
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied, RequestDataTooBig
 from django.core.files import File
-from django.db import DEFAULT_DB_ALIAS, DatabaseError, DataError, connections, transaction
-from django.db.models import Model
+from django.core.files.uploadhandler import MemoryFileUploadHandler, TemporaryFileUploadHandler
+from django.core.handlers.wsgi import LimitedStream
+from django.db import DEFAULT_DB_ALIAS, DatabaseError, DataError, Error, connections, transaction
+from django.db.models import Model, QuerySet
 from django.db.models.signals import post_migrate
 from django.dispatch import receiver
-from django.http import HttpResponse, HttpResponseBase, JsonResponse
+from django.http import HttpResponse, HttpResponseBase, JsonResponse, RawPostDataException
+from django.http.multipartparser import MultiPartParser
+from django.utils.functional import Promise
 from django.utils.module_loading import import_string
 
 from . import tenants
@@ -30,13 +46,31 @@ logger = logging.getLogger("pactum_django")
 View = Callable[..., Any]
 
 REUSED = 422, "The Idempotency-Key was used for another request."
-REFUSALS = {
-    "23505": REUSED,
-    "55P03": (409, "A request with this Idempotency-Key still runs. Send it again later."),
-}
+RUNS = 409, "A request with this Idempotency-Key still runs. Send it again later."
+UNSTORED = 409, "The request with this Idempotency-Key has committed, but its response is not stored."
+REFUSALS = {"23505": REUSED, "55P03": RUNS, "57014": RUNS, "40001": RUNS}
+BODY_MAX = 16 << 20
+#: The pauses before a repetition looks again for a response that is about to be stored, in seconds.
+PAUSES = 0.01, 0.04, 0.15, 0.8
+CLAIM = "SELECT pactum_participant.claim_key(%s::text, %s, %s, %s) FROM set_config('pactum.result_follows', 'on', true)"
+STORE = "SELECT pactum_participant.store_result(%s::text, %s, %s)"
+COMPLETE = "UPDATE pactum_participant.inbox SET result = %s WHERE (consumer, id, result) = (%s, %s, %s)"
 FORMS = "multipart/form-data", "application/x-www-form-urlencoded"
 #: In a stored response: for which tenant it is. It is among the headers, since 0.2.0 fails on any other new field.
 TENANT = "Pactum-Tenant"
+
+
+class _TooLate(BaseException):
+    """Has a statement of the view that must come before all queries, and so before the claim."""
+
+
+def _report_too_late(execute: Callable[..., Any], sql: Any, values: Any, *more: Any) -> Any:
+    try:
+        return execute(sql, values, *more)
+    except DatabaseError as error:
+        if sqlstate(error) == "25001":
+            raise _TooLate(sql, values) from error
+        raise
 
 
 def user_of(request: Any) -> str:
@@ -80,10 +114,10 @@ def idempotent(
         raise TypeError("An async view would run after the transaction. Decorate a plain function.")
     expiry = None if keep is None else timedelta(seconds=keep)
 
-    def run(sql: str, *values: object) -> Any:
+    def run(sql: str, values: Any = None) -> Any:
         with connections[using].cursor() as cursor:
-            cursor.execute(f"SELECT pactum_participant.{sql}", values)  # type: ignore[arg-type, unused-ignore]
-            return cursor.fetchone()[0]
+            cursor.execute(sql, values)
+            return cursor.fetchone()[0] if cursor.description else None
 
     def signs_of(request: Any) -> tenants.Signs:
         if tenant:
@@ -94,26 +128,80 @@ def idempotent(
             signs["joined"] = getattr(request.user, "date_joined", None)
         return signs
 
-    def once(request: Any, key: str, work: Callable[[], Any]) -> Any:
-        owner, digest = scope(request), _digest(request)
-        if not isinstance(owner, str | int | UUID):
+    def store(owner: object, keys: list[str], request: Any, response: Any, for_tenant: str) -> None:
+        def complete(final: str | None) -> None:
+            try:
+                for key in keys if final else ():
+                    run(COMPLETE, [final, f"request:{owner}", key, record])
+            except Error:
+                logger.exception("The response for an Idempotency-Key was not stored.")
+
+        head, record = _head(response, for_tenant), None
+        if response.streaming:
+            _watch(response, lambda body: complete(_record(head, body)))
+        elif getattr(response, "is_rendered", True):
+            record = _record(head, response.content)
+        elif not (record := _record_of_data(head, request, response)):
+            response.add_post_render_callback(lambda final: complete(_record(_head(final, for_tenant), final.content)))
+        if not record:
+            # If this run aborts, its id keeps it from completing the record of the next one.
+            notice = _refuse(*UNSTORED, run=uuid4())
+            record = _record(_head(notice, for_tenant), notice.content)
+        for key in keys:
+            run(STORE, [owner, key, record])
+
+    def attempt(request: Any, keys: list[str], digest: str, work: View) -> tuple[Any, str]:
+        """Returns the response, and why another attempt may get a better one."""
+        if not isinstance(owner := scope(request), str | int | UUID):
             raise TypeError(f"The scope of a key must be a text, a number or a UUID, not {type(owner).__name__}.")
         try:
-            stored = run("claim_key(%s::text, %s, %s, %s)", owner, key, digest, expiry)
+            stored = next(filter(None, (run(CLAIM, [owner, key, digest, expiry]) for key in keys)), None)
         except DatabaseError as error:
+            transaction.set_rollback(True, using)
             if isinstance(error, DataError):
-                return _refuse(400, str(error).splitlines()[0])
+                return _refuse(400, str(error).splitlines()[0]), ""
             if refusal := REFUSALS.get(sqlstate(error)):
-                return _refuse(*refusal)
+                return _refuse(*refusal), sqlstate(error)
             if sqlstate(error) in ("3F000", "42883"):
                 raise ImproperlyConfigured(f"Run `pactum outbox install --keys` on database {using!r}.") from error
             raise
         for_tenant = _hash(signs_of(request))
-        if stored is not None:
-            return _replay(json.loads(stored), for_tenant)
-        if (response := work()).status_code < 400 and not transaction.get_rollback(using):
-            run("store_result(%s::text, %s, %s)", owner, key, _record(response, for_tenant))
-        return response
+        if stored:
+            transaction.set_rollback(True, using)
+            response = _replay(json.loads(stored), for_tenant)
+            return response, "unstored" if response.status_code == UNSTORED[0] else ""
+        response = work()
+        if not transaction.get_rollback(using):
+            store(owner, keys, request, response, for_tenant)
+        return response, ""
+
+    def once(request: Any, keys: list[str], work: View) -> Any:
+        rewind = _bookmark(request)
+        digests = _digests(request, rewind)
+        pauses = iter(PAUSES)
+        level = None
+        watched = connections[using].execute_wrapper(_report_too_late)(work)  # type: ignore[operator]
+        while True:
+            rewind()
+            try:
+                with atomic(using):
+                    if level:
+                        run(f"SET TRANSACTION ISOLATION LEVEL {level}")
+                    response, reason = attempt(request, keys, digests[0], watched if level is None else work)
+            except _TooLate as statement:
+                # The server says which level the view wants. If that is set first, its statement changes nothing.
+                level = ""
+                with suppress(DatabaseError), atomic(using):
+                    run(*statement.args)
+                    level = run("SHOW transaction_isolation")
+                    transaction.set_rollback(True, using)
+                continue
+            if reason == "23505" and digests[1:]:
+                del digests[0]
+            elif reason in ("40001", "unstored") and (pause := next(pauses, None)):
+                time.sleep(pause)
+            else:
+                return response
 
     @wraps(view)
     def decorated(request: Any, *args: Any, **kwargs: Any) -> Any:
@@ -124,30 +212,84 @@ def idempotent(
         def work() -> HttpResponseBase:
             if not isinstance(response := view(request, *args, **kwargs), HttpResponseBase):
                 raise TypeError("A view with @idempotent must return a response, such as a JsonResponse.")
-            return response
-
-        key, database = request.headers.get("Idempotency-Key"), connections[using]
-        if database.vendor == "sqlite" and IS_FOR_TESTS in database.settings_dict:
-            key = None
-        with atomic(using):
-            response = work() if key is None else once(request, key, work)
             if response.status_code >= 400:
                 transaction.set_rollback(True, using)
-        return response
+            return response
+
+        header, database = request.headers.get("Idempotency-Key"), connections[using]
+        is_safe = request.method in ("GET", "HEAD", "OPTIONS", "TRACE")
+        has_no_keys = database.vendor == "sqlite" and IS_FOR_TESTS in database.settings_dict
+        if header is None or is_safe or has_no_keys or "pactum.key" in request.META:
+            with atomic(using):
+                return work()
+        # Quotes are no part of a key. For 0.2.0 they are, so a quoted key is claimed under both names.
+        quoted = re.fullmatch('"(.+)"', header)
+        keys = [header, re.sub(r'\\(["\\])', r"\1", quoted[1])] if quoted else [header]
+        # If this view calls another one with the decorator, the key covers both.
+        request.META["pactum.key"] = header
+        try:
+            return once(request, keys, work)
+        finally:
+            del request.META["pactum.key"]
 
     return decorated
 
 
-def _digest(request: Any) -> str:
-    """A form counts by its fields, since its boundary and its CSRF token may differ each time."""
-    if hasattr(request, "accepted_renderer"):
-        parts = [request.data]
-    elif request.method == "POST" and request.content_type in FORMS:
-        parts = [request.POST, request.FILES]
-    else:
-        parts = [request.body]
-    parts = [dict(each.lists(), csrfmiddlewaretoken=None) if hasattr(each, "lists") else each for each in parts]
-    return _hash([request.method, request.get_host(), request.get_full_path(), parts])
+def _bookmark(request: Any) -> Callable[[], Any]:
+    """Returns a function that undoes all reading and parsing since now, and gives Django's own request."""
+    plain = getattr(request, "_request", request)
+    states = [(vars(each), dict(vars(each))) for each in (request, plain)]
+    handlers = list(plain._upload_handlers)
+    unread: Any = SpooledTemporaryFile(1 << 20)  # noqa: SIM115
+    weakref.finalize(plain, unread.close)
+    if hasattr(plain, "_stream"):
+        shutil.copyfileobj(plain, unread)
+    size = unread.tell()
+
+    def rewind() -> Any:
+        for attributes, earlier in states:
+            attributes.clear()
+            attributes.update(earlier)
+        for _, files in plain._files.lists() if getattr(plain, "_files", None) else ():
+            for file in files:
+                with suppress(Exception):
+                    file.seek(0)
+        unread.seek(0)
+        plain._stream = LimitedStream(unread, size)
+        plain._upload_handlers = list(handlers)
+        return plain
+
+    return rewind
+
+
+def _digests(request: Any, rewind: Callable[[], Any]) -> list[str]:
+    """A form counts by its fields, since its boundary and its CSRF token may differ each time.
+
+    A second digest is that of 0.2.0, which took only a POST for a form.
+    """
+    digests = []
+
+    def add(*parts: Any) -> None:
+        fields = [dict(each.lists(), csrfmiddlewaretoken=None) if hasattr(each, "lists") else each for each in parts]
+        digests.append(_hash([request.method, request.get_host(), request.get_full_path(), fields]))
+
+    # The project's handlers may have effects.
+    handlers = rewind()._upload_handlers = [MemoryFileUploadHandler(), TemporaryFileUploadHandler()]
+    # What is too large or cannot be parsed counts by its bytes. The view decides whether that is an error.
+    with suppress(Exception):
+        if hasattr(request, "accepted_renderer"):
+            add(request.data)
+        elif request.method == "POST" and request.content_type in FORMS:
+            add(request.POST, request.FILES)
+        elif request.content_type == "multipart/form-data":
+            body = BytesIO(request.body) if hasattr(request, "_body") else request
+            add(*MultiPartParser(request.META, body, handlers, request.encoding).parse())
+    if not digests or request.method != "POST" and not hasattr(request, "accepted_renderer"):
+        try:
+            add(rewind().body)
+        except (RequestDataTooBig, RawPostDataException):
+            add(File(rewind()._stream, "body"), request.headers.get("Content-Length"))
+    return digests
 
 
 def _hash(value: object) -> str:
@@ -156,32 +298,65 @@ def _hash(value: object) -> str:
 
 
 def _content(value: object) -> str:
+    if isinstance(value, Iterator) or type(value).__repr__ is object.__repr__ and str(value) == repr(value):
+        raise TypeError("Its text is an address, which differs in each repetition.")
     if not isinstance(value, File):
         return value.hex() if isinstance(value, bytes) else str(value)
     digest = hashlib.sha256()
     for chunk in value.chunks():
         digest.update(chunk)
-    value.seek(0)
+    with suppress(OSError):
+        value.seek(0)
     return f"{digest.hexdigest()} {value.name}"
 
 
-def _record(response: Any, tenant: str) -> str:
-    mark = {TENANT: tenant}
-    head = {"status": response.status_code, "headers": {**response.headers, **mark}}
-    if response.streaming:
-        raise TypeError("A streamed response cannot be stored for an Idempotency-Key.")
-    # Django REST framework chooses the format only after the view.
-    if hasattr(response, "data") and hasattr(response, "render") and not hasattr(response, "accepted_renderer"):
-        encoder = import_string("rest_framework.utils.encoders.JSONEncoder")
-        return json.dumps({**head, "data": response.data}, cls=encoder)
-    if hasattr(response, "render"):
-        response = response.render()
-    body = base64.b64encode(response.content).decode()
-    return json.dumps({**head, "headers": {**response.headers, **mark}, "body": body})
+def _head(response: Any, tenant: str) -> dict[str, Any]:
+    reason = {"reason": response.reason_phrase} if response._reason_phrase else {}
+    return {"status": response.status_code, "headers": {**response.headers, TENANT: tenant}, **reason}
 
 
-def _refuse(status: int, detail: str) -> JsonResponse:
-    return JsonResponse({"detail": detail}, status=status)
+def _record(head: dict[str, Any], body: bytes) -> str | None:
+    return json.dumps({**head, "body": base64.b64encode(body).decode()}) if len(body) <= BODY_MAX else None
+
+
+def _record_of_data(head: dict[str, Any], request: Any, response: Any) -> str | None:
+    """If Django REST framework will render the response as JSON, and reading its data uses nothing up."""
+
+    def encode(value: object) -> object:
+        if isinstance(value, Iterable) and not isinstance(value, QuerySet | Promise | set | bytes):
+            raise TypeError
+        return encoder.default(value.all() if isinstance(value, QuerySet) else value)
+
+    with suppress(Exception):
+        encoder = request.accepted_renderer.encoder_class()
+        record = json.dumps({**head, "data": response.data, "content_type": response.content_type}, default=encode)
+        if len(record) <= BODY_MAX and "reason" not in head:
+            return record
+    return None
+
+
+def _watch(response: Any, finish: Callable[[bytes], None]) -> None:
+    """Gives the body of a streamed response to `finish`, when all of it has been sent."""
+    chunks, body = response.streaming_content, BytesIO()
+
+    def keep(chunk: bytes) -> bytes:
+        body.write(chunk[: BODY_MAX + 1 - body.tell()])
+        return chunk
+
+    def stream() -> Iterator[bytes]:
+        yield from map(keep, chunks)
+        finish(body.getvalue())
+
+    async def stream_async() -> AsyncIterator[bytes]:
+        async for chunk in chunks:
+            yield keep(chunk)
+        await sync_to_async(finish)(body.getvalue())
+
+    response.streaming_content = stream_async() if response.is_async else stream()
+
+
+def _refuse(status: int, detail: str, **more: object) -> JsonResponse:
+    return JsonResponse({"detail": detail, **more}, status=status)
 
 
 def _replay(record: dict[str, Any], tenant: str) -> Any:

@@ -26,7 +26,17 @@ from ._http import AsgiMiddleware, WsgiMiddleware, carry
 from ._idempotency import idempotent, idempotent_async
 from ._postgres import Postgres
 from ._snapshot import Snapshot
-from .errors import Aborted, HeuristicOutcome, KeyReused, NoSnapshot, OutcomeUnknown, PactumError, Refused
+from .errors import (
+    Aborted,
+    HeuristicOutcome,
+    KeyCommitted,
+    KeyInUse,
+    KeyReused,
+    NoSnapshot,
+    OutcomeUnknown,
+    PactumError,
+    Refused,
+)
 
 __all__ = [
     "Aborted",
@@ -34,6 +44,8 @@ __all__ = [
     "BranchWork",
     "Context",
     "HeuristicOutcome",
+    "KeyCommitted",
+    "KeyInUse",
     "KeyReused",
     "NoSnapshot",
     "OutcomeUnknown",

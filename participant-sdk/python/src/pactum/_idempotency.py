@@ -2,32 +2,58 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import threading
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from datetime import timedelta
 from typing import Any
+from weakref import WeakValueDictionary
 
 from psycopg import errors
 from psycopg.rows import scalar_row
 
 from ._client import transaction
-from ._context import current
+from ._context import current, required
 from ._postgres import Postgres
-from .errors import KeyReused, Refused
+from .errors import KeyCommitted, KeyInUse, KeyReused, Refused
 
 CLAIM = "SELECT pactum_participant.claim_key(%s::text, %s::text, %s, %s)"
+CLAIM += " FROM set_config('pactum.result_follows', 'on', true)"
 STORE = "SELECT pactum_participant.store_result(%s::text, %s::text, %s)"
+RUNS = "a request with this idempotency key still runs"
+
+_turns: WeakValueDictionary[object, Any] = WeakValueDictionary()
+_turns_lock = threading.Lock()
+
+
+def _turn(new: object, *name: object) -> Any:
+    """The lock of a key. If repetitions waited in the database, they would take the connections of the first call."""
+    with _turns_lock:
+        return _turns.setdefault(name, new)
 
 
 def _claim(scope: object, key: str, request: object, keep: float | None) -> list[object]:
     if current():
         raise Refused("an idempotency key is for a whole transaction, and cannot be used inside another one")
-    return [scope, key, _json(request, sort_keys=True), None if keep is None else timedelta(seconds=keep)]
+    text = json.dumps(request, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
+    return [scope, key, text, None if keep is None else timedelta(seconds=keep)]
 
 
-def _json(value: object, sort_keys: bool = False) -> str:
-    return json.dumps(value, sort_keys=sort_keys, ensure_ascii=False, separators=(",", ":"))
+def _write(result: object) -> str:
+    """The work commits as it would without a key, also if no repetition can get its result."""
+    try:
+        return json.dumps(result, separators=(",", ":"))
+    except (TypeError, ValueError, RecursionError):
+        return ""
+
+
+def _read(stored: str) -> Any:
+    try:
+        return json.loads(stored)
+    except ValueError as error:
+        raise KeyCommitted("the request with this idempotency key has committed, but its result is no JSON") from error
 
 
 @contextmanager
@@ -36,6 +62,8 @@ def _refusals() -> Iterator[None]:
         yield
     except errors.UniqueViolation as error:
         raise KeyReused(error.diag.message_primary) from error
+    except (errors.LockNotAvailable, errors.QueryCanceled, asyncio.TimeoutError) as error:
+        raise KeyInUse(RUNS, can_retry=True) from error
     except errors.DataError as error:
         raise Refused(error.diag.message_primary or str(error)) from error
     except (errors.InvalidSchemaName, errors.UndefinedFunction) as error:
@@ -54,20 +82,25 @@ def idempotent(
 ) -> Any:
     """Runs ``work`` in a :func:`transaction` with these ``options``, unless one with this key has committed.
 
-    Returns the result of the committed run, as read from JSON. It is kept in ``database`` for ``keep`` seconds,
-    by default a day. ``scope`` says whose key it is. Another ``request`` raises :class:`KeyReused`.
+    Returns the result of ``work``. A repetition reads it from JSON, which is kept in ``database`` for ``keep``
+    seconds, by default a day. ``scope`` says whose key it is. Another ``request`` raises :class:`KeyReused`.
 
     After each error, also :class:`OutcomeUnknown`, the call may be repeated.
     """
     claim = _claim(scope, key, request, keep)
-    with transaction(**options):
+    turn = _turn(threading.Lock(), database, str(scope), key)
+    with transaction(**options), ExitStack() as held:
+        if not turn.acquire(timeout=required(None).time_left):
+            raise KeyInUse(RUNS, can_retry=True)
+        held.callback(turn.release)
         with database.begin() as connection, _refusals():
-            result = connection.cursor(row_factory=scalar_row).execute(CLAIM, claim).fetchone()
-        if result is None:
-            result = _json(work())
-            with database.begin() as connection:
-                connection.execute(STORE, [scope, key, result])
-    return json.loads(result)
+            stored = connection.cursor(row_factory=scalar_row).execute(CLAIM, claim).fetchone()
+        if stored is not None:
+            return _read(stored)
+        result = work()
+        with database.begin() as connection:
+            connection.execute(STORE, [scope, key, _write(result)])
+        return result
 
 
 async def idempotent_async(
@@ -82,12 +115,16 @@ async def idempotent_async(
 ) -> Any:
     """:func:`idempotent` for asyncio."""
     claim = _claim(scope, key, request, keep)
-    async with transaction(**options):
+    turn = _turn(asyncio.Lock(), database, str(scope), key, asyncio.get_running_loop())
+    async with transaction(**options), AsyncExitStack() as held:
+        with _refusals():
+            await asyncio.wait_for(held.enter_async_context(turn), required(None).time_left)
         async with database.begin() as connection:
             with _refusals():
-                result = await (await connection.cursor(row_factory=scalar_row).execute(CLAIM, claim)).fetchone()
-        if result is None:
-            result = _json(await work())
-            async with database.begin() as connection:
-                await connection.execute(STORE, [scope, key, result])
-    return json.loads(result)
+                stored = await (await connection.cursor(row_factory=scalar_row).execute(CLAIM, claim)).fetchone()
+        if stored is not None:
+            return _read(stored)
+        result = await work()
+        async with database.begin() as connection:
+            await connection.execute(STORE, [scope, key, _write(result)])
+        return result

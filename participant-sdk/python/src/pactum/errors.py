@@ -17,6 +17,10 @@ class KeyReused(Refused):
     """The idempotency key was used for another request."""
 
 
+class KeyCommitted(PactumError):
+    """An earlier call with this idempotency key has committed, but its result did not fit JSON."""
+
+
 class NoSnapshot(Refused):
     """A snapshot could not be taken. The message names the cause."""
 
@@ -34,6 +38,10 @@ class Aborted(PactumError):
         #: Whether the same work may succeed if it is run again: a lock was not granted in time, two transactions
         #: waited for each other, or a coordinator has stopped.
         self.can_retry = can_retry
+
+
+class KeyInUse(Aborted):
+    """Another call has had the idempotency key for as long as this one could wait. That call may still commit."""
 
 
 class OutcomeUnknown(PactumError):

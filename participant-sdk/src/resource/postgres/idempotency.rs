@@ -18,13 +18,18 @@
 //!
 //! All rules are in the SQL functions of `tables/idempotency.sql`, which other languages call too. `docs/idempotency.md` describes them.
 
+mod exact;
+mod turns;
+
 use std::fmt::{self, Display};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::PgPool;
 
+use self::turns::Ticket;
 use super::PostgresResource;
 use super::branch::required::rows;
 use super::declared::statement::Statement;
@@ -42,12 +47,14 @@ static TABLES: Tables = Tables::new(&[lease::INSTALL, outbox::INSTALL, INSTALL])
 
 const INSTALL: &str = include_str!("tables/idempotency.sql");
 
-const CLAIM: &str = "SELECT result FROM pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval) AS result \
+const CLAIM: &str = "SELECT result FROM (SELECT pg_catalog.set_config('pactum.result_follows', 'on', true), \
+     pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval) AS result) AS claim \
      WHERE result IS NOT NULL";
 
 const STORE: &str = "SELECT FROM pactum_participant.store_result($1::text, $2::text, $3::text)";
 
-/// Creates [the outbox and the inbox](outbox::install), and adds keys to the inbox. Can be repeated.
+/// Creates [the outbox and the inbox](outbox::install), and adds keys to the inbox. Can be repeated, and then updates the SQL
+/// functions of an earlier version, if the role owns them.
 ///
 /// # Errors
 /// The database cannot be reached, its inbox is busy for 2 s, or the role may not change it. In that case run [`install_sql`] as
@@ -112,8 +119,8 @@ impl Key {
         let keep = self.keep.map(|time| format!("{} seconds", time.as_secs()));
         let claim = self.statement(CLAIM, &self.request).bind(keep);
         let mut branch = database.begin_with(tx, self.options).await?;
-        let found = rows(branch.local(), claim, "the idempotency key was not claimed").await?;
-        found.first().map(|row| row.get(0)).transpose().map_err(KeyError::json)
+        let found = rows(branch.local(), claim, "the idempotency key was not claimed").await;
+        found.map_err(KeyError::of_claim)?.first().map(|row| row.get(0)).transpose().map_err(KeyError::json)
     }
 
     async fn store<D: Driver>(
@@ -142,20 +149,40 @@ pub enum KeyError {
     /// The caller's mistake. HTTP has the status 422 for it.
     #[error("the idempotency key was used for another request")]
     Reused,
-    /// The key, its scope or its request is over a limit.
+    /// The key, its scope or its expiry is over a limit.
     #[error("{0}")]
     Invalid(String),
-    /// The request or the result cannot be written as JSON, or the result cannot be read again.
+    /// The request cannot be written as JSON.
     #[error("the request or the result of an idempotency key does not fit JSON: {0}")]
     Json(String),
-    /// The key's database has failed, or the result is too large.
+    /// The key's database has failed.
     #[error("the idempotency key could not be used")]
     Branch(#[source] BranchError),
+    /// Another call has had the key for as long as this one could wait. HTTP has the status 409 for it.
+    #[error("a request with this idempotency key still runs")]
+    InUse(#[source] Option<BranchError>),
+    /// An earlier call has committed, so do not send the request with a new key. Its result did not fit JSON, or the result's type
+    /// has changed since.
+    #[error("the request with this idempotency key has committed, but its result cannot be read: {problem}")]
+    Committed {
+        /// The stored JSON. Empty if the result could not be written.
+        result: String,
+        /// Why it cannot be read.
+        problem: String,
+    },
 }
 
 impl KeyError {
     fn json(error: impl Display) -> Self {
         Self::Json(error.to_string())
+    }
+
+    /// A wait for the key ends with `lock_timeout` or `statement_timeout`.
+    fn of_claim(error: BranchError) -> Self {
+        let BranchError::Ended(reason) = &error else { return error.into() };
+        let has_waited =
+            SqlError::of(reason).is_some_and(|cause| matches!(cause.sqlstate(), Some("55P03" | "57014")));
+        if has_waited { Self::InUse(Some(error)) } else { error.into() }
     }
 }
 
@@ -210,15 +237,20 @@ impl Begin {
         E: From<TransactionError> + From<KeyError> + AsError<Kind>,
     {
         let once = move |tx: Context| async move {
-            let result = if let Some(earlier) = key.claim(database, &tx).await? {
-                earlier
-            } else {
-                let result = serde_json::to_string(&work(tx.clone()).await?).map_err(KeyError::json)?;
-                key.store(database, &tx, &result).await?;
-                result
-            };
-            // The first run reads it too. So it returns the same, and commits nothing that a repetition could not read.
-            Ok(serde_json::from_str(&result).map_err(KeyError::json)?)
+            let resource = Arc::as_ptr(&database.inner).addr();
+            let ticket = Ticket::new((resource, key.scope.clone(), key.name.clone()));
+            let turn = tokio::time::timeout(tx.time_left(), ticket.turn()).await;
+            let _turn = turn.map_err(|_| KeyError::InUse(None))?;
+            if let Some(result) = key.claim(database, &tx).await? {
+                let read = exact::from_str::<T>(&result);
+                return read
+                    .map_err(|error| E::from(KeyError::Committed { result, problem: error.to_string() }));
+            }
+            let value = work(tx.clone()).await?;
+            // The work commits as it would without a key, also if no repetition can get its result.
+            let result = serde_json::to_string(&value).unwrap_or_default();
+            key.store(database, &tx, &result).await?;
+            Ok(value)
         };
         self.atomic(once).await
     }

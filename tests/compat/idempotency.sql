@@ -1,0 +1,84 @@
+DO $install$ BEGIN
+-- ALTER TABLE with IF NOT EXISTS would wait for prepared branches, and block all others meanwhile.
+IF pg_catalog.to_regproc('pactum_participant.claim_key') IS NOT NULL THEN RETURN; END IF;
+SET LOCAL lock_timeout = '2s';
+
+-- A request is a row of the inbox. Its consumer is 'request:' and its scope, and its id is its key.
+ALTER TABLE pactum_participant.inbox ADD digest bytea, ADD result text, ADD expires_at timestamptz;
+CREATE INDEX inbox_expiry ON pactum_participant.inbox (expires_at) WHERE expires_at IS NOT NULL;
+
+-- Returns NULL for a new key, and otherwise its result. Waits while another transaction has the key.
+CREATE FUNCTION pactum_participant.claim_key(scope text, key text, request text, keep interval DEFAULT NULL)
+RETURNS text LANGUAGE plpgsql AS $claim$
+DECLARE
+    owner   text := 'request:' || scope;
+    asked   bytea;
+    usual   text := current_setting('lock_timeout');
+    earlier pactum_participant.inbox;
+    problem text := CASE
+        WHEN (octet_length(key) BETWEEN 1 AND 256) IS NOT TRUE THEN 'it must have 1 to 256 bytes'
+        WHEN (octet_length(scope) BETWEEN 1 AND 256) IS NOT TRUE THEN 'its scope must have 1 to 256 bytes'
+        WHEN (octet_length(request) <= 1048576) IS NOT TRUE THEN 'its request must have at most 1 MiB: pass a digest'
+        WHEN keep NOT BETWEEN '1 second' AND '366 days' THEN 'it can be kept for 1 second to 366 days'
+    END;
+BEGIN
+    IF problem IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'the idempotency key is refused: ' || problem;
+    END IF;
+    asked := pg_catalog.sha256(pg_catalog.convert_to(request, 'UTF8'));
+    -- A row can expire and be deleted between two of these statements.
+    FOR attempt IN 1..5 LOOP
+        -- A branch has a limit already. Without one, repetitions of a stuck request would take all workers of a service.
+        PERFORM set_config('lock_timeout', '30s', true) WHERE usual = '0';
+        INSERT INTO pactum_participant.inbox (consumer, id, digest, expires_at)
+        VALUES (owner, key, asked, now() + coalesce(keep, '24 hours')) ON CONFLICT DO NOTHING;
+        usual := set_config('lock_timeout', usual, true);
+        IF FOUND THEN RETURN NULL; END IF;
+        SELECT * INTO earlier FROM pactum_participant.inbox WHERE consumer = owner AND id = key;
+        IF NOT FOUND OR earlier.expires_at < now() THEN
+            DELETE FROM pactum_participant.inbox WHERE consumer = owner AND id = key AND expires_at < now();
+        ELSIF earlier.digest IS DISTINCT FROM asked THEN
+            RAISE unique_violation USING CONSTRAINT = 'pactum_idempotency_key',
+                MESSAGE = 'the idempotency key was used for another request';
+        ELSIF earlier.result IS NULL THEN
+            RAISE object_not_in_prerequisite_state USING MESSAGE = 'this transaction has claimed the idempotency key already';
+        ELSE
+            RETURN earlier.result;
+        END IF;
+    END LOOP;
+    RAISE serialization_failure USING MESSAGE = 'the idempotency key exists, and cannot be read';
+END $claim$;
+
+CREATE FUNCTION pactum_participant.store_result(scope text, key text, result text)
+RETURNS void LANGUAGE plpgsql AS $store$
+BEGIN
+    IF (octet_length(result) <= 65536) IS NOT TRUE THEN
+        RAISE program_limit_exceeded USING MESSAGE = 'the result for an idempotency key must be a text of at most 64 KiB';
+    END IF;
+    -- Its time counts from the end of the work.
+    UPDATE pactum_participant.inbox SET result = store_result.result, expires_at = expires_at + (clock_timestamp() - now())
+    WHERE consumer = 'request:' || scope AND id = key AND digest IS NOT NULL AND inbox.result IS NULL;
+    IF NOT FOUND THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'the idempotency key is not claimed, or has its result already';
+    END IF;
+    -- Each new key removes a few expired ones. At other levels, two transactions that do so would be in conflict.
+    IF current_setting('transaction_isolation') = 'read committed' THEN
+        DELETE FROM pactum_participant.inbox WHERE ctid = ANY (ARRAY(
+            SELECT ctid FROM pactum_participant.inbox WHERE expires_at < now() ORDER BY expires_at LIMIT 4 FOR UPDATE SKIP LOCKED));
+    END IF;
+END $store$;
+
+-- A repetition would find the key, and have nothing to answer. The trigger may run as the owner of branches, who has no rights.
+CREATE FUNCTION pactum_participant.demand_result() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $demand$
+BEGIN
+    IF EXISTS (SELECT FROM pactum_participant.inbox WHERE consumer = NEW.consumer AND id = NEW.id AND result IS NULL) THEN
+        RAISE check_violation USING MESSAGE = 'an idempotency key has no result: call store_result in the same transaction';
+    END IF;
+    RETURN NULL;
+END $demand$;
+REVOKE ALL ON FUNCTION pactum_participant.demand_result FROM PUBLIC;
+CREATE CONSTRAINT TRIGGER demand_result AFTER INSERT ON pactum_participant.inbox DEFERRABLE INITIALLY DEFERRED
+FOR EACH ROW WHEN (NEW.digest IS NOT NULL) EXECUTE FUNCTION pactum_participant.demand_result();
+
+END $install$;
