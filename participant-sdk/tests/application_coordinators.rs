@@ -262,6 +262,16 @@ async fn an_owner_that_hangs_is_passed_over() {
     world.assert_only(id);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_branch_does_not_make_a_decided_outcome_unknown() {
+    let waits_for_branches = |_: usize, call: &Call| {
+        let is_hasty = matches!(call, Call::Commit(request) if request.wait() == v1::Wait::Decision);
+        if is_hasty { committed() } else { Reply::Silence }
+    };
+    let world = World::start(|_, _| Reply::Silence, waits_for_branches).await;
+    assert!(world.begun().await.commit().await.unwrap().is_committed());
+}
+
 /// A6: the lease of a dead owner can last for any time. Once it has expired the answer must come at once.
 #[tokio::test(start_paused = true)]
 async fn a_definite_answer_is_not_waited_for_longer_the_later_it_comes() {

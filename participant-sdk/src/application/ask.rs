@@ -122,7 +122,11 @@ impl Ask<'_> {
             let time_left = self.deadline.saturating_duration_since(Instant::now());
             // Limits that the answer sets for the next pause.
             let (mut wait_min, mut wait_max) = (Duration::ZERO, Duration::MAX);
-            match pipeline.call(make(time_left), answer_by).await {
+            let mut call = make(time_left);
+            if Instant::now() + self.shared.grace / 2 >= self.give_up {
+                ask_only_for_decision(&mut call);
+            }
+            match pipeline.call(call, answer_by).await {
                 Answer::Outcome(outcome) => match TransactionOutcome::try_from(outcome) {
                     Ok(TransactionOutcome::Pending | TransactionOutcome::Unknown)
                         if !self.undecided_is_answer =>
@@ -181,6 +185,16 @@ impl Ask<'_> {
             }
         }
         self.give_up.min(now + wait)
+    }
+}
+
+/// For the last attempts. A coordinator may wait longer for a slow branch than we wait for it, and an outcome that names
+/// unfinished branches is better than an unknown one.
+fn ask_only_for_decision(call: &mut Call) {
+    match call {
+        Call::Commit(request) => request.set_wait(v1::Wait::Decision),
+        Call::Submit(request) => request.set_wait(v1::Wait::Decision),
+        Call::Abort(_) | Call::GetTransaction(_) => {}
     }
 }
 
