@@ -191,8 +191,7 @@ impl Session {
         let commits_last = root.is_some() && order.unwrap_or_default() == CommitOrder::Unlimited;
         let checked = match flaw.or(self.link.proxy.behind()) {
             Some(flaw) => Err(AbortReason::new(AbortKind::LocalFailure, flaw)),
-            None if commits_last => Ok(()),
-            None => branch.claim_messages(&mut self.link).await,
+            None => branch.claim_messages(&mut self.link, commits_last).await,
         };
         if let Err(reason) = checked {
             let error = refusals::aborted(&reason);

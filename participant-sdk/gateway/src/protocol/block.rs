@@ -97,6 +97,7 @@ impl Block {
         self.role.is_some()
             && self.status == Status::Open
             && self.doom.is_none()
+            && self.savepoints.depth() == 0
             && !self.snapshot.has_statements
     }
 

@@ -366,7 +366,9 @@ impl Proxy {
 
     /// The client has waited for the decided branches of its database.
     pub fn caught_up(&mut self) {
-        self.block.snapshot.caught_up();
+        if self.block.can_begin_again() {
+            self.block.snapshot.caught_up();
+        }
     }
 
     /// That wait has failed in an open transaction.

@@ -18,7 +18,7 @@ enum Work {
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct Snapshot {
     work: Work,
-    /// Whether the client has run anything that a new beginning would undo.
+    /// Whether the client has run anything that a new beginning would undo, apart from savepoints.
     pub(super) has_statements: bool,
     /// Whether the running statement sets the isolation level. A new beginning keeps that, like the rest of BEGIN.
     pub(super) sets_level: bool,
@@ -39,9 +39,9 @@ impl Snapshot {
         }
     }
 
-    /// The client has waited for commits, and expects to see them.
+    /// The client has waited for commits, and expects to see them. Its branch has no work yet.
     pub(super) fn caught_up(&mut self) {
-        self.must_be_renewed = self.is_taken && !self.has_statements;
+        self.must_be_renewed = self.is_taken;
     }
 
     /// The branch begins again at another isolation level.
@@ -56,7 +56,7 @@ impl Snapshot {
         if std::mem::take(&mut self.sets_level) || matches!(tag, b"BEGIN\0" | b"START TRANSACTION\0") {
             return;
         }
-        self.has_statements = true;
+        self.has_statements |= !matches!(tag, b"SAVEPOINT\0" | b"RELEASE\0");
         self.must_be_renewed = false;
         self.work = match (self.work, tag) {
             (Work::NothingUnderRepeatableRead, b"SET\0" | b"SAVEPOINT\0") | (Work::LateLock, _) => self.work,

@@ -221,16 +221,23 @@ impl LentBranch {
     }
 
     /// Makes relays hold back the messages that it has published before it joined, until all branches have committed. Call
-    /// this after its work, unless it commits last.
+    /// this after its work. A branch that `commits_last` can do without the rights for it.
     ///
     /// # Errors
     /// The branch must [fail](Self::fail).
     pub fn claim_messages<'a>(
         &'a self,
         session: &'a mut dyn Session,
+        commits_last: bool,
     ) -> BoxFuture<'a, Result<(), AbortReason>> {
         Box::pin(async move {
-            if self.admitted.has_published { messages::claim(session, &self.branch).await } else { Ok(()) }
+            match self.admitted.may_claim {
+                Some(true) => messages::claim(session, &self.branch).await,
+                Some(false) if !commits_last => {
+                    Err(AbortReason::new(AbortKind::LocalFailure, messages::NO_RIGHT))
+                }
+                Some(false) | None => Ok(()),
+            }
         })
     }
 

@@ -34,7 +34,7 @@ macro_rules! limit {
 }
 
 /// Reads the session's login, whether that may act as the role `$1`, and its settings. Then gives the transaction its names and
-/// time limits, as `begin.rs` does. The last column says whether it has written to the outbox.
+/// time limits, as `begin.rs` does. The last column is [`Admitted::may_claim`].
 const MARK: &str = concat!(
     "SELECT quote_ident(session_user), pg_has_role(session_user, $1::name, 'MEMBER')::text, ",
     session_settings!(),
@@ -46,8 +46,9 @@ const MARK: &str = concat!(
     limit!("idle_in_transaction_session_timeout", "$5"),
     limit!("statement_timeout", "$6"),
     "), CASE WHEN pg_current_xact_id_if_assigned() IS NOT NULL AND to_regnamespace('pactum_participant') IS NOT NULL \
-     THEN EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE CASE WHEN pid = pg_backend_pid() AND mode = 'RowExclusiveLock' \
-         THEN (pg_identify_object('pg_catalog.pg_class'::regclass, relation, 0)).identity = 'pactum_participant.outbox' END)::text END"
+     THEN (SELECT has_table_privilege(relation, 'SELECT') AND has_column_privilege(relation, 'branch', 'UPDATE') \
+         FROM pg_catalog.pg_lock_status() WHERE CASE WHEN pid = pg_backend_pid() AND mode = 'RowExclusiveLock' \
+         THEN (pg_identify_object('pg_catalog.pg_class'::regclass, relation, 0)).identity = 'pactum_participant.outbox' END LIMIT 1)::text END"
 );
 
 /// A session could not join a transaction.
@@ -72,7 +73,8 @@ pub(super) struct Admitted {
     pub(super) commit_order: Option<CommitOrder>,
     pub(super) isolation: Isolation,
     pub(super) is_read_only: bool,
-    pub(super) has_published: bool,
+    /// If it has already written to the outbox: whether it has the rights to claim these messages.
+    pub(super) may_claim: Option<bool>,
     pub(super) backend: Backend,
 }
 
@@ -116,7 +118,7 @@ pub(super) async fn admit(
                 .find(|it| it.is(&level))
                 .unwrap_or(Isolation::ReadCommitted),
             is_read_only: row.is(5, "on"),
-            has_published: row.is(8, "true"),
+            may_claim: row.optional(8)?,
             backend: Backend::of(session, row.optional(6)?).await?,
         };
         Ok((admitted, row.get::<String>(0)?, row.is(1, "true"), row.optional::<String>(3)?))

@@ -7,7 +7,7 @@ use super::admission::time_max;
 use crate::resource::hooks::BranchContext;
 use crate::resource::limits::limited;
 use crate::resource::postgres::driver::Session;
-use crate::resource::postgres::sessions::sql::{abort_reason, code};
+use crate::resource::postgres::sessions::sql::abort_reason;
 
 /// A visible row whose transaction still runs is our own. Each savepoint has an xid of its own, and only a recent one
 /// can be widened to 64 bits.
@@ -17,14 +17,11 @@ WHERE branch IS NULL AND CASE WHEN created_at > now() - interval '1 day' THEN pg
     (pg_current_xact_id()::text::int8 + age(pg_current_xact_id()::xid) - age(xmin))::text::xid8
 ) = 'in progress' END";
 
-const NO_RIGHT: &str = "a message was published before its transaction became a branch, so this login needs SELECT and \
+pub(super) const NO_RIGHT: &str = "a message was published before its transaction became a branch, so this login needs SELECT and \
     UPDATE (branch) on pactum_participant.outbox";
 
 pub(super) async fn claim(session: &mut dyn Session, branch: &BranchContext) -> Result<(), AbortReason> {
     let name = branch.name.to_string();
     let claimed = limited(time_max(branch), async { Ok(session.query(CLAIM, &[Some(&name)]).await?) }).await;
-    claimed.map(drop).map_err(|error| {
-        let lacks_right = code(&error).as_deref() == Some("42501");
-        abort_reason(if lacks_right { NO_RIGHT } else { "the branch cannot be prepared" }, &error)
-    })
+    claimed.map(drop).map_err(|error| abort_reason("the branch cannot be prepared", &error))
 }
