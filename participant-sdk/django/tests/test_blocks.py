@@ -124,9 +124,9 @@ def test_the_isolation_level_can_be_set_first(named):
 
 
 @pytest.mark.parametrize("first", ALIASES)
-@pytest.mark.parametrize("options", [{}, {"timeout": 300}])
-def test_a_named_database_sets_its_level_after_work_in_another(first, options):
-    with atomic(*ALIASES, **options):
+@pytest.mark.parametrize("outer", [ExitStack(), atomic(), atomic(timeout=300)])
+def test_a_named_database_sets_its_level_after_work_in_another(first, outer):
+    with outer, atomic(*ALIASES):
         write("one", first)
         for alias in set(ALIASES) - {first}:
             sql(alias, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")

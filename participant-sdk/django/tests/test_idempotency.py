@@ -31,7 +31,7 @@ from shop.models import write
 from support import rows, sql
 
 from pactum_django import atomic, idempotent
-from pactum_django.backend import IS_FOR_TESTS
+from pactum_django.testing import IS_FOR_TESTS
 
 
 def view(kind):
@@ -265,7 +265,7 @@ def test_a_response_that_was_not_stored_is_not_made_twice(monkeypatch):
         transaction.set_rollback(True)
     assert next(iter(view(request_with("left")))) == b"a"
     assert b"".join(aborted) == b"abc"
-    monkeypatch.setattr("pactum_django.idempotency.BODY_MAX", 999)
+    monkeypatch.setattr("pactum_django.responses.BODY_MAX", 999)
     assert send(ordering(lambda _: StreamingHttpResponse([b"x" * 600] * 3)), "huge")[1] == b"x" * 1800
     for key in "left", "huge":
         status, body, *_ = send(view, key)

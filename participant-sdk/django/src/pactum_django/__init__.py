@@ -6,6 +6,7 @@
 * `waiting`: the wait before a statement in another database. `reading`: one database's part of a snapshot.
 * `hooks`: when `on_commit` hooks run. `config`: the settings.
 * `foreign`: databases with another backend. `statements`: early warnings from the words of SQL.
+* `digests`, `responses`: what is stored for an idempotency key.
 * `tenants`: for which tenant a request works. `testing`: test databases, which have no gateway.
 """
 

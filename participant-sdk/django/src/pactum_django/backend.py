@@ -17,7 +17,7 @@ from . import gateway, statements, tenants, testing
 from .config import independent
 from .errors import Aborted, as_database_errors
 from .foreign import replaced
-from .testing import IS_FOR_TESTS as IS_FOR_TESTS
+from .testing import IS_FOR_TESTS
 from .waiting import program
 
 if TYPE_CHECKING:
@@ -222,6 +222,8 @@ class PactumMixin(BaseDatabaseWrapper):
             self.reading.check(sql)
         if self.shared:
             self.shared.open(self)
+            if self.work == Work.NONE and statements.sets_level(sql) and not self.test_blocks:
+                self.shared.release_savepoints(self)
         # First, since a join takes the snapshot.
         self._wait()
         if self.shared:

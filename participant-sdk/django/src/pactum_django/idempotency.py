@@ -4,60 +4,44 @@ A view must not notice the key. So its request is rewound after the digest, and 
 Django produces it.
 """
 
-import base64
-import hashlib
 import inspect
 import json
 import logging
 import re
-import shutil
 import time
-import weakref
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial, wraps
-from io import BytesIO
-from tempfile import SpooledTemporaryFile
 from typing import Any
 from uuid import UUID, uuid4
 
-from asgiref.sync import sync_to_async
-from django.core.exceptions import ImproperlyConfigured, PermissionDenied, RequestDataTooBig
-from django.core.files import File
-from django.core.files.uploadhandler import MemoryFileUploadHandler, TemporaryFileUploadHandler
-from django.core.handlers.wsgi import LimitedStream
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, DataError, Error, connections, transaction
-from django.db.models import Model, QuerySet
+from django.db.models import Model
 from django.db.models.signals import post_migrate
 from django.dispatch import receiver
-from django.http import HttpResponse, HttpResponseBase, JsonResponse, RawPostDataException
-from django.http.multipartparser import MultiPartParser
-from django.utils.functional import Promise
-from django.utils.module_loading import import_string
+from django.http import HttpResponseBase
 
 from . import tenants
-from .backend import IS_FOR_TESTS
 from .blocks import atomic
+from .digests import bookmark, digests_of, hash_of
 from .errors import sqlstate
+from .responses import REUSED, head_of, record_of, record_of_data, refuse, replay, watch
+from .testing import IS_FOR_TESTS
 
 logger = logging.getLogger("pactum_django")
 
 View = Callable[..., Any]
 
-REUSED = 422, "The Idempotency-Key was used for another request."
 RUNS = 409, "A request with this Idempotency-Key still runs. Send it again later."
 UNSTORED = 409, "The request with this Idempotency-Key has committed, but its response is not stored."
 REFUSALS = {"23505": REUSED, "55P03": RUNS, "57014": RUNS, "40001": RUNS}
-BODY_MAX = 16 << 20
 #: The pauses before a repetition looks again for a response that is about to be stored, in seconds.
 PAUSES = 0.01, 0.04, 0.15, 0.8
 CLAIM = "SELECT pactum_participant.claim_key(%s::text, %s, %s, %s) FROM set_config('pactum.result_follows', 'on', true)"
 STORE = "SELECT pactum_participant.store_result(%s::text, %s, %s)"
 COMPLETE = "UPDATE pactum_participant.inbox SET result = %s WHERE (consumer, id, result) = (%s, %s, %s)"
-FORMS = "multipart/form-data", "application/x-www-form-urlencoded"
-#: In a stored response: for which tenant it is. It is among the headers, since 0.2.0 fails on any other new field.
-TENANT = "Pactum-Tenant"
 
 
 class _TooLate(BaseException):
@@ -136,17 +120,19 @@ def idempotent(
             except Error:
                 logger.exception("The response for an Idempotency-Key was not stored.")
 
-        head, record = _head(response, for_tenant), None
+        head, record = head_of(response, for_tenant), None
         if response.streaming:
-            _watch(response, lambda body: complete(_record(head, body)))
+            watch(response, lambda body: complete(record_of(head, body)))
         elif getattr(response, "is_rendered", True):
-            record = _record(head, response.content)
-        elif not (record := _record_of_data(head, request, response)):
-            response.add_post_render_callback(lambda final: complete(_record(_head(final, for_tenant), final.content)))
+            record = record_of(head, response.content)
+        elif not (record := record_of_data(head, request, response)):
+            response.add_post_render_callback(
+                lambda final: complete(record_of(head_of(final, for_tenant), final.content))
+            )
         if not record:
             # If this run aborts, its id keeps it from completing the record of the next one.
-            notice = _refuse(*UNSTORED, run=uuid4())
-            record = _record(_head(notice, for_tenant), notice.content)
+            notice = refuse(*UNSTORED, run=uuid4())
+            record = record_of(head_of(notice, for_tenant), notice.content)
         for key in keys:
             run(STORE, [owner, key, record])
 
@@ -159,16 +145,16 @@ def idempotent(
         except DatabaseError as error:
             transaction.set_rollback(True, using)
             if isinstance(error, DataError):
-                return _refuse(400, str(error).splitlines()[0]), ""
+                return refuse(400, str(error).splitlines()[0]), ""
             if refusal := REFUSALS.get(sqlstate(error)):
-                return _refuse(*refusal), sqlstate(error)
+                return refuse(*refusal), sqlstate(error)
             if sqlstate(error) in ("3F000", "42883"):
                 raise ImproperlyConfigured(f"Run `pactum outbox install --keys` on database {using!r}.") from error
             raise
-        for_tenant = _hash(signs_of(request))
+        for_tenant = hash_of(signs_of(request))
         if stored:
             transaction.set_rollback(True, using)
-            response = _replay(json.loads(stored), for_tenant)
+            response = replay(json.loads(stored), for_tenant)
             return response, "unstored" if response.status_code == UNSTORED[0] else ""
         response = work()
         if not transaction.get_rollback(using):
@@ -176,8 +162,8 @@ def idempotent(
         return response, ""
 
     def once(request: Any, keys: list[str], work: View) -> Any:
-        rewind = _bookmark(request)
-        digests = _digests(request, rewind)
+        rewind = bookmark(request)
+        digests = digests_of(request, rewind)
         pauses = iter(PAUSES)
         level = None
         watched = connections[using].execute_wrapper(_report_too_late)(work)  # type: ignore[operator]
@@ -233,138 +219,3 @@ def idempotent(
             del request.META["pactum.key"]
 
     return decorated
-
-
-def _bookmark(request: Any) -> Callable[[], Any]:
-    """Returns a function that undoes all reading and parsing since now, and gives Django's own request."""
-    plain = getattr(request, "_request", request)
-    states = [(vars(each), dict(vars(each))) for each in (request, plain)]
-    handlers = list(plain._upload_handlers)
-    unread: Any = SpooledTemporaryFile(1 << 20)  # noqa: SIM115
-    weakref.finalize(plain, unread.close)
-    if hasattr(plain, "_stream"):
-        shutil.copyfileobj(plain, unread)
-    size = unread.tell()
-
-    def rewind() -> Any:
-        for attributes, earlier in states:
-            attributes.clear()
-            attributes.update(earlier)
-        for _, files in plain._files.lists() if getattr(plain, "_files", None) else ():
-            for file in files:
-                with suppress(Exception):
-                    file.seek(0)
-        unread.seek(0)
-        plain._stream = LimitedStream(unread, size)
-        plain._upload_handlers = list(handlers)
-        return plain
-
-    return rewind
-
-
-def _digests(request: Any, rewind: Callable[[], Any]) -> list[str]:
-    """A form counts by its fields, since its boundary and its CSRF token may differ each time.
-
-    A second digest is that of 0.2.0, which took only a POST for a form.
-    """
-    digests = []
-
-    def add(*parts: Any) -> None:
-        fields = [dict(each.lists(), csrfmiddlewaretoken=None) if hasattr(each, "lists") else each for each in parts]
-        digests.append(_hash([request.method, request.get_host(), request.get_full_path(), fields]))
-
-    # The project's handlers may have effects.
-    handlers = rewind()._upload_handlers = [MemoryFileUploadHandler(), TemporaryFileUploadHandler()]
-    # What is too large or cannot be parsed counts by its bytes. The view decides whether that is an error.
-    with suppress(Exception):
-        if hasattr(request, "accepted_renderer"):
-            add(request.data)
-        elif request.method == "POST" and request.content_type in FORMS:
-            add(request.POST, request.FILES)
-        elif request.content_type == "multipart/form-data":
-            body = BytesIO(request.body) if hasattr(request, "_body") else request
-            add(*MultiPartParser(request.META, body, handlers, request.encoding).parse())
-    if not digests or request.method != "POST" and not hasattr(request, "accepted_renderer"):
-        try:
-            add(rewind().body)
-        except (RequestDataTooBig, RawPostDataException):
-            add(File(rewind()._stream, "body"), request.headers.get("Content-Length"))
-    return digests
-
-
-def _hash(value: object) -> str:
-    text = json.dumps(value, sort_keys=True, default=_content)
-    return hashlib.sha256(text.encode()).hexdigest()
-
-
-def _content(value: object) -> str:
-    if isinstance(value, Iterator) or type(value).__repr__ is object.__repr__ and str(value) == repr(value):
-        raise TypeError("Its text is an address, which differs in each repetition.")
-    if not isinstance(value, File):
-        return value.hex() if isinstance(value, bytes) else str(value)
-    digest = hashlib.sha256()
-    for chunk in value.chunks():
-        digest.update(chunk)
-    with suppress(OSError):
-        value.seek(0)
-    return f"{digest.hexdigest()} {value.name}"
-
-
-def _head(response: Any, tenant: str) -> dict[str, Any]:
-    reason = {"reason": response.reason_phrase} if response._reason_phrase else {}
-    return {"status": response.status_code, "headers": {**response.headers, TENANT: tenant}, **reason}
-
-
-def _record(head: dict[str, Any], body: bytes) -> str | None:
-    return json.dumps({**head, "body": base64.b64encode(body).decode()}) if len(body) <= BODY_MAX else None
-
-
-def _record_of_data(head: dict[str, Any], request: Any, response: Any) -> str | None:
-    """If Django REST framework will render the response as JSON, and reading its data uses nothing up."""
-
-    def encode(value: object) -> object:
-        if isinstance(value, Iterable) and not isinstance(value, QuerySet | Promise | set | bytes):
-            raise TypeError
-        return encoder.default(value.all() if isinstance(value, QuerySet) else value)
-
-    with suppress(Exception):
-        encoder = request.accepted_renderer.encoder_class()
-        record = json.dumps({**head, "data": response.data, "content_type": response.content_type}, default=encode)
-        if len(record) <= BODY_MAX and "reason" not in head:
-            return record
-    return None
-
-
-def _watch(response: Any, finish: Callable[[bytes], None]) -> None:
-    """Gives the body of a streamed response to `finish`, when all of it has been sent."""
-    chunks, body = response.streaming_content, BytesIO()
-
-    def keep(chunk: bytes) -> bytes:
-        body.write(chunk[: BODY_MAX + 1 - body.tell()])
-        return chunk
-
-    def stream() -> Iterator[bytes]:
-        yield from map(keep, chunks)
-        finish(body.getvalue())
-
-    async def stream_async() -> AsyncIterator[bytes]:
-        async for chunk in chunks:
-            yield keep(chunk)
-        await sync_to_async(finish)(body.getvalue())
-
-    response.streaming_content = stream_async() if response.is_async else stream()
-
-
-def _refuse(status: int, detail: str, **more: object) -> JsonResponse:
-    return JsonResponse({"detail": detail, **more}, status=status)
-
-
-def _replay(record: dict[str, Any], tenant: str) -> Any:
-    # 0.2.0 has stored no tenant, and its clients still need their answers.
-    if record["headers"].pop(TENANT, tenant) != tenant:
-        logger.warning("An Idempotency-Key came again for another tenant. If it is the same, give @idempotent tenant=.")
-        return _refuse(*REUSED)
-    record["headers"]["Idempotent-Replayed"] = "true"
-    if "data" in record:
-        return import_string("rest_framework.response.Response")(**record)
-    return HttpResponse(base64.b64decode(record.pop("body")), **record)

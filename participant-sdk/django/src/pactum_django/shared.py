@@ -86,6 +86,13 @@ class SharedTransaction:
             for level in self.levels:
                 level.savepoints.setdefault(member, name)
 
+    def release_savepoints(self, member: PactumMixin) -> None:
+        """For a database without work, whose isolation level cannot be set in one. `open` makes them again."""
+        inner = [level for level in self.levels if level.savepoints.get(member, BEGINNING) != BEGINNING]
+        if names := [level.savepoints.pop(member) for level in inner]:
+            with member.own_savepoints():
+                member.savepoint_commit(names[0])
+
     def savepoint(self, owner: PactumMixin) -> str:
         self.levels.append(level := Level(owner, next(self._names)))
         try:

@@ -22,6 +22,7 @@ ENDS_WITH_TRANSACTION = re.compile(r"\b(set\s+(local|transaction|constraints)|se
 END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
 UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\(([^()]|%\(\w+\)|\bhashtext\w*\([^()]*\))*\)\s*", re.I)
 SAVEPOINT = re.compile(r'(RELEASE |ROLLBACK TO )?SAVEPOINT "s\d+_x\d+"')
+LEVEL = re.compile(r"\s*set\s+transaction\s.*\bisolation\b", re.I | re.S)
 SETTING = re.compile(r"\s*(set|show)\s", re.I)
 
 #: The methods of a cursor that run a statement without Django's `execute_wrapper`.
@@ -53,6 +54,10 @@ def ends_transaction(sql: str) -> bool:
 def is_no_query(sql: str) -> bool:
     """Whether the isolation level can still be set after it."""
     return all(map(SETTING.match, _statements(sql)))
+
+
+def sets_level(sql: str) -> bool:
+    return all(map(LEVEL.match, _statements(sql)))
 
 
 def is_savepoint_of_django(sql: str) -> bool:
