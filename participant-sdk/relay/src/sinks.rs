@@ -2,6 +2,8 @@
 
 #[cfg(feature = "kafka")]
 pub(crate) mod kafka;
+#[cfg(any(feature = "kafka", test))]
+mod kafka_settings;
 #[cfg(feature = "nats")]
 pub(crate) mod nats;
 #[cfg(feature = "webhook")]

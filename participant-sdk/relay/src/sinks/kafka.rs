@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use futures::future::join_all;
 use rdkafka::ClientConfig;
@@ -10,11 +9,8 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{DeliveryFuture, FutureProducer, FutureRecord, Producer as _};
 
+use super::kafka_settings::{TIMEOUT, missing_defaults, timeout};
 use crate::sink::{Delivery, Limits, Outgoing, Sink};
-
-/// Two names of one setting. If both were set, either could win.
-const TIMEOUT: [&str; 2] = ["message.timeout.ms", "delivery.timeout.ms"];
-const LINGER: [&str; 2] = ["linger.ms", "queue.buffering.max.ms"];
 
 /// Sends each message to the topic of that name, and waits for all replicas that are in sync. While the topic does not
 /// exist, the message waits.
@@ -33,18 +29,11 @@ impl Kafka {
     /// # Errors
     /// A setting is invalid.
     pub fn new(mut config: ClientConfig) -> Result<Self, KafkaError> {
-        for (names, default) in
-            [(&["partitioner"][..], "murmur2_random"), (&LINGER, "1"), (&TIMEOUT, "10000")]
-        {
-            if names.iter().all(|name| config.get(name).is_none()) {
-                config.set(names[0], default);
-            }
+        for (name, default) in missing_defaults(|name| config.get(name).is_some()) {
+            config.set(name, default);
         }
         config.remove("request.required.acks").set("acks", "all").set("enable.idempotence", "true");
-        // Zero means no limit.
-        let millis =
-            TIMEOUT.iter().find_map(|name| config.get(name)?.parse().ok()).filter(|millis| *millis > 0);
-        let limits = Limits::new(millis.map_or(Duration::MAX, Duration::from_millis), 2000);
+        let limits = Limits::new(timeout(|name| config.get(name)), 2000);
         Ok(Self { producers: Arc::new(Mutex::new([Some(config.create()?), None])), config, limits })
     }
 
