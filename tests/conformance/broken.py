@@ -512,8 +512,11 @@ class Pings(Participant):
     pings: list[tuple[str, int]] = []
 
 
-if __name__ == "__main__":
-    rule, url, port = sys.argv[1:]
+def main(coordinator: str, rule: str, url: str, port: str) -> None:
     name = rule.title().replace("-", "")
     participant = Participant if rule == "none" else globals()[name]
-    participant(url, os.environ["PACTUM_COORDINATOR"].removeprefix("http://")).serve(int(port))
+    participant(url, coordinator.removeprefix("http://")).serve(int(port))
+
+
+if __name__ == "__main__":
+    main(os.environ["PACTUM_COORDINATOR"], *sys.argv[1:])

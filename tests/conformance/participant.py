@@ -320,20 +320,21 @@ class Participant:
     def recover(self) -> None:
         while True:
             time.sleep(1)
-            with contextlib.suppress(psycopg.Error):
-                for id, number, evidence in self.undecided():
-                    self.inquire(id, number, evidence)
+            with contextlib.suppress(psycopg.Error), self.database() as connection:
+                while True:
+                    for id, number, evidence in self.undecided(connection):
+                        self.inquire(id, number, evidence)
+                    time.sleep(1)
 
-    def undecided(self) -> Iterator[tuple[t.TransactionId, int, t.Evidence]]:
+    def undecided(self, connection: psycopg.Connection[Any]) -> Iterator[tuple[t.TransactionId, int, t.Evidence]]:
         """What is prepared without a recent yes; and what is not prepared any more, although there was no decision."""
         known = dict(self.branches)
         for (_, number), branch in known.items():
             if branch.evidence is not None and not branch.outcome and time.monotonic() - branch.changed > 2:
                 yield branch.id, number, branch.evidence
-        with self.database() as connection:
-            query = "SELECT gid, transaction::text FROM pg_prepared_xacts WHERE starts_with(gid, %s)"
-            rows = connection.execute(query, [self.prefix()]).fetchall()
-            anchor = place(connection, "pg_current_wal_flush_lsn()")
+        query = "SELECT gid, transaction::text FROM pg_prepared_xacts WHERE starts_with(gid, %s)"
+        rows = connection.execute(query, [self.prefix()]).fetchall()
+        anchor = place(connection, "pg_current_wal_flush_lsn()")
         for name, xid in rows:
             incarnation, gid, number = name.split(":")[2:]
             held = known.get((bytes.fromhex(gid), int(number, 16)))

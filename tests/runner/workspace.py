@@ -53,7 +53,9 @@ def clippy() -> list[str]:
     """Lints all code with all features. It links nothing, so the script that builds librdkafka is overridden."""
     system = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
     override = f"--config=target.{system}.rdkafka.rustc-link-lib=[]"
-    return cargo("clippy", override, "--workspace", "--all-features", "--all-targets", "--locked", "--", "-Dwarnings")
+    # With `--all-targets`, libraries and programs that have no tests would be linted a second time, as benchmarks.
+    targets = ["--lib", "--bins", "--tests", "--examples", "--bench=*"]
+    return cargo("clippy", override, "--workspace", "--all-features", *targets, "--locked", "--", "-Dwarnings")
 
 
 def build(only: Sequence[str] = ()) -> list[Program]:

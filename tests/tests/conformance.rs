@@ -1,7 +1,7 @@
 //! `pactum conformance`: both SDKs keep all rules, and each rule notices a participant that breaks it.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use clap::Parser;
 use futures::{StreamExt as _, stream};
@@ -11,6 +11,8 @@ use pactum_terminal::Output;
 use pactum_terminal::output::{Color, Format};
 use pactum_tests::bank::Books;
 use pactum_tests::{postgres, python};
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 /// How many participants are checked at the same time. Most of them wait.
 const AT_ONCE: usize = 12;
@@ -174,11 +176,38 @@ async fn the_python_sdk_keeps_all_rules() {
     keeps_all(&conformance(&arguments).await.unwrap());
 }
 
+/// The process that starts the participants of `tests/conformance`. It ends when it is dropped, since its input closes.
+struct Forks {
+    /// It takes the arguments of `broken.py`.
+    command: [String; 4],
+    _process: tokio::process::Child,
+    _directory: TempDir,
+}
+
+impl Forks {
+    async fn start() -> Self {
+        let program = concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/forks.py");
+        let python = python().await;
+        // The path of a socket must be short.
+        let directory = tempfile::tempdir_in("/tmp").unwrap();
+        let socket = directory.path().join("socket");
+        let mut process = tokio::process::Command::new(&python)
+            .args(["-B", program])
+            .arg(&socket)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        lines.next_line().await.unwrap().expect("it listens");
+        let command = [python.to_str().unwrap(), "-S", program, socket.to_str().unwrap()].map(str::to_owned);
+        Self { command, _process: process, _directory: directory }
+    }
+}
+
 /// Checks the participant of `tests/conformance` that breaks this rule. The options replace others, or are added.
-async fn breaking(rule: &str, options: &[(&str, &str)]) -> Result<Report, String> {
-    let python = python().await;
+async fn breaking(forks: &Forks, rule: &str, options: &[(&str, &str)]) -> Result<Report, String> {
     let (port, database) = (free_port(), shop().await);
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/broken.py");
     let mut arguments = arguments(&database, port);
     for (name, value) in options {
         if let Some(place) = arguments.iter().position(|word| word == name) {
@@ -187,20 +216,20 @@ async fn breaking(rule: &str, options: &[(&str, &str)]) -> Result<Report, String
             arguments.extend([name, value].map(|word| (*word).to_owned()));
         }
     }
-    // Nothing is written into the source tree.
-    arguments.extend(["--", "env", "PYTHONDONTWRITEBYTECODE=1"].map(str::to_owned));
-    arguments.extend([&python, &program].map(|path| path.to_str().unwrap().to_owned()));
+    arguments.push("--".into());
+    arguments.extend_from_slice(&forks.command);
     arguments.extend([rule.to_owned(), database, port.to_string()]);
     conformance(&arguments).await
 }
 
 #[tokio::test]
 async fn each_rule_notices_a_participant_that_breaks_it() {
+    let forks = Forks::start().await;
     // The last rules take the longest.
     let rules: Vec<&str> = names().collect();
     let checks = stream::iter(rules.into_iter().rev()).map(async |rule| {
         // A rule without such a participant fails, because the program does not start.
-        let report = breaking(rule, &[("--patience", PATIENCE), ("--rule", rule)]).await;
+        let report = breaking(&forks, rule, &[("--patience", PATIENCE), ("--rule", rule)]).await;
         let broken = report.as_ref().map(Report::broken_rules);
         (broken != Ok(vec![rule]))
             .then(|| format!("{rule}:\n{}", report.map_or_else(|error| error, |it| it.to_string())))
@@ -212,12 +241,13 @@ async fn each_rule_notices_a_participant_that_breaks_it() {
 
 #[tokio::test]
 async fn a_wrong_database_and_work_without_a_branch_are_refused() {
+    let forks = Forks::start().await;
     let not_found = "echo 'HTTP/1.1 404 Not Found'";
     for (option, value, reason) in [
         ("--database", shop().await.as_str(), "is not the database in which the work is done"),
         ("--work", not_found, "the command of --work enlisted no branch"),
     ] {
-        let error = breaking("none", &[(option, value)]).await.unwrap_err();
+        let error = breaking(&forks, "none", &[(option, value)]).await.unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
 }

@@ -94,7 +94,10 @@ async fn commits_go_on_whichever_server_of_the_log_is_away_or_replaced() {
     let pactum = Pactum::builder(urls).connect().await.unwrap();
     let load = Load::start(&pactum, &banks);
     load.goes_on("all servers work").await;
-    for place in 0..3 {
+    // Servers 0 and 1 are also away further down.
+    let is_full = std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full");
+    let places = if is_full { 0..3 } else { 2..3 };
+    for place in places {
         log.whole().await;
         log.with(place, PostgresServer::kill).await;
         load.goes_on(&format!("server {place} is away")).await;

@@ -9,11 +9,15 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool, Row as _};
 use tokio::sync::OnceCell;
 
+/// The password `same` as PostgreSQL stores it, with one iteration. Each connection would compute the usual 4096.
+const SAME: &str = "SCRAM-SHA-256$1:if97RykjrkE6ApOjDyZVrQ==$\
+    HmBXY99STfL/dhM8mfWzLMKC15jbK8kYn0sV14KHemE=:28R3cjRSNYaE70mAqhCUyVW+QHlsQrqUJKQNK2afnYM=";
+
 /// All servers have the same role `keeper`, so that one URL fits any of them.
 pub(crate) fn start_server() -> PostgresServer {
     // Autovacuum would start a process for each database of the earlier tests.
     let server = PostgresServer::start_with(&[("autovacuum", "off")]).unwrap();
-    server.psql("postgres", "CREATE ROLE keeper SUPERUSER LOGIN PASSWORD 'same'").unwrap();
+    server.psql("postgres", &format!("CREATE ROLE keeper SUPERUSER LOGIN PASSWORD '{SAME}'")).unwrap();
     server
 }
 

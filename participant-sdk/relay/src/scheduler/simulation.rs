@@ -24,6 +24,11 @@ fn is_full_scale() -> bool {
     std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full")
 }
 
+/// The cases of one rule: these always, and the others only at full scale.
+fn cases<T: Copy>(always: &[T], others: &[T]) -> Vec<T> {
+    if is_full_scale() { [always, others].concat() } else { always.to_vec() }
+}
+
 /// Publishes `count` messages, `every` so many ms. A `#` in the topic or the key stands for one of so many numbers.
 fn publish(
     world: &mut World,
@@ -38,7 +43,7 @@ fn publish(
 
 #[test]
 fn a_small_receiver_gets_a_burst_at_its_own_pace() {
-    for (workers, time) in [(1, 50), (1, 500), (1, 3000), (4, 500), (4, 2000), (1, 6000)] {
+    for (workers, time) in cases(&[(1, 50), (4, 500), (1, 6000)], &[(1, 500), (1, 3000), (4, 2000)]) {
         for (names, batch_max) in [(("t", "", 1), 1), (("t#", "k#", 100), 1), (("t", "k#", 20), 32)] {
             let mut world = World::new(workers, move |_, _, _| Works(ms(time), Delivered));
             world.batch_max = batch_max;
@@ -54,7 +59,7 @@ fn a_small_receiver_gets_a_burst_at_its_own_pace() {
 
 #[test]
 fn a_slow_receiver_with_many_workers_gets_many_at_once() {
-    for (time, count) in [(100, 5000), (5000, 5000)] {
+    for (time, count) in cases(&[(100, 5000)], &[(5000, 5000)]) {
         let mut world = World::new(MANY, move |_, _, _| Works(ms(time), Delivered));
         publish(&mut world, (0, 0, count), ("t", "", 1));
         let took = world.run(is_healthy);
@@ -88,9 +93,8 @@ fn with_dead(workers: usize, failure: fn() -> Reaction) -> World {
 
 #[test]
 fn beside_dead_topics_a_backlog_keeps_its_rate() {
-    let largest = is_full_scale().then_some((MANY, 500, 60_000));
-    let sizes = [(1, 1, 1000), (4, 100, 4000), (MANY, 8, 8000)].into_iter().chain(largest);
-    for (case, (workers, keys, count)) in sizes.enumerate() {
+    let sizes = cases(&[(1, 1, 1000), (4, 100, 4000)], &[(MANY, 8, 8000), (MANY, 500, 60_000)]);
+    for (case, (workers, keys, count)) in sizes.into_iter().enumerate() {
         let run = |failure, dead, topics| {
             let mut world = with_dead(workers, failure);
             publish(&mut world, dead, ("dead#", "", topics));
@@ -112,7 +116,7 @@ fn beside_dead_topics_a_backlog_keeps_its_rate() {
 
 #[test]
 fn beside_dead_topics_and_keys_a_message_is_sent_within_a_second() {
-    let cases = [
+    let backlogs = [
         ((0, 1000, 60), ("dead", "", 1)),
         ((0, 1000, 60), ("dead#", "", 60)),
         ((0, 1000, 60), ("t", "dead#", 60)),
@@ -122,9 +126,10 @@ fn beside_dead_topics_and_keys_a_message_is_sent_within_a_second() {
         ((0, 0, 9000), ("dead#", "", 30)),
         ((5000, 0, 9000), ("dead#", "", 300)),
     ];
-    for (case, (dead, names)) in cases.into_iter().enumerate() {
+    for (case, (dead, names)) in backlogs.into_iter().enumerate() {
         for (number, failure) in failures_for(case) {
-            for batch_max in [1, 32] {
+            let (one, other) = if case.is_multiple_of(2) { (32, 1) } else { (1, 32) };
+            for batch_max in cases(&[one], &[other]) {
                 let mut world = with_dead(MANY, failure);
                 world.batch_max = batch_max;
                 publish(&mut world, dead, names);
@@ -143,7 +148,7 @@ fn beside_dead_topics_and_keys_a_message_is_sent_within_a_second() {
 
 #[test]
 fn a_key_does_not_wait_for_the_backlog_of_others_and_that_is_not_read_again_and_again() {
-    for names in [("t", "busy", 1), ("t", "busy#", 50), ("t", "busy#", 900), ("busy", "", 1)] {
+    for names in cases(&[("t", "busy#", 50), ("busy", "", 1)], &[("t", "busy", 1), ("t", "busy#", 900)]) {
         let mut world = with_dead(8, FAILURES[0]);
         publish(&mut world, (0, 0, 50_000), names);
         publish(&mut world, (20_000, 0, 1), ("t", "k", 1));

@@ -13,6 +13,12 @@ use crate::daemon::{command, random_bytes, run};
 use crate::error::ServerError;
 use crate::template::{Origin, copy_or_make, has_templates};
 
+/// What makes servers cheaper for tests in memory. The caller's settings win over these.
+///
+/// Autovacuum would start a process every minute for each database, also for those of tests that have ended. Most
+/// sessions would load the language of Pactum's functions by themselves.
+const THRIFTY: &str = "autovacuum_naptime = '1d'\nshared_preload_libraries = 'plpgsql'\n";
+
 impl PostgresServer {
     /// Makes the data of an empty server, with a system identifier of its own.
     pub(super) fn initialise(&self) -> Result<Origin, ServerError> {
@@ -28,7 +34,11 @@ impl PostgresServer {
     /// Each copy of a template, each backup and each promotion writes whole segments of the write-ahead log. So tests in
     /// memory get the smallest ones. Other servers may be measured, and keep the usual 16 MB.
     fn initdb_options(&self) -> Vec<String> {
-        if has_templates() && self.is_in_memory() { vec!["--wal-segsize=1".to_owned()] } else { Vec::new() }
+        if self.is_thrifty() { vec!["--wal-segsize=1".to_owned()] } else { Vec::new() }
+    }
+
+    fn is_thrifty(&self) -> bool {
+        has_templates() && self.is_in_memory()
     }
 
     fn is_in_memory(&self) -> bool {
@@ -49,9 +59,10 @@ impl PostgresServer {
             .env("TZ", "UTC");
         run("initdb", &mut command)?;
         fs::remove_file(&password_file).map_err(ServerError::io("cannot remove the password file"))?;
+        let thrifty = if self.is_thrifty() { THRIFTY } else { "" };
         let configuration = OpenOptions::new().append(true).open(self.data.join("postgresql.conf"));
         configuration
-            .and_then(|mut file| file.write_all(b"\ninclude = 'pactum.conf'\n"))
+            .and_then(|mut file| writeln!(file, "\n{thrifty}include = 'pactum.conf'"))
             .map_err(ServerError::io("cannot write postgresql.conf"))
     }
 
