@@ -27,10 +27,11 @@ def start_server(directory: Path, **settings: object) -> Any:
     return postgres.Server(directory, shared_buffers="32MB", **settings)
 
 
-def start_gateway(command: str, log: str, databases: dict[str, str], *options: str) -> int:
+def start_gateway(command: str, log: str, databases: dict[str, str], *options: str, monitor: int = 0) -> int:
     """Starts a gateway with a coordinator inside, and returns its port for clients."""
     arguments = [command, "gateway", "-o", "json", f"--log={log}", *options]
-    arguments += [f"--{name}=127.0.0.1:0" for name in ("listen", "monitor-listen", "admin-listen")]
+    arguments += [f"--{name}=127.0.0.1:0" for name in ("listen", "admin-listen")]
+    arguments += [f"--monitor-listen=127.0.0.1:{monitor}"]
     arguments += [f"--database={name}={url}" for name, url in databases.items()]
     gateway = processes.start(arguments, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
     addresses = gateway.stdout.readline() or sys.exit("The gateway has not started.")

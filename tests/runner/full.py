@@ -85,6 +85,8 @@ LAYERS = {
     ),
     "gateway_clients": Layer("the gateway's helpers for six frameworks", "tests/checks/gateway_clients"),
     "gateway_django": Layer("a Django shop through restarts and kills of two gateways", "tests/checks/gateway_django"),
+    "django_packages": Layer("Wagtail, allauth, tenants, queues and Django's tests", "tests/checks/django_packages"),
+    "django_speed": Layer("Django's views beside those of the last release", "tests/checks/django_speed"),
     "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),
     "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
@@ -111,7 +113,7 @@ LAYERS = {
 
 #: What every release must pass besides .ci/run.
 FOR_RELEASE = {
-    **{name: LAYERS[name] for name in ("interface", "versions", "upgrade")},
+    **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages")},
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book")},
     # At full size, a single gauntlet takes up to an hour.

@@ -1,0 +1,1 @@
+"""Procrastinate and django-tasks, whose jobs look for a row in a second database."""

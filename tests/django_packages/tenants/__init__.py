@@ -1,0 +1,1 @@
+"""django-tenants, with a schema for each tenant in both databases."""
