@@ -8,12 +8,12 @@ from contextlib import closing, contextmanager, nullcontext
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import request_finished, request_started
-from django.db import NotSupportedError, connections, transaction
-from django.test import override_settings
+from django.db import NotSupportedError, close_old_connections, connections, transaction
+from django.test import Client, override_settings
 from shop.models import Row, names, write
 from support import rows, sql
 
-from pactum_django import Aborted, atomic, branches, gateway
+from pactum_django import Aborted, atomic, branches, call, gateway
 
 
 @contextmanager
@@ -41,7 +41,7 @@ def waits(monkeypatch):
     found, catch_up = [], gateway.catch_up
 
     def noted(database, seen):
-        found.append((database.alias, *(each.alias for each in seen)))
+        found.append((database.alias, *sorted(name.replace("orders", "default") for name in seen)))
         return catch_up(database, seen)
 
     monkeypatch.setattr(gateway, "catch_up", noted)
@@ -63,7 +63,7 @@ def test_only_a_turn_to_another_database_waits(waits):
         ("stock", "default"),
         ("third", "default", "stock"),
         ("stock", "third"),
-        ("default", "third", "stock"),
+        ("default", "stock", "third"),
     ]
 
 
@@ -77,17 +77,18 @@ def test_each_chunk_of_an_iterator_counts_as_a_use(waits):
     assert waits.count(("stock", "default")) == 2
 
 
-@pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ"])
 @pytest.mark.parametrize("named", [[], ["stock", "default"], ["default", "stock"]])
-def test_the_wait_comes_before_the_snapshot(stalls, named, level):
+@pytest.mark.parametrize("outer", [lambda function: function, atomic])
+def test_the_wait_comes_before_the_snapshot(stalls, named, outer):
     def commit():
         atomic("stock", "default")(write)("late")
         connections.close_all()
 
+    @outer
     @atomic(*named)
     def read(has_read):
         transaction.on_commit(connections.close_all)
-        sql("stock", f"SET TRANSACTION ISOLATION LEVEL {level}")
+        sql("stock", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         first = names("default")
         has_read.set()
         return first, names("stock")
@@ -122,11 +123,45 @@ def test_after_the_limit_a_page_reads_and_a_write_has_no_effect(stalls):
             for alias in "default", "stock":
                 with request(), pytest.raises(Aborted, match="stock is behind: the branch pactum:"), block:
                     write(f"{names('default')} {names('stock')}", alias)
-        assert (names("default"), names("stock")) == ({"late"}, set())
-        # A worker is told once.
-        with pytest.raises(Aborted):
-            write("done", "default")
+
+
+def test_a_worker_stays_behind_in_that_database_until_its_next_job(stalls):
+    with half_committed(stalls, "stock", "default"):
+        names("default")
+        for _ in range(2):
+            with pytest.raises(Aborted), atomic():
+                write("of a batch", "stock")
         write("failed", "default")
+        assert names("stock") == set()
+        close_old_connections()
+        write("next job", "stock")
+
+
+def test_a_service_and_its_caller_wait_for_what_the_other_has_seen(waits):
+    def serve(headers):
+        response = Client().post("/view/one/200", headers=headers | {"Authorization": "ours"})
+        response.history = []
+        connections.close_all()
+        return response
+
+    with ThreadPoolExecutor() as threads, request(), atomic("third"):
+        names("third")
+        call(lambda headers: threads.submit(serve, headers).result())
+        names("third")
+        transaction.set_rollback(True)
+    assert waits == [("default", "third?"), ("stock", "default", "third?"), ("third", "default?", "stock?", "third?")]
+
+
+def test_a_driver_that_is_busy_is_not_asked():
+    write("one", "default")
+    with atomic(), connections["stock"].cursor() as cursor:
+        cursor.executemany("INSERT INTO shop_row (name) VALUES (%s)", ([row.name] for row in Row.objects.iterator()))
+    with atomic():
+        names("default")
+        with getattr(connections["default"].connection, "pipeline", nullcontext)():
+            write("two", "stock")
+            connections["default"].cursor().execute("INSERT INTO shop_row (name) VALUES ('two')")
+    assert rows() == {"one", "two"}
 
 
 def test_a_hook_runs_when_all_rows_are_visible(stalls):
@@ -160,9 +195,10 @@ def test_a_message_names_its_branch_however_it_was_published(call):
     with atomic("stock"):
         sql("default", "SET LOCAL search_path = pactum_participant, public")
         with transaction.atomic():
-            sql("default", f"SELECT {call}('shop', 'orders', 'one'::text)")
+            sql("default", f"SELECT {call}('shop', 'early', 'one'::text)")
         write("one")
-    assert sql("default", "DELETE FROM pactum_participant.outbox RETURNING branch LIKE 'pactum:%'") == [(True,)]
+    take = "DELETE FROM pactum_participant.outbox WHERE topic = 'early' RETURNING branch LIKE 'pactum:%'"
+    assert sql("default", take) == [(True,)]
 
 
 def test_a_deadlock_of_hidden_locks_cannot_last(monkeypatch):

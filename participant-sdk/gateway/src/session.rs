@@ -247,11 +247,16 @@ impl Session {
     /// Also for a strict session: it is read-only by default, but some drivers begin each transaction with READ WRITE.
     async fn commit_without_writes(&mut self) -> Step {
         let behind = self.link.proxy.behind().map(|problem| refusals::aborted_for(problem, false));
+        // A rollback to a savepoint may have closed it.
+        let guard = "SELECT 1 FROM pg_catalog.pg_cursors WHERE name = 'pactum_behind'";
+        let has_guard =
+            behind.is_some() && self.link.query(guard, &[]).await.is_ok_and(|rows| !rows.is_empty());
+        let commit: &[&str] = if has_guard { &["CLOSE pactum_behind", "COMMIT"] } else { &["COMMIT"] };
         let written = self
             .link
             .query("SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL", &[])
             .await;
-        if written.is_ok_and(|rows| rows.is_empty()) && self.link.commands(&["COMMIT"]).await.is_ok() {
+        if written.is_ok_and(|rows| rows.is_empty()) && self.link.commands(commit).await.is_ok() {
             self.link.proxy.committed(None);
             return Continue(());
         }

@@ -48,6 +48,10 @@ async fn after_a_wait_that_cannot_end_no_change_commits() {
     }
     assert!(b.report.contains("the branch pactum:"), "{}", b.report);
     assert!(stand.counts(r#"catch_ups_total{database="b",result="failed"} 4"#));
+    assert_eq!(b.run("SELECT pactum.catch_up('elsewhere?')").await, "ok");
+    b.run("BEGIN").await;
+    b.run("SELECT pactum.catch_up('a?')").await;
+    assert!(b.ask("INSERT INTO items VALUES (4); COMMIT").await.contains(&"E 42704".into()));
     stand.send(0, "ALTER TABLE pactum.decisions RENAME unreadable TO decision").await;
     a.run("ROLLBACK").await;
     assert_eq!(stand.items().await, NONE);

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from enum import Enum, auto
 from functools import cache
@@ -18,7 +18,7 @@ from .config import independent
 from .errors import Aborted, as_database_errors
 from .foreign import replaced
 from .testing import IS_FOR_TESTS
-from .waiting import program
+from .waiting import name_at_gateway, program
 
 if TYPE_CHECKING:
     from .reading import Reading
@@ -67,6 +67,7 @@ def _joining(usual: Any) -> type:
     def method(name: str) -> property:
         def get(cursor: Any) -> Any:
             cursor.db.before_statement(name)
+            cursor.db.after_statement()
             if cursor.db.is_behind and cursor.db.autocommit:
                 raise program.refusal()
             return getattr(usual, name).__get__(cursor) if hasattr(usual, name) else getattr(cursor.cursor, name)
@@ -220,16 +221,26 @@ class PactumMixin(BaseDatabaseWrapper):
     def before_statement(self, sql: str) -> None:
         if self.reading:
             self.reading.check(sql)
+        is_first = self.work == Work.NONE and not self.test_blocks
+        sets_level = is_first and statements.sets_level(sql)
         if self.shared:
             self.shared.open(self)
-            if self.work == Work.NONE and statements.sets_level(sql) and not self.test_blocks:
+            if sets_level or is_first and self.shared.branches.has_joined(self):
                 self.shared.release_savepoints(self)
-        # First, since a join takes the snapshot.
+        if sets_level:
+            return
+        # Now, since a join takes the snapshot.
         self._wait()
         if self.shared:
+            self.shared.open(self)
             self.shared.branches.before_statement(self, sql)
         if not self.autocommit and self.work != Work.MORE and not statements.is_savepoint_of_django(sql):
             self.work = Work.READS if statements.leaves_nothing(sql) else Work.MORE
+
+    def after_statement(self) -> None:
+        """An error can show a row too, but that of a lost connection cannot."""
+        if self._waits and self.connection and not self.connection.closed:
+            program.has_used(name_at_gateway(self))
 
     def _wait(self) -> None:
         if self._waits and self.connection:
@@ -267,6 +278,7 @@ class PactumMixin(BaseDatabaseWrapper):
         # Each chunk of a `select_for_update` takes new locks.
         def fetch_in_turn(*args: Any, **kwargs: Any) -> Any:
             self._wait()
+            self.after_statement()
             return fetch(*args, **kwargs)
 
         cursor.fetchmany = fetch_in_turn
@@ -294,11 +306,17 @@ class PactumMixin(BaseDatabaseWrapper):
         if self._runs_own_statements:
             return execute(sql, values, many, context)
         text = statements.text(sql, self.connection)
+        # A generator may use another database, while the driver has locked this connection.
+        if many and isinstance(values, Iterable):
+            values = list(values)
         try:
             self.before_statement(text)
+            needs_block = self.autocommit and self.is_behind and gateway.status(self) == gateway.Status.IDLE
+            if needs_block and statements.ends_transaction(text):
+                raise program.refusal()
             with (
                 # Its commit then finds a write.
-                transaction.atomic(self.alias) if self.autocommit and self.is_behind else nullcontext(),
+                transaction.atomic(self.alias) if needs_block else nullcontext(),
                 testing.counting_notifications(self) if self._is_traced and self.connection else nullcontext(),
             ):
                 result = execute(sql, values, many, context)
@@ -306,6 +324,8 @@ class PactumMixin(BaseDatabaseWrapper):
             if self.shared and statements.only_unlocks(text):
                 self.shared.branches.unlocks.append((self, text, values))
             raise
+        finally:
+            self.after_statement()
         if self.shared:
             self.shared.branches.has_run(self, getattr(context["cursor"], "statusmessage", None) or "")
         return result
@@ -389,6 +409,10 @@ class PactumMixin(BaseDatabaseWrapper):
         super().on_commit(func, robust)
         if self.in_atomic_block:
             self.run_on_commit[-1][0].update([next(_ticks)], self.shared.levels if self.shared else ())
+
+    def close_if_unusable_or_obsolete(self) -> None:
+        program.between_jobs()
+        super().close_if_unusable_or_obsolete()
 
     def close(self) -> None:
         if self.reading:

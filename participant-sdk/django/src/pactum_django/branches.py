@@ -136,6 +136,9 @@ class Branches:
         if tag.startswith(_LOCKING):
             self._holders.add(member)
 
+    def has_joined(self, member: PactumMixin) -> bool:
+        return member in self._joined or member is self.root and self.context is not None and not self.has_caller
+
     @property
     def _must_join(self) -> bool:
         return self.is_global or self._has_several_names or self.deadline is not None
@@ -155,7 +158,7 @@ class Branches:
         self._readers.clear()
         candidates = list(self.begun)
         for member in [] if self._must_join else self.begun:
-            if len(candidates) > 1 and not self._holds(member):
+            if len(candidates) > 1 and gateway.status(member) != Status.BUSY and not self._holds(member):
                 candidates.remove(member)
         self._holders.update(candidates)
         if self._must_join or len(candidates) > 1:

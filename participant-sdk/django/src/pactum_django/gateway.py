@@ -3,7 +3,6 @@
 import time
 from contextlib import closing
 from enum import IntEnum
-from urllib.parse import quote
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, OperationalError, ProgrammingError, connections
@@ -49,7 +48,8 @@ def run(database: BaseDatabaseWrapper, sql: str, *values: object) -> str:
     make = getattr(driver, "ClientCursor", lambda connection: connection.cursor())
     with as_database_errors(), database.wrap_database_errors, closing(make(database.connection)) as cursor:
         cursor.execute(sql, values)
-        return str(cursor.fetchone()[0]) if cursor.description else ""
+        # In a pipeline, the driver knows only after a fetch whether there are rows.
+        return str(cursor.fetchone()[0]) if sql.lstrip().startswith(("SELECT", "SHOW")) else ""
 
 
 def check_is_postgres(database: BaseDatabaseWrapper) -> None:
@@ -80,11 +80,10 @@ def check_version(database: BaseDatabaseWrapper) -> None:
         _checked.add(database.alias)
 
 
-def catch_up(database: BaseDatabaseWrapper, seen: list[BaseDatabaseWrapper]) -> str:
+def catch_up(database: BaseDatabaseWrapper, seen: list[str]) -> str:
     """Returns "ok", or why the database is still behind."""
-    names = (each.settings_dict.get("GATEWAY", {}).get("dbname") or each.settings_dict["NAME"] or "?" for each in seen)
     try:
-        return call(database, "catch_up", ",".join(map(quote, names)))
+        return call(database, "catch_up", ",".join(seen))
     except OperationalError as error:
         if sqlstate(error) != "55000":
             raise
@@ -98,7 +97,8 @@ def locks(database: BaseDatabaseWrapper) -> int:
 def has_written(database: BaseDatabaseWrapper) -> bool:
     """Row locks and advisory locks do not count."""
     ask = f"{_LOCKS} AND locktype IN ('relation', 'object') AND mode <> 'RowShareLock'"
-    return database.connection is not None and status(database) == Status.OPEN and run(database, ask) != "0"
+    is_open = database.connection is not None and status(database) in (Status.OPEN, Status.BUSY)
+    return is_open and run(database, ask) != "0"
 
 
 def _limit_connecting(database: BaseDatabaseWrapper, seconds: float) -> None:

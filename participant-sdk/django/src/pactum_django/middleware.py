@@ -12,8 +12,9 @@ from django.http import HttpRequest, HttpResponseBase
 from django.utils.module_loading import import_string
 
 from .blocks import block, member
-from .services import CONTEXT, ENLISTED
+from .services import CONTEXT, ENLISTED, USED
 from .shared import SharedTransaction
+from .waiting import program
 
 #: What is passed to the gateway, which checks the rest.
 CONTEXT_TEXT = re.compile(r"\w{32}-\w{32}-\d{1,7}", re.ASCII)
@@ -53,8 +54,10 @@ class View:
         self.stack = ExitStack()
         self.shared: SharedTransaction | None = None
         self.enlisted = ""
+        self.has_caller = False
 
     def begin(self, without: set[str], caller: str | None) -> None:
+        self.has_caller = caller is not None
         root = member(DEFAULT_DB_ALIAS)
         self.shared = self.stack.enter_context(block(root, [], without=without, caller=caller))
         if caller is not None and len(self.shared.levels) > 1:
@@ -93,6 +96,8 @@ class AtomicRequests:
             view.end(response)
         if view.enlisted:
             response[ENLISTED] = view.enlisted
+        if view.has_caller:
+            response[USED] = program.for_service()
         return response
 
     def process_view(self, request: HttpRequest, function: Callable[..., object], *_: Any) -> None:
@@ -104,6 +109,8 @@ class AtomicRequests:
             raise BadRequest(f"The header {CONTEXT} is invalid.")
         if caller is not None and without:
             raise BadRequest("A view with non_atomic_requests cannot join its caller's transaction.")
+        if caller is not None:
+            program.hear_of_service(request.headers.get(USED, ""))
         if DEFAULT_DB_ALIAS not in without:
             view = getattr(request, VIEW)
             try:

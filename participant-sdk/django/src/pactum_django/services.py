@@ -8,8 +8,11 @@ from django.db.transaction import TransactionManagementError
 
 from .backend import current
 from .errors import Aborted
+from .waiting import program
 
 CONTEXT, ENLISTED = "pactum-context", "pactum-enlisted"
+#: In both directions: the databases whose transactions the other side may have seen.
+USED = "pactum-used"
 
 R = TypeVar("R")
 
@@ -29,9 +32,12 @@ def call(send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
     if branches.is_test:
         return send(*args, **kwargs)
     kwargs["headers"] = {**dict(kwargs.get("headers") or {}), CONTEXT: branches.context}
+    kwargs["headers"][USED] = program.for_service()
     result = send(*args, **kwargs)
     with branches.or_abort():
         response: Any = result
+        for each in (*response.history, response):
+            program.hear_of_service(each.headers.get(USED, ""))
         enlisted = [each.headers[ENLISTED] for each in (*response.history, response) if each.headers.get(ENLISTED)]
         if not enlisted and response.status_code < 400:
             raise Aborted(f"The response has no header {ENLISTED}: the service has rolled back, or committed alone.")

@@ -87,7 +87,10 @@ class SharedTransaction:
                 level.savepoints.setdefault(member, name)
 
     def release_savepoints(self, member: PactumMixin) -> None:
-        """For a database without work, whose isolation level cannot be set in one. `open` makes them again."""
+        """For a database without work. `open` makes them again.
+
+        Inside one, its isolation level cannot be set, and the gateway cannot renew the snapshot of an early join.
+        """
         inner = [level for level in self.levels if level.savepoints.get(member, BEGINNING) != BEGINNING]
         if names := [level.savepoints.pop(member) for level in inner]:
             with member.own_savepoints():

@@ -1,7 +1,9 @@
 """A thread that has seen any part of a transaction sees all of it in its later statements: see docs/order.md."""
 
+import itertools
 import logging
 import threading
+from urllib.parse import quote
 
 from django.core.signals import request_finished, request_started
 from django.db import connections
@@ -14,49 +16,91 @@ from .errors import Aborted
 
 logger = logging.getLogger("pactum_django")
 
+#: No gateway has this name, so it stands for any database.
+ANY = "*"
+
+#: The longest list that is taken from another service.
+NAMES_LENGTH_MAX = 2000
+
+_ticks = itertools.count(1)
+
+
+def name_at_gateway(database: BaseDatabaseWrapper) -> str:
+    given = database.settings_dict
+    return str(given.get("GATEWAY", {}).get("dbname") or given["NAME"] or ANY)
+
 
 class Program(threading.local):
     """A request, or a thread outside of requests."""
 
     def __init__(self) -> None:
-        #: The databases of its statements by their aliases, the latest last.
-        self.used: dict[str, BaseDatabaseWrapper] = {}
-        self.is_request = False
+        self.begin(is_request=False)
+
+    def begin(self, is_request: bool) -> None:
+        self.is_request = is_request
+        #: When it last used each database, and when it last caught up there.
+        self._used: dict[str, int] = {}
+        self._caught_up: dict[str, int] = {}
+        self._has_failed = False
         #: Why a wait has failed. The program may have read old rows since.
         self.behind: str | None = None
+
+    def has_used(self, name: str) -> None:
+        self._used[name] = next(_ticks)
 
     def turn_to(self, database: BaseDatabaseWrapper, begins: bool) -> None:
         """Waits before a statement. `begins`: it is the first one of its local transaction."""
         # A worker may have read its job on a connection that Django does not know.
-        if begins and not self.is_request and (queue := job_queue()) and queue != database.alias:
-            unknown = [connections[queue]]
-        else:
-            unknown = []
-        aliases = list(self.used)
-        since = aliases[aliases.index(database.alias) + 1 :] if database.alias in self.used else aliases
-        if seen := [*unknown, *(self.used[alias] for alias in since)]:
-            # Only a rollback can succeed there.
-            if gateway.status(database) == gateway.Status.FAILED:
-                return
-            if (answer := gateway.catch_up(database, seen)) != "ok" and not self.behind:
-                logger.warning("Reads go on, and writes are refused: %s", answer)
-                self.behind = answer
-        self.used[database.alias] = self.used.pop(database.alias, database)
+        if begins and not self.is_request and (queue := job_queue()):
+            self.has_used(name_at_gateway(connections[queue]))
+        own = name_at_gateway(database)
+        seen = [name for name, tick in self._used.items() if tick > self._caught_up.get(own, 0) and name != own]
+        # In a failed transaction, only a rollback can succeed.
+        if not seen or self.is_request and self.behind or gateway.status(database) == gateway.Status.FAILED:
+            return
+        answer = gateway.catch_up(database, [quote(name, "?*") for name in seen])
+        if answer == "ok":
+            self._caught_up[own] = next(_ticks)
+        elif not self.behind:
+            logger.warning("Reads go on, and writes are refused: %s", answer)
+            self.behind, self._has_failed = answer, True
 
     def refusal(self) -> Aborted:
-        """The error for a write while it is behind. A worker gets it once, and can then record that its job failed."""
+        """The error for a write while it is behind. A worker is told once, and may then work in other databases."""
         error = Aborted(f"This write may depend on old rows, and is rolled back: {self.behind}")
         if not self.is_request:
             self.behind = None
         return error
 
+    def between_jobs(self) -> None:
+        """The next job does not inherit a failed wait. The latest statement may have read that job."""
+        if self._has_failed and not self.is_request and not _has_open_block():
+            latest = max(self._used, key=self._used.__getitem__)
+            self.begin(is_request=False)
+            self.has_used(latest)
+
+    def for_service(self) -> str:
+        """What it has used, for a caller or a called service.
+
+        With a question mark, a gateway skips a name that it lacks. The commit order guards that one, if there is any.
+        """
+        names = (name if name == ANY else quote(name.rstrip("?")) + "?" for name in self._used)
+        return ANY if job_queue() else ",".join(sorted(set(names)))
+
+    def hear_of_service(self, names: str) -> None:
+        for name in filter(None, names.split(",")) if len(names) <= NAMES_LENGTH_MAX else [ANY]:
+            self.has_used(name)
+
 
 program = Program()
+
+
+def _has_open_block() -> bool:
+    return any(each.in_atomic_block for each in connections.all(initialized_only=True))
 
 
 @receiver([request_started, request_finished])
 def _begin_program(signal: Signal, **_: object) -> None:
     # A program may run a request itself, inside its own block.
-    if not any(database.in_atomic_block for database in program.used.values()):
-        program.used, program.behind = {}, None
-        program.is_request = signal is request_started
+    if not _has_open_block():
+        program.begin(is_request=signal is request_started)

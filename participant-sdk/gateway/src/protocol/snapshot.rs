@@ -22,7 +22,7 @@ pub(super) struct Snapshot {
     pub(super) has_statements: bool,
     /// Whether the running statement sets the isolation level. A new beginning keeps that, like the rest of BEGIN.
     pub(super) sets_level: bool,
-    /// Whether a call has taken it.
+    /// Whether the branch keeps one snapshot, which a call has taken at the latest.
     is_taken: bool,
     pub(super) must_be_renewed: bool,
 }
@@ -30,8 +30,8 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// A call has taken the snapshot, unless earlier work has.
     pub(super) fn taken(&mut self, is_inner: bool, is_serializable: bool) {
+        self.is_taken = true;
         if self.work == Work::Nothing {
-            self.is_taken = true;
             self.must_be_renewed = is_inner;
             if !is_serializable {
                 self.work = Work::NothingUnderRepeatableRead;

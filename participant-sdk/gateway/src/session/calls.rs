@@ -19,6 +19,10 @@ use crate::protocol::{ALLOW_WRITES, Report, Role};
 use crate::refusals;
 use crate::snapshot::snapshot;
 
+/// Makes the server refuse a COMMIT that the gateway does not see, as the guard of a branch does.
+const FORBID_COMMIT: &str = "DECLARE pactum_behind CURSOR WITH HOLD FOR \
+    SELECT pg_catalog.current_setting('pactum: this database is behind, so send COMMIT as a statement of its own')";
+
 /// A call has failed.
 enum Failed {
     Refused(Report),
@@ -123,6 +127,12 @@ impl Session {
             }
             Err(problem) if self.link.proxy.is_in_transaction() => {
                 let problem = problem.replace(|letter: char| !letter.is_ascii(), "?");
+                if self.link.proxy.behind().is_none() {
+                    self.link
+                        .commands(&[FORBID_COMMIT])
+                        .await
+                        .map_err(|_failed| refusals::behind(&problem))?;
+                }
                 self.link.proxy.stays_behind(problem.clone());
                 Ok(problem)
             }
