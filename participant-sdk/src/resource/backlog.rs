@@ -64,17 +64,17 @@ impl Backlog {
     /// The entries at some moment after this call began. `ask` gets transactions, and whether their branches are needed.
     pub(crate) async fn look<L, A>(
         &self,
-        list: impl Fn() -> L,
+        listing: impl Fn() -> L,
         ask: impl Fn(Vec<TransactionId>, bool) -> A,
     ) -> Result<Entries, HookError>
     where
         L: Future<Output = Result<Vec<PreparedName>, HookError>>,
         A: Future<Output = Result<BTreeMap<TransactionId, Decided>, Unreachable>>,
     {
-        let (list, ask) = (&list, &ask);
+        let (listing, ask) = (&listing, &ask);
         let look = |callers: Vec<()>| async move {
             let last = Arc::clone(&self.last.lock().unwrap_or_else(PoisonError::into_inner));
-            let prepared = list().await?;
+            let prepared = listing().await?;
             let (ids, with_branches) = questions(&prepared, &last);
             let answers = ask(ids, with_branches).await.map_err(|error| Arc::from(error.to_string()));
             let entry = |name: PreparedName| {

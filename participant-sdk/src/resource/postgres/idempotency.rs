@@ -240,7 +240,7 @@ impl Begin {
             let resource = Arc::as_ptr(&database.inner).addr();
             let ticket = Ticket::new((resource, key.scope.clone(), key.name.clone()));
             let turn = tokio::time::timeout(tx.time_left(), ticket.turn()).await;
-            let _turn = turn.map_err(|_| KeyError::InUse(None))?;
+            let _turn = turn.map_err(|_elapsed| KeyError::InUse(None))?;
             if let Some(result) = key.claim(database, &tx).await? {
                 let read = exact::from_str::<T>(&result);
                 return read
