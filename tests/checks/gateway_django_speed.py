@@ -111,8 +111,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     for name in ("--new", "--old"):
         parser.add_argument(name, nargs=2, required=True, metavar=("COMMAND", "FOLDER_WITH_PACKAGE"))
-    parser.add_argument("--rounds", type=int, default=18, help="for each view (default: %(default)s)")
-    parser.add_argument("--seconds", type=float, default=1, help="for each version in a round (default: %(default)s)")
+    parser.add_argument("--rounds", type=int, default=41, help="for each view (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=0.5, help="for each version in a round (default: %(default)s)")
     parser.add_argument("--clients", type=int, default=4, help="processes of each version (default: %(default)s)")
     options = parser.parse_args()
     if min(options.rounds, options.seconds, options.clients) <= 0:

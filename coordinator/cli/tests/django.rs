@@ -6,7 +6,7 @@ use crate::gateway::PYTHON;
 use crate::support::stdout;
 
 /// The least number of tests that must run.
-const TESTS: usize = 60;
+const TESTS: usize = 250;
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]

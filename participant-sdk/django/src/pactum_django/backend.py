@@ -223,9 +223,9 @@ class PactumMixin(BaseDatabaseWrapper):
             self.reading.check(sql)
         is_first = self.work == Work.NONE and not self.test_blocks
         sets_level = is_first and statements.sets_level(sql)
-        if self.shared:
+        if self.shared and is_first:
             self.shared.open(self)
-            if sets_level or is_first and self.shared.branches.has_joined(self):
+            if sets_level or self.shared.branches.has_joined(self):
                 self.shared.release_savepoints(self)
         if sets_level:
             return

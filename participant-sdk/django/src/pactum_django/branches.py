@@ -118,7 +118,7 @@ class Branches:
         """
         if statements.ends_transaction(sql):
             self.fail(Aborted("COMMIT and ROLLBACK are not allowed inside an atomic block."))
-        self.check()
+            self.check()
         if statements.is_no_query(sql):
             return
         self._readers.discard(member)

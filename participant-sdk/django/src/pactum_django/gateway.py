@@ -35,10 +35,13 @@ class Status(IntEnum):
     LOST = 4
 
 
+_STATUSES = tuple(Status)
+
+
 def status(database: BaseDatabaseWrapper) -> Status:
     if database.vendor != "postgresql":
         return Status.OPEN
-    return Status.LOST if database.connection.closed else Status(database.connection.info.transaction_status)
+    return Status.LOST if database.connection.closed else _STATUSES[database.connection.info.transaction_status]
 
 
 def run(database: BaseDatabaseWrapper, sql: str, *values: object) -> str:

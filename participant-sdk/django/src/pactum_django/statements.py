@@ -72,6 +72,7 @@ def takes_lock(sql: str) -> bool:
     return any(map(TAKES_LOCK.search, _statements(sql)))
 
 
+@lru_cache(maxsize=16)
 def leaves_nothing(sql: str) -> bool:
     """Whether it looks like a read of the ORM. A snapshot is refused after all else, as no server shows a SET LOCAL."""
     is_local = any(map(ENDS_WITH_TRANSACTION.search, _statements(sql)))

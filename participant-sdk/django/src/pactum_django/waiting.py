@@ -41,9 +41,14 @@ class Program(threading.local):
         #: When it last used each database, and when it last caught up there.
         self._used: dict[str, int] = {}
         self._caught_up: dict[str, int] = {}
+        self._databases: dict[str, BaseDatabaseWrapper] = {}
+        self._job_began = 0
         self._has_failed = False
         #: Why a wait has failed. The program may have read old rows since.
         self.behind: str | None = None
+
+    def has_open_block(self) -> bool:
+        return any(each.in_atomic_block for each in self._databases.values())
 
     def has_used(self, name: str) -> None:
         self._used[name] = next(_ticks)
@@ -53,6 +58,7 @@ class Program(threading.local):
         # A worker may have read its job on a connection that Django does not know.
         if begins and not self.is_request and (queue := job_queue()):
             self.has_used(name_at_gateway(connections[queue]))
+        self._databases[database.alias] = database
         own = name_at_gateway(database)
         seen = [name for name, tick in self._used.items() if tick > self._caught_up.get(own, 0) and name != own]
         # In a failed transaction, only a rollback can succeed.
@@ -74,17 +80,21 @@ class Program(threading.local):
 
     def between_jobs(self) -> None:
         """The next job does not inherit a failed wait. The latest statement may have read that job."""
-        if self._has_failed and not self.is_request and not _has_open_block():
-            latest = max(self._used, key=self._used.__getitem__)
+        if self.is_request or not self._used or self.has_open_block():
+            return
+        latest = max(self._used, key=self._used.__getitem__)
+        self._job_began = self._used[latest]
+        if self._has_failed:
             self.begin(is_request=False)
             self.has_used(latest)
 
     def for_service(self) -> str:
-        """What it has used, for a caller or a called service.
+        """What this request or job has used, for a caller or a called service.
 
         With a question mark, a gateway skips a name that it lacks. The commit order guards that one, if there is any.
         """
-        names = (name if name == ANY else quote(name.rstrip("?")) + "?" for name in self._used)
+        used = (name for name, tick in self._used.items() if tick >= self._job_began)
+        names = (name if name == ANY else quote(name.rstrip("?")) + "?" for name in used)
         return ANY if job_queue() else ",".join(sorted(set(names)))
 
     def hear_of_service(self, names: str) -> None:
@@ -95,12 +105,8 @@ class Program(threading.local):
 program = Program()
 
 
-def _has_open_block() -> bool:
-    return any(each.in_atomic_block for each in connections.all(initialized_only=True))
-
-
 @receiver([request_started, request_finished])
 def _begin_program(signal: Signal, **_: object) -> None:
     # A program may run a request itself, inside its own block.
-    if not _has_open_block():
+    if not program.has_open_block():
         program.begin(is_request=signal is request_started)
