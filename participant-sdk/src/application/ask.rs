@@ -162,6 +162,9 @@ impl Ask<'_> {
                 }
                 Answer::Lost { problem: why } => {
                     may_have_arrived = true;
+                    // Leave time to ask the others.
+                    let left = self.give_up.saturating_duration_since(Instant::now());
+                    wait_max = (left / 4).max(REPEAT_DELAY_MIN);
                     problem = Some(why);
                     silent += 1;
                 }
