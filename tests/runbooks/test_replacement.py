@@ -2,6 +2,7 @@
 
 from .servers import Server, url
 from .stage import Stage
+from .support import until
 
 
 class Replacement(Stage):
@@ -28,6 +29,11 @@ class Replacement(Stage):
         self.restart_gateways("--replaces", "1", "--replaces", str(identifier))
         self.one.wait_says("hazard", "heuristic", "list")
         self.two.wait_fails("check")
+        # Both may drive the commit, and each calls it committed until its own participant has found the hazard.
+        until(
+            "neither gateway drives it",
+            lambda: not any(each.metric("pactum_transactions_in_flight") for each in self.gateways),
+        )
         self.expect([half], "heuristic")
         self.ask_again(but=[half])
 
