@@ -123,6 +123,9 @@ def test_after_the_limit_a_page_reads_and_a_write_has_no_effect(stalls):
             for alias in "default", "stock":
                 with request(), pytest.raises(Aborted, match="stock is behind: the branch pactum:"), block:
                     write(f"{names('default')} {names('stock')}", alias)
+        with request(), pytest.raises(Aborted), atomic("default", "stock"):
+            sql("default", "GRANT SELECT ON shop_row TO guest")
+            names("stock")
 
 
 def test_a_worker_stays_behind_in_that_database_until_its_next_job(stalls):

@@ -46,7 +46,7 @@ def only_reads(database: BaseDatabaseWrapper, root: BaseDatabaseWrapper) -> Iter
         return execute(*args, **kwargs)
 
     def guarded_commit() -> None:
-        refuse_if(is_asked and gateway.has_written(database))
+        refuse_if(is_asked and gateway.has_written(database, only_tables=True))
         commit()
 
     def guarded_cursor(make: Callable[[Any], Any], of_driver: Any) -> Any:

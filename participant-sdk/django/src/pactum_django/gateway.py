@@ -97,9 +97,10 @@ def locks(database: BaseDatabaseWrapper) -> int:
     return int(run(database, _LOCKS))
 
 
-def has_written(database: BaseDatabaseWrapper) -> bool:
-    """Row locks and advisory locks do not count."""
-    ask = f"{_LOCKS} AND locktype IN ('relation', 'object') AND mode <> 'RowShareLock'"
+def has_written(database: BaseDatabaseWrapper, only_tables: bool = False) -> bool:
+    """A row lock or a GRANT shows only in the transaction's id, which `only_tables` ignores."""
+    kinds = "locktype = 'relation'" if only_tables else "locktype <> 'advisory'"
+    ask = f"{_LOCKS} AND {kinds} AND mode <> 'RowShareLock'"
     is_open = database.connection is not None and status(database) in (Status.OPEN, Status.BUSY)
     return is_open and run(database, ask) != "0"
 
