@@ -17,6 +17,7 @@ use futures::future::join_all;
 use pactum_core::coordinator::{Answer as CoreAnswer, Event, InquiryAnswer};
 use pactum_core::deadlock::{Deadlock, LockWait};
 use pactum_core::id::{Gid, ResourceName};
+use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::frames::Frame;
 use tonic::Streaming;
@@ -86,6 +87,12 @@ impl SessionContext {
         }
         let resources: Vec<&str> = session.resources.keys().map(ResourceName::as_str).collect();
         tracing::info!(instance = %session.instance, peer = session.peer, ?resources, "participant attached");
+        if spelling::is_before_commit_order(&hello.version) {
+            tracing::warn!(
+                instance = %session.instance, peer = session.peer, ?resources, version = hello.version,
+                "a gateway or service is older than 0.2.0 and has no commit order, so updates can be lost: upgrade it"
+            );
+        }
         for resource in session.resources.keys() {
             let (resource, instance) = (resource.clone(), session.instance);
             self.shards.tell_all(&Event::InstanceAttached { resource, instance });

@@ -123,6 +123,11 @@ impl Session {
         self.resources.get(resource).map_or("", |registration| registration.identity.as_str())
     }
 
+    /// Whether the resource needs the branches of a transaction committed oldest first.
+    pub(crate) fn commits_oldest_first(&self, resource: &ResourceName) -> bool {
+        self.resources.get(resource).is_some_and(Registration::commits_oldest_first)
+    }
+
     /// Whether it may work on that database for the resource. This is so if it sent no identity.
     pub(crate) fn works_on(&self, resource: &ResourceName, identity: &str) -> bool {
         let own = self.identity(resource);

@@ -312,6 +312,9 @@ impl Shard {
                         last.allow(id, branch.id);
                     }
                     let target = sessions.of_instance(branch.instance, &branch.resource);
+                    if target.is_some_and(|session| session.commits_oldest_first(&branch.resource)) {
+                        self.core.commit_oldest_first(id.gid, branch.id);
+                    }
                     let sent = target.is_some_and(|session| {
                         let traceparent = self.progress.traceparent(id.gid, branch.id);
                         let traceparent = traceparent.as_deref().unwrap_or(&details.traceparent);

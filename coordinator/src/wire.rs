@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use pactum_core::commit_order::{CommitOrder, Nesting, UnknownOrder};
 use pactum_core::coordinator::{Event, Operation, RequestId, SubmittedBranch, Wait};
-use pactum_core::id::{Branch, BranchId, Gid, InstanceId, ResourceName, TransactionId};
+use pactum_core::id::{Branch, BranchId, CALLS_MAX, Gid, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::Details;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::frames::read::{self, OperationFields, SubmitFields};
@@ -169,8 +169,9 @@ fn wait(given: i32) -> Result<Wait, ServiceError> {
 }
 
 fn branches(given: Vec<v1::Branch>, limits: &Limits) -> Result<BTreeSet<Branch>, ServiceError> {
-    if given.len() > limits.branches_max {
-        let problem = format!("at most {} are allowed", limits.branches_max);
+    let plain = given.iter().filter(|branch| !BranchId::new(branch.id).is_for_call()).count();
+    if plain > limits.branches_max || given.len() > limits.branches_max + CALLS_MAX {
+        let problem = format!("at most {} are allowed, and {CALLS_MAX} for calls", limits.branches_max);
         return Err(ServiceError::malformed("branches", problem));
     }
     let count = given.len();

@@ -15,6 +15,7 @@ use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
 use pactum_proto::v1::relays_service_client::RelaysServiceClient;
 use pactum_proto::v1::snapshots_service_client::SnapshotsServiceClient;
+use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tonic::{Code, Request, Status};
@@ -423,4 +424,14 @@ async fn a_stranger_does_not_keep_a_connection() {
     let id = guarded.begun().await;
     known.enlist(&id, 1).await;
     guarded.node.coordinator.kill();
+}
+
+#[tokio::test]
+async fn a_service_at_the_admin_address_is_told_so_also_without_a_token() {
+    let guarded = Guarded::start(|_| {}).await;
+    let mut client = TransactionsServiceClient::connect(guarded.node.coordinator.admin_url()).await.unwrap();
+    let refusal = client.begin(v1::BeginRequest::default()).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::Unimplemented);
+    assert!(refusal.message().contains("admin address, for operators"), "{refusal:?}");
+    guarded.end().await;
 }

@@ -8,7 +8,7 @@ use crate::common::{Node, config, evidence, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
-use pactum_core::id::Gid;
+use pactum_core::id::{BranchId, Gid};
 use pactum_core::outcome::LookUpResult;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
@@ -394,5 +394,45 @@ async fn transactions_of_a_clock_that_is_a_year_behind_commit_and_are_forgotten_
         node.log.look_up(&[Gid::from_uuid(gid)]).await.unwrap() == [LookUpResult::Forgotten]
     })
     .await;
+    node.end().await;
+}
+
+#[tokio::test]
+async fn the_cause_of_a_no_does_not_depend_on_its_resource_or_its_length() {
+    let node = Node::start().await;
+    let mut participant = node.participant("deadlock").await;
+    let lone_commit = v1::AbortCause::LoneCommit.into();
+    for (kind, exact_kind) in [(v1::AbortKind::LockTimeout, 0), (v1::AbortKind::LocalFailure, lone_commit)] {
+        let id = node.draw().await;
+        let branch = participant.enlist(&id, 1).await;
+        let commit = node.commit(&id, &[&branch], v1::Wait::Finished);
+        let prepare = participant.prepare().await;
+        let reason = v1::AbortReason { kind: kind.into(), message: "x".repeat(512), exact_kind };
+        participant.vote(&prepare, v1::vote::Vote::Abort(reason)).await;
+        let told = soon("the outcome", commit).await.unwrap().unwrap().reason.unwrap();
+        assert_eq!((told.kind(), told.exact_kind), (kind, exact_kind), "{told:?}");
+    }
+    node.end().await;
+}
+
+#[tokio::test]
+async fn branches_for_calls_do_not_count_against_the_limit() {
+    let node = Node::start().await;
+    let mut bank = node.participant("bank-a").await;
+    let id = node.draw().await;
+    let mut branches = vec![bank.enlist(&id, 1).await];
+    for number in 0..300 {
+        branches.push(bank.enlist(&id, BranchId::for_call(number).number()).await);
+    }
+    let named: Vec<_> = branches.iter().collect();
+    let commit = node.commit(&id, &named, v1::Wait::Finished);
+    assert_eq!(bank.vote_commit().await.branch.unwrap().id, 1);
+    for _ in 1..branches.len() {
+        let prepare = bank.prepare().await;
+        bank.vote(&prepare, v1::vote::Vote::ReadOnly(true)).await;
+    }
+    bank.ack_commit(&id, &branches[0]).await;
+    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    assert_eq!(node.outcome(&id, &named).await, OutcomeState::Committed);
     node.end().await;
 }

@@ -4,8 +4,8 @@
 //! * `cargo run -p pactum-examples --bin shop_mariadb`: the same service with one database in MariaDB
 //! * `cargo run -p pactum-examples --bin audit`: adds up the money of two databases while transfers run
 //! * `cargo run -p pactum-examples --bin job`: a job that must not run twice, and whose process is paused
-//! * `cargo run -p pactum-examples --bin transfer`: an application orders goods from two services, each with
-//!   its own PostgreSQL database (see `src/transfer/`)
+//! * `cargo run -p pactum-examples --bin transfer`: an application orders goods from two tonic services, which change two
+//!   databases and a directory of files. Each service and the coordinator is killed in the middle of a commit
 //! * `cargo run -p pactum-examples --bin custom_resource`: hooks for something that is not a database, here a
 //!   directory of files ([`custom_resource`])
 //! * `messages` and `payments`, each with the feature of its name: an order with a message to NATS, and one with a hold at a
@@ -16,7 +16,7 @@
 //!   `docs/security.md`)
 //! * `tutorial`, with the feature of its name: the three programs of `docs/tutorial.md`
 //!
-//! This library has the hooks of `custom_resource` and `publisher`.
+//! This library has the hooks of `custom_resource`, `publisher` and `transfer`.
 
 pub mod custom_resource;
 

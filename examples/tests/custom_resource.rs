@@ -1,5 +1,7 @@
 //! Runs the example with a directory of files, and checks its hooks against the contract.
 
+mod writes;
+
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -33,6 +35,16 @@ impl Fixture for Files {
         Ok(())
     }
 
+    async fn overwrite(
+        &self,
+        resource: &FileResource,
+        branch: &BranchContext,
+        key: u64,
+    ) -> Result<bool, String> {
+        resource.hold(branch, Publication::new(&Self::name(key), *b"other").ok_or("no such name")?);
+        Ok(true)
+    }
+
     async fn count(&self, key: u64) -> Result<u64, String> {
         let found = std::fs::read(self.root.join("published").join(Self::name(key)));
         Ok(u64::from(found.is_ok_and(|content| content == key.to_string().as_bytes())))
@@ -53,7 +65,7 @@ impl Fixture for Files {
 async fn a_directory_of_files_keeps_the_contract() {
     let place = tempfile::tempdir().unwrap();
     let checked = contract(&Files { root: place.path().to_owned() }).await.unwrap();
-    assert_eq!(checked.len(), 24, "21 rules, and three about operations: {checked:?}");
+    assert_eq!(checked.len(), 26, "21 rules, three about operations, and two about writes: {checked:?}");
     let unfinished = std::fs::read_dir(place.path().join("staged")).unwrap().count();
     assert_eq!(unfinished, 0, "every rule ends its branches");
 }

@@ -1,5 +1,51 @@
 //! For applications: begin a transaction, call services inside it and commit, or submit it in one request.
 //!
+//! # Two ways to run a transaction
+//!
+//! [`Pactum::begin`] returns a [`Transaction`] that you end yourself: `tx.commit().or_fail().await?`.
+//!
+//! [`Pactum::atomic`] runs a closure, and runs it again after a deadlock, a lock timeout or a serialization failure. It
+//! returns the closure's error type. That may be `anyhow::Error`, [`BoxError`](crate::BoxError), or a type of your own that converts from
+//! [`TransactionError`](crate::TransactionError). If the compiler cannot infer it, name it:
+//! `async |tx| -> Result<_, OrderError> { … }`.
+//!
+//! ```no_run
+//! use pactum::resource::BranchError;
+//! use pactum::{Certainty, Pactum, PostgresResource, TransactionError};
+//!
+//! #[derive(Debug, thiserror::Error)]
+//! enum OrderError {
+//!     #[error("{0} is sold out")]
+//!     SoldOut(String),
+//!     #[error("the database has failed")]
+//!     Database(#[from] sqlx::Error),
+//!     #[error(transparent)]
+//!     Branch(#[from] BranchError),
+//!     #[error(transparent)]
+//!     Pactum(#[from] TransactionError),
+//! }
+//!
+//! async fn order(pactum: Pactum, stock: PostgresResource, item: String) -> &'static str {
+//!     let ordered = pactum.atomic(async move |tx| {
+//!         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
+//!         match take.bind(&item).execute(&mut *stock.begin(&tx).await?).await?.rows_affected() {
+//!             0 => Err(OrderError::SoldOut(item)),
+//!             _ => Ok(()),
+//!         }
+//!     });
+//!     match ordered.await {
+//!         Ok(()) => "ordered",
+//!         Err(OrderError::SoldOut(_)) => "sold out",
+//!         Err(OrderError::Pactum(error)) if error.certainty() != Certainty::DidNotHappen => "not known yet",
+//!         Err(_) => "not ordered",
+//!     }
+//! }
+//! ```
+//!
+//! With anyhow, `error.downcast_ref::<TransactionError>()` finds Pactum's error.
+//!
+//! # How it works
+//!
 //! ```text
 //!  begin ── gid made here, above the floor ──▶ Transaction ── .with(&tx) calls ──▶ branches named
 //!  commit / submit / abort / outcome ──▶ ask: repeat until known ──▶ pipeline: one stream per coordinator
@@ -44,8 +90,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+pub use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::{Branch, Cluster, Gid, TransactionId};
+pub use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::rendezvous;
+pub use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use pactum_guards::panics::keep_running;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -83,37 +132,36 @@ pub struct Pactum {
 }
 
 impl Pactum {
-    /// Connects to one coordinator, in [strict mode](crate#strict-mode). Use [`Pactum::builder`] for other settings.
+    /// Connects to one coordinator, in [strict mode](crate#strict-mode). Use [`Pactum::builder_strict`] for other settings.
     ///
     /// # Errors
     /// See [`Builder::connect`].
     pub async fn connect_strict(address: impl Into<String>) -> Result<Self, ConnectError> {
-        Self::builder([address]).strict().connect().await
+        Self::builder_strict([address]).connect().await
     }
 
-    /// The same without strict mode. New programs use [`connect_strict`](Self::connect_strict).
+    /// The same as [`connect_strict`](Self::connect_strict), without strict mode.
     ///
     /// # Errors
     /// See [`Builder::connect`].
+    #[deprecated(note = "use `Pactum::connect_strict`, which turns on strict mode")]
     pub async fn connect(address: impl Into<String>) -> Result<Self, ConnectError> {
-        Self::builder([address]).connect().await
+        Builder::new([address]).connect().await
     }
 
-    /// Settings for a connection to a cluster. Takes the addresses of its coordinators, as
-    /// `http://host:port`. One address is enough, since each coordinator names the others. New transactions
-    /// are spread over all coordinators. Each belongs to the coordinator with which it began, but any of them
-    /// can tell its outcome.
+    /// Settings for a connection to a cluster, in [strict mode](crate#strict-mode).
+    ///
+    /// Takes the addresses of its coordinators, as `http://host:port`. One address is enough, since each coordinator
+    /// names the others. New transactions are spread over all coordinators. Each belongs to the coordinator with which it
+    /// began, but any of them can tell its outcome.
+    pub fn builder_strict<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Builder {
+        Builder::new(addresses).strict()
+    }
+
+    /// The same as [`builder_strict`](Self::builder_strict), without strict mode.
+    #[deprecated(note = "use `Pactum::builder_strict`, which turns on strict mode")]
     pub fn builder<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Builder {
-        Builder {
-            addresses: addresses.into_iter().map(Into::into).collect(),
-            tls: None,
-            connector: None,
-            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
-            grace: GRACE_DEFAULT,
-            discovery: true,
-            here: None,
-            mode: Mode::default(),
-        }
+        Builder::new(addresses)
     }
 
     /// Begins a transaction when awaited. This sends no request and writes nothing: the id is made locally.
@@ -198,7 +246,7 @@ impl fmt::Debug for Pactum {
     }
 }
 
-/// Settings of a [`Pactum`], made by [`Pactum::builder`].
+/// Settings of a [`Pactum`], made by [`Pactum::builder_strict`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing is connected unless connect is called"]
 pub struct Builder {
@@ -213,6 +261,20 @@ pub struct Builder {
 }
 
 impl Builder {
+    /// The default settings, without strict mode.
+    pub(crate) fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
+        Self {
+            addresses: addresses.into_iter().map(Into::into).collect(),
+            tls: None,
+            connector: None,
+            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
+            grace: GRACE_DEFAULT,
+            discovery: true,
+            here: None,
+            mode: Mode::default(),
+        }
+    }
+
     mode_options!();
 
     /// Connects with TLS. Addresses must then begin with `https://`.
@@ -282,12 +344,25 @@ impl Builder {
     /// # Errors
     /// A setting is invalid.
     pub fn connect_lazy(self) -> Result<Pactum, ConnectError> {
+        self.start(true)
+    }
+
+    /// Like [`connect_lazy`](Self::connect_lazy), for a service that only [participates](Pactum::participate) in the transactions
+    /// of its callers. Only its resources connect, so its identity need not be an application. It cannot begin a transaction.
+    ///
+    /// # Errors
+    /// A setting is invalid.
+    pub fn connect_as_participant(self) -> Result<Pactum, ConnectError> {
+        self.start(false)
+    }
+
+    fn start(self, is_application: bool) -> Result<Pactum, ConnectError> {
         if self.addresses.is_empty() || self.addresses.len() > endpoint::ADDRESSES_MAX {
             let rule = "1 to 16 coordinators are required";
             return Err(InvalidInput { field: "addresses", rule }.into());
         }
         // Participants also attach to other coordinators on the log.
-        let follows = self.discovery && self.here.is_none();
+        let follows = is_application && self.discovery && self.here.is_none();
         let dialer = Dialer {
             tls: self.tls,
             connector: self.connector,
@@ -302,7 +377,7 @@ impl Builder {
         }
         let (changes, states) = watch::channel(0);
         let claims = Claims::default();
-        let pipelines = targets.into_iter().map(|(address, target)| {
+        let pipelines = targets.into_iter().filter(|_| is_application).map(|(address, target)| {
             let (changes, claims) = (changes.clone(), Some(claims.clone()));
             Arc::new(Pipeline::start(address, target, self.connect_timeout, changes, claims))
         });
@@ -439,6 +514,11 @@ impl Shared {
 
     fn unreachable(&self) -> Unreachable {
         let pipelines = self.pipelines();
+        if pipelines.is_empty() {
+            return Unreachable {
+                problems: vec![String::from("this process has connected only as a participant")],
+            };
+        }
         let problems = pipelines.iter().map(|pipeline| match pipeline.state() {
             State::Down { problem } => format!("{}: {problem}", pipeline.address()),
             State::Up(welcome) if welcome.incarnation.is_none() => {

@@ -15,9 +15,12 @@
 //!
 //! A spawned task does not inherit the context. Wrap its work in [`WithTransaction::with`] again.
 
+mod answer;
 mod layer;
 mod running;
 mod split;
+pub(crate) mod stall;
+mod statements;
 mod uses;
 mod with;
 
@@ -28,20 +31,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
-use http::header::HeaderMap;
-use pactum_core::id::{Branch, TransactionId};
+use pactum_core::id::{Branch, BranchId, CALLS_MAX, TransactionId};
+use pactum_core::vote::{AbortKind, AbortReason};
 use tokio::sync::oneshot;
 
+use self::answer::Answer;
+pub(crate) use self::layer::is_server_code;
 pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
 use self::running::Running;
 use self::split::Splits;
+use self::statements::Statements;
+pub(crate) use self::uses::Held;
 use self::uses::Uses;
 pub use self::with::{InTransaction, WithTransaction};
 use crate::lone_commit::Watch;
+use pactum_proto::headers;
 pub(crate) use pactum_proto::headers::is_traceparent;
-use pactum_proto::headers::{self, EnlistedHeader};
 pub use pactum_proto::headers::{BRANCHES_MAX, CONTEXT_HEADER, ENLISTED_HEADER, HeaderError, TIME_LEFT_MAX};
 
 tokio::task_local! {
@@ -91,7 +98,7 @@ impl Drop for Closure {
 }
 
 /// The branches that enlisted, and whether some may be missing.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Enlisted {
     /// In the order of their begin.
     branches: Vec<Branch>,
@@ -99,18 +106,20 @@ struct Enlisted {
     enlisting: Option<oneshot::Receiver<()>>,
     /// Set if the transaction can only abort: more than [`BRANCHES_MAX`] branches enlisted, a response could not be
     /// understood, a closure that had joined it failed, or split work is refused.
-    broken: Option<Arc<str>>,
+    broken: Option<AbortReason>,
     /// Whether some of the branches hold work that must not commit.
     spoilt: bool,
     /// Calls that were sent with the context and have not been answered.
     unanswered: usize,
-    /// Closures that have [joined](crate::Pactum::join) the transaction and still run.
+    /// Closures that have [joined](crate::Pactum::participate) the transaction and still run.
     joined: usize,
     /// Whether commit or abort has read the branches. Later ones would not be named.
     read: bool,
     running: Running,
     splits: Splits,
     uses: Uses,
+    statements: Statements,
+    answer: Answer,
     /// The branches of this process that could commit alone.
     watches: Vec<Watch>,
 }
@@ -123,7 +132,7 @@ pub(crate) struct BranchSet {
     /// Whether other branches may have enlisted.
     pub(crate) may_miss: bool,
     /// Why the transaction can only abort.
-    pub(crate) broken: Option<Arc<str>>,
+    pub(crate) broken: Option<AbortReason>,
 }
 
 impl Context {
@@ -209,42 +218,21 @@ impl Context {
     /// support [`ContextLayer::client`], and pass the response's headers to [`Self::record_response`]. Until
     /// then the call counts as unanswered, and commit asks the coordinator even if no branch is known.
     pub fn header_value(&self) -> String {
-        self.lock().unanswered += 1;
-        self.format_header()
+        let mut enlisted = self.lock();
+        enlisted.unanswered += 1;
+        enlisted.statements.note_call();
+        enlisted.uses.note_call();
+        headers::format_context(&self.inner.id, self.time_left())
     }
 
-    /// Reads the branches from the `pactum-enlisted` headers of a response. Call it once for each call that
-    /// carried [`Self::header_value`], also if the response is an error.
-    pub fn record_response(&self, headers: &HeaderMap) {
-        self.change(|enlisted| {
-            enlisted.unanswered = enlisted.unanswered.saturating_sub(1);
-            for value in headers.get_all(ENLISTED_HEADER) {
-                let parsed = value.to_str().ok().and_then(|text| headers::parse_enlisted(text).ok());
-                match parsed {
-                    Some(found) => enlisted.take(found),
-                    None => {
-                        enlisted.broken = Some("the list of branches in a response is malformed".into());
-                    }
-                }
-            }
-        });
-    }
-
-    /// Adds a branch that has enlisted. Adding it again changes nothing. With more than [`BRANCHES_MAX`]
-    /// branches the transaction can only abort.
-    pub fn record_enlisted(&self, branch: Branch) {
+    /// Adds a branch that this process has enlisted.
+    pub(crate) fn record_own(&self, branch: Branch) {
         self.change(|enlisted| enlisted.add(branch));
     }
 
-    /// The branches known to have enlisted, in the order of their ids. Empty if the commit must not name this work: after
-    /// a closure that had [joined](crate::Pactum::join) the transaction has failed, after split work was refused, and in
-    /// a called service while such a closure still runs. So read it for the response after these closures have returned.
-    pub fn enlisted(&self) -> Vec<Branch> {
-        let mut enlisted = self.lock();
-        enlisted.running.is_answered = !self.is_own();
-        // In the application, commit itself looks for closures that still run.
-        let is_half_done = enlisted.joined > 0 && !self.is_own();
-        if enlisted.spoilt || is_half_done { Vec::new() } else { enlisted.sorted() }
+    /// Whether another branch than this one is known.
+    pub(crate) fn has_other_branch(&self, id: BranchId) -> bool {
+        self.lock().branches.iter().any(|branch| branch.id != id)
     }
 
     /// After the commit has returned: the branches that had not committed in time. They will, but their work may not be
@@ -289,9 +277,7 @@ impl Context {
         BranchSet {
             branches: if has_declared { enlisted.branches.clone() } else { enlisted.sorted() },
             may_miss: enlisted.unanswered > 0,
-            broken: enlisted.broken.clone().or_else(|| {
-                (enlisted.joined > 0).then(|| "a closure that had joined it was still running".into())
-            }),
+            broken: enlisted.failure(),
         }
     }
 
@@ -316,8 +302,24 @@ impl Context {
     }
 
     /// From now on, the transaction can only abort.
-    pub(crate) fn spoil(&self, why: &'static str) {
-        self.lock().spoil(why.into());
+    pub(crate) fn spoil(&self, why: &str) {
+        self.lock().spoil(why);
+    }
+
+    pub(crate) fn is_spoilt(&self) -> bool {
+        self.lock().spoilt
+    }
+
+    /// From now on it can only abort, because of a conflict with another transaction, which the next run may not meet.
+    pub(crate) fn spoil_by_conflict(&self, why: &str) {
+        let mut enlisted = self.lock();
+        enlisted.spoilt = true;
+        enlisted.break_for(AbortReason::new(AbortKind::LockTimeout, why));
+    }
+
+    /// Whether a part of the work, here or in a called service, has failed because of a conflict.
+    pub(crate) fn has_met_conflict(&self) -> bool {
+        self.lock().broken.as_ref().is_some_and(|reason| reason.kind == AbortKind::LockTimeout)
     }
 
     /// Until [`end_joined`](Self::end_joined), the transaction cannot commit.
@@ -369,6 +371,7 @@ impl Context {
             end.has_come = true;
             (std::mem::take(&mut end.then), std::mem::take(&mut end.readers))
         };
+        self.lock().statements.forget();
         for then in all {
             then();
         }
@@ -378,26 +381,17 @@ impl Context {
         self.inner.end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The header's value, without counting a call.
-    fn format_header(&self) -> String {
-        headers::format_context(&self.inner.id, self.time_left())
-    }
-
-    /// The value of the response header. `None` if no branch enlisted here.
-    fn response_value(&self) -> Option<String> {
-        let mut enlisted = self.lock();
-        let loses_work = enlisted.running.respond();
-        headers::format_enlisted(&EnlistedHeader {
-            branches: enlisted.sorted(),
-            more: enlisted.unanswered > 0,
-            too_many: enlisted.broken.is_some() || enlisted.joined > 0 || loses_work,
-        })
-    }
-
     /// No panic is possible while the lock is held.
     fn lock(&self) -> MutexGuard<'_, Enlisted> {
         self.inner.enlisted.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+const STILL_JOINED: &str = "a closure that had joined it was still running";
+
+/// The reason of an abort because the known branches are not the whole work.
+fn incomplete(why: &str) -> AbortReason {
+    AbortReason::new(AbortKind::BranchSetDiffers, why)
 }
 
 /// Tokio's clock, which deadlines use. It can be simulated.
@@ -412,34 +406,30 @@ impl Enlisted {
         branches
     }
 
-    fn spoil(&mut self, why: Arc<str>) {
+    fn spoil(&mut self, why: &str) {
         self.spoilt = true;
-        self.broken.get_or_insert(why);
+        self.break_for(incomplete(why));
+    }
+
+    /// Keeps the first reason. A conflict replaces it, since it may have caused the other failure.
+    fn break_for(&mut self, reason: AbortReason) {
+        if self.broken.is_none() || reason.kind == AbortKind::LockTimeout {
+            self.broken = Some(reason);
+        }
     }
 
     fn add(&mut self, branch: Branch) {
         if self.branches.contains(&branch) {
             return;
         }
-        if self.branches.len() == BRANCHES_MAX {
-            self.broken = Some("more than 64 branches enlisted".into());
+        let is_for_call = branch.id.is_for_call();
+        let (limit, what) =
+            if is_for_call { (CALLS_MAX, "further calls") } else { (BRANCHES_MAX, "branches") };
+        if self.branches.iter().filter(|known| known.id.is_for_call() == is_for_call).count() == limit {
+            self.break_for(incomplete(&format!("more than {limit} {what} enlisted")));
         } else {
             self.look_for_split(&branch);
             self.branches.push(branch);
-        }
-    }
-
-    fn take(&mut self, found: EnlistedHeader) {
-        for branch in found.branches {
-            self.add(branch);
-        }
-        if found.more {
-            // Never counted as answered: the missing branches will not be reported later.
-            self.unanswered += 1;
-        }
-        if found.too_many {
-            self.broken =
-                Some("a service could not list all of its branches, or a part of its work failed".into());
         }
     }
 }
@@ -463,7 +453,8 @@ impl fmt::Debug for Context {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pactum_core::id::{BranchId, Gid, Incarnation, InstanceId, ResourceName};
+    use http::HeaderMap;
+    use pactum_core::id::{Gid, Incarnation, InstanceId, ResourceName};
     use uuid::Uuid;
 
     fn context() -> Context {
@@ -539,8 +530,8 @@ mod tests {
             too_many.record_enlisted(branch(number));
         }
         assert!(too_many.branch_set().broken.is_some());
-        assert_eq!(too_many.enlisted().len(), BRANCHES_MAX);
-        let value = too_many.response_value().unwrap();
+        assert_eq!(too_many.branch_set().branches.len(), BRANCHES_MAX);
+        let value = too_many.response_headers()[ENLISTED_HEADER].to_str().unwrap().to_owned();
 
         for values in [&["nonsense"][..], &["", "more"], &[&value]] {
             let context = context();

@@ -62,10 +62,11 @@ use tonic::service::Routes;
 pub use pactum_coordinator::Config;
 pub use pactum_coordinator::decision_log::postgres::Credentials;
 
-use crate::application::Tls;
+use crate::application::Pactum;
 use crate::application::here::{Calls, HERE};
 use crate::application::mode::{Mode, mode_options};
-use crate::{ConnectError, Pactum};
+use crate::application::{Builder, Tls};
+use crate::error::ConnectError;
 
 impl Pactum {
     /// Starts a coordinator inside this process, in [strict mode](crate#strict-mode).
@@ -73,36 +74,37 @@ impl Pactum {
     /// `log` is where it stores its decisions: `postgres://…`, a database of
     /// this service or another one, or `sqlite:FILE`. In PostgreSQL it creates a schema named `pactum`.
     ///
-    /// See the [module](self) for an example, and [`embedded_with`](Self::embedded_with) for settings.
+    /// See the [module](self) for an example, and [`embedded_strict_with`](Self::embedded_strict_with) for settings.
     ///
     /// # Errors
     /// See [`EmbeddedError`]. Nothing is running.
     pub async fn embedded_strict(log: impl Into<String>) -> Result<Self, EmbeddedError> {
-        Self::embedded_with(log).strict().start().await
+        Self::embedded_strict_with(log).start().await
     }
 
-    /// The same without strict mode. New programs use [`embedded_strict`](Self::embedded_strict).
+    /// The same as [`embedded_strict`](Self::embedded_strict), without strict mode.
     ///
     /// # Errors
     /// See [`EmbeddedError`]. Nothing is running.
+    #[deprecated(note = "use `Pactum::embedded_strict`, which turns on strict mode")]
     pub async fn embedded(log: impl Into<String>) -> Result<Self, EmbeddedError> {
-        Self::embedded_with(log).start().await
+        Embedded::new(log).start().await
     }
 
-    /// Settings for a coordinator inside this process. `log` is as for [`embedded_strict`](Self::embedded_strict).
+    /// Settings for a coordinator inside this process, in [strict mode](crate#strict-mode). `log` is as for
+    /// [`embedded_strict`](Self::embedded_strict).
+    pub fn embedded_strict_with(log: impl Into<String>) -> Embedded {
+        Embedded::new(log).strict()
+    }
+
+    /// The same as [`embedded_strict_with`](Self::embedded_strict_with), without strict mode.
+    #[deprecated(note = "use `Pactum::embedded_strict_with`, which turns on strict mode")]
     pub fn embedded_with(log: impl Into<String>) -> Embedded {
-        Embedded {
-            log: log.into(),
-            config: Config::default(),
-            admin: None,
-            tls: None,
-            credentials: None,
-            mode: Mode::default(),
-        }
+        Embedded::new(log)
     }
 }
 
-/// Settings for a coordinator inside this process, made by [`Pactum::embedded_with`].
+/// Settings for a coordinator inside this process, made by [`Pactum::embedded_strict_with`].
 #[must_use = "nothing runs unless start is called"]
 pub struct Embedded {
     /// It may contain a password, and is not shown.
@@ -121,6 +123,18 @@ impl std::fmt::Debug for Embedded {
 }
 
 impl Embedded {
+    /// The default settings, without strict mode.
+    pub(crate) fn new(log: impl Into<String>) -> Self {
+        Self {
+            log: log.into(),
+            config: Config::default(),
+            admin: None,
+            tls: None,
+            credentials: None,
+            mode: Mode::default(),
+        }
+    }
+
     mode_options!();
 
     /// Serves operators at this address: the console, metrics, health checks, and the command `pactum`. Default: no
@@ -178,7 +192,7 @@ impl Embedded {
             })
         };
         let asked_to_stop = Arc::clone(&calls.stopping);
-        let mut builder = Pactum::builder([HERE]).here(calls, mode);
+        let mut builder = Builder::new([HERE]).here(calls, mode);
         if let Some(tls) = tls {
             builder = builder.tls(tls);
         }

@@ -7,6 +7,8 @@
 //! A coordinator's error has a stable code `PACTUM-nnnn`, which `pactum explain` describes, and a reason in
 //! `UPPER_SNAKE_CASE`.
 
+pub(crate) mod statuses;
+
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
@@ -108,7 +110,7 @@ impl fmt::Display for Unreachable {
 
 impl Error for Unreachable {}
 
-/// [`Pactum::connect`](crate::Pactum::connect) failed. Nothing is connected.
+/// [`Pactum::connect_strict`](crate::Pactum::connect_strict) failed. Nothing is connected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -152,11 +154,14 @@ pub enum BeginError {
     ShuttingDown,
     /// In [strict mode](crate#strict-mode): it would commit even if the transaction around it aborts.
     #[error(
-        "a transaction is open already: take part in it with `join`, or begin this one with `independent()`"
+        "a transaction is open already: take part in it with `participate`, or begin this one with `independent()`"
     )]
     Nested,
-    /// In [strict mode](crate#strict-mode): [`Pactum::join`](crate::Pactum::join) found no transaction.
-    #[error("there is no transaction to join: call this inside `atomic`, or pass one on by `.with(&tx)`")]
+    /// [`Pactum::participate`](crate::Pactum::participate) found no transaction.
+    #[error(
+        "there is no transaction to join: call this inside `atomic`, with a `ContextLayer` on both client and server, \
+         or pass one on by `.with(&tx)`"
+    )]
     NothingToJoin,
 }
 
@@ -275,10 +280,23 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 /// An error whose sources can be read, so that [a closure runs again](crate::Pactum::atomic) after a
 /// conflict. The compiler infers `Kind`.
 ///
-/// It is implemented for each [`Error`], and for wrappers such as `anyhow::Error` and [`BoxError`]. For a wrapper of
-/// your own, implement `AsRef<dyn Error + Send + Sync>`.
+/// It is implemented for each [`Error`], such as `tonic::Status`, for `anyhow::Error` and boxes, and for `StatusCode`,
+/// `(StatusCode, String)` and `Response` of the crate `http`. For a wrapper of your own, implement `AsRef`:
+///
+/// ```
+/// struct AppError(anyhow::Error);
+///
+/// impl AsRef<dyn std::error::Error + Send + Sync> for AppError {
+///     fn as_ref(&self) -> &(dyn std::error::Error + Send + Sync + 'static) {
+///         self.0.as_ref()
+///     }
+/// }
+/// ```
 #[diagnostic::on_unimplemented(
-    note = "implement `std::error::Error` or `AsRef<dyn Error + Send + Sync>` for it"
+    message = "Pactum cannot read the sources of `{Self}`, which tell it to run the closure again after a deadlock",
+    note = "implement `std::error::Error` for `{Self}`, for example with `#[derive(Debug, thiserror::Error)]`",
+    note = "or, if it wraps `anyhow::Error` or a box, add: impl AsRef<dyn std::error::Error + Send + Sync> for {Self} {{ fn as_ref(&self) -> &(dyn std::error::Error + Send + Sync + 'static) {{ self.0.as_ref() }} }}",
+    note = "or, for a type of another crate, let the closure return `pactum::BoxError`, and convert that outside of it"
 )]
 pub trait AsError<Kind> {
     /// The error itself, or the one that it wraps.
@@ -294,6 +312,12 @@ impl<E: Error + 'static> AsError<()> for E {
 impl<E: AsRef<dyn Error + Send + Sync>> AsError<BoxError> for E {
     fn as_error(&self) -> &(dyn Error + 'static) {
         self.as_ref()
+    }
+}
+
+impl AsError<Self> for Box<dyn Error> {
+    fn as_error(&self) -> &(dyn Error + 'static) {
+        &**self
     }
 }
 
@@ -333,7 +357,7 @@ pub enum TransactionError {
 fn damage(outcome: &Outcome) -> &str {
     match outcome.abort_reason() {
         Some(reason) if crate::lone_commit::outcome(reason).is_some() => &reason.message,
-        _ if outcome.heuristic() == Some(crate::HeuristicOutcome::Hazard) => {
+        _ if outcome.heuristic() == Some(pactum_core::outcome::HeuristicOutcome::Hazard) => {
             "it cannot be proved that each branch has: compare the databases"
         }
         Some(_) => {

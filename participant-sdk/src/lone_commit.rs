@@ -9,13 +9,9 @@ use std::time::Duration;
 
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::outcome::HeuristicOutcome;
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::{AbortCause, AbortReason};
 use pactum_timers::sdk::LONE_COMMIT_FINDING;
 use tokio::sync::watch;
-
-/// How the reason of a lone commit ends. One that quotes a server ends with an SQLSTATE, so no value can be taken for this.
-const ENDING: &str = "committed alone: the local transaction was ended by its user, with COMMIT";
-const MAY_HAVE: &str = " may have ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
@@ -88,12 +84,15 @@ pub(crate) async fn find(watches: impl IntoIterator<Item = Watch>) -> Option<Abo
 }
 
 pub(crate) fn reason(resources: &dyn Display, is_certain: bool) -> AbortReason {
-    let has = if is_certain { " has " } else { MAY_HAVE };
-    AbortReason::new(AbortKind::LocalFailure, &format!("work in {resources}{has}{ENDING}"))
+    let cause = if is_certain { AbortCause::LoneCommit } else { AbortCause::SuspectedLoneCommit };
+    AbortReason::caused_by(cause, &format!("work in {resources}"))
 }
 
 /// How the branches have ended, if this is the reason of a lone commit.
 pub(crate) fn outcome(reason: &AbortReason) -> Option<HeuristicOutcome> {
-    let start = reason.message.strip_suffix(ENDING).filter(|_| reason.kind == AbortKind::LocalFailure)?;
-    Some(if start.ends_with(MAY_HAVE) { HeuristicOutcome::Hazard } else { HeuristicOutcome::Mixed })
+    match reason.cause() {
+        Some(AbortCause::LoneCommit) => Some(HeuristicOutcome::Mixed),
+        Some(AbortCause::SuspectedLoneCommit) => Some(HeuristicOutcome::Hazard),
+        Some(_) | None => None,
+    }
 }

@@ -1,13 +1,15 @@
-//! For services that own a database or another resource: take part in global transactions.
+//! The connection between a service's resources and the coordinators.
+//!
+//! [`Pactum::postgres`](crate::Pactum::postgres) and [`Pactum::attach`](crate::Pactum::attach) start a [`Participant`] for
+//! you. Start one yourself only to drain it, to see its state, or to change its settings:
 //!
 //! ```no_run
-//! # async fn example(pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
-//! use pactum::participant::Participant;
-//! use pactum::resource::PostgresResource;
+//! # async fn example(pactum: pactum::Pactum, pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
+//! use pactum::PostgresResource;
 //!
 //! let bank = PostgresResource::new("bank-a", pool)?;
-//! let participant = Participant::builder(["http://127.0.0.1:7600"]).strict().resource(bank.clone()).start().await?;
-//! // ... serve requests; in each: bank.begin(&context), work, enlist ...
+//! let participant = pactum.participant().resource(bank.clone()).start().await?;
+//! // ... serve requests with `pactum.participate` ...
 //! participant.shutdown().await;
 //! # Ok(())
 //! # }
@@ -20,6 +22,7 @@
 //! the decision. Another process with the same resource can do so, too.
 
 pub(crate) mod enlister;
+pub(crate) mod owner;
 mod recovery;
 pub(crate) mod status;
 
@@ -40,6 +43,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 pub use self::enlister::{EnlistError, Enlister};
+pub use self::owner::Turn;
 pub(crate) use self::recovery::Recovery;
 pub use self::recovery::RecoveryError;
 pub use self::status::{Quarantined, SessionState, SessionStatus};
@@ -84,24 +88,16 @@ pub struct Participant {
 }
 
 impl Participant {
-    /// Settings for a participant. Takes the addresses of a cluster's coordinators, as `http://host:port`.
-    /// One address is enough, since each coordinator names the others.
+    /// Settings for a participant, in [strict mode](crate#strict-mode). Takes the addresses of a cluster's coordinators, as
+    /// `http://host:port`. One address is enough, since each coordinator names the others.
+    pub fn builder_strict<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> ParticipantBuilder {
+        ParticipantBuilder::new(addresses).strict()
+    }
+
+    /// The same as [`builder_strict`](Self::builder_strict), without strict mode.
+    #[deprecated(note = "use `Participant::builder_strict`, which turns on strict mode")]
     pub fn builder<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> ParticipantBuilder {
-        ParticipantBuilder {
-            addresses: addresses.into_iter().map(Into::into).collect(),
-            resources: Vec::new(),
-            tls: None,
-            connector: None,
-            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
-            scan_interval: SCAN_INTERVAL.get(),
-            shutdown_grace: SHUTDOWN_GRACE_DEFAULT,
-            discovery: true,
-            is_strict: false,
-            owner_grace: OWNER_GRACE.get(),
-            observer: Observer::default(),
-            here: None,
-            down: None,
-        }
+        ParticipantBuilder::new(addresses)
     }
 
     /// The id of this run of the process, as coordinators know it.
@@ -219,7 +215,7 @@ impl Participant {
     pub fn report_escaped(
         &self,
         resource: &ResourceName,
-        id: crate::TransactionId,
+        id: pactum_core::id::TransactionId,
         age: Duration,
     ) -> futures::future::BoxFuture<'static, ()> {
         let shared = Arc::clone(&self.shared);
@@ -268,7 +264,8 @@ impl fmt::Debug for Participant {
     }
 }
 
-/// Settings of a [`Participant`], made by [`Participant::builder`].
+/// Settings of a [`Participant`], made by [`Pactum::participant`](crate::Pactum::participant) or
+/// [`Participant::builder_strict`].
 #[must_use = "nothing runs unless start is called"]
 pub struct ParticipantBuilder {
     addresses: Vec<String>,
@@ -297,6 +294,25 @@ impl fmt::Debug for ParticipantBuilder {
 }
 
 impl ParticipantBuilder {
+    /// The default settings, without strict mode.
+    pub(crate) fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
+        Self {
+            addresses: addresses.into_iter().map(Into::into).collect(),
+            resources: Vec::new(),
+            tls: None,
+            connector: None,
+            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
+            scan_interval: SCAN_INTERVAL.get(),
+            shutdown_grace: SHUTDOWN_GRACE_DEFAULT,
+            discovery: true,
+            is_strict: false,
+            owner_grace: OWNER_GRACE.get(),
+            observer: Observer::default(),
+            here: None,
+            down: None,
+        }
+    }
+
     /// Adds a resource. A participant needs 1 to [`RESOURCES_MAX`] resources with different names.
     pub fn resource(mut self, resource: impl Resource) -> Self {
         self.resources.push(Arc::new(resource));

@@ -14,11 +14,17 @@
 //! Each *view* is a read-only transaction on a connection of the resource's pool. It ends when it is dropped. Commits wait for
 //! a moment while the views are taken, and not while they are open. `docs/snapshots.md` has the limits.
 
+pub(crate) mod gather;
+mod precedence;
+
+use std::any::Any;
 use std::fmt;
 
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::BoxFuture;
 use pactum_core::id::ResourceName;
 
+#[doc(hidden)]
+pub use self::precedence::Precedence;
 use crate::error::{BoxError, Unreachable};
 
 /// Why there is no consistent view. Nothing has changed.
@@ -70,14 +76,41 @@ pub trait Viewer: Send {
     fn take(&mut self) -> BoxFuture<'_, Result<(), BoxError>>;
 }
 
+/// The view of a [`Source`], whatever its type is.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct AnyView(pub Box<dyn Any + Send>);
+
+/// One database with its pool.
+#[doc(hidden)]
+pub trait Source: Sync {
+    /// The same for all clones of a resource.
+    fn address(&self) -> usize;
+
+    /// Gets a session. The future may be dropped.
+    fn open(&self) -> BoxFuture<'_, Result<AnyView, SnapshotError>>;
+
+    /// Holds back the writers that share its pool, if there are any.
+    fn grant(&self, _precedence: &Precedence) {}
+}
+
+/// [`Databases::views`] of a single database.
+#[doc(hidden)]
+pub fn next_view<V: Any>(opened: &mut dyn Iterator<Item = AnyView>) -> V {
+    *opened.next().and_then(|view| view.0.downcast::<V>().ok()).expect("each source has opened its own view")
+}
+
 /// What a snapshot can be taken of: references to resources for PostgreSQL and MySQL, in a tuple, an array or a `Vec`.
 pub trait Databases: Send + Sync {
     /// A view for each, in the same shape.
     type Views: Send;
 
-    /// Gets the sessions. The future may be dropped.
     #[doc(hidden)]
-    fn open(&self) -> BoxFuture<'_, Result<Self::Views, SnapshotError>>;
+    fn sources(&self) -> Vec<&dyn Source>;
+
+    /// Gives the views of the sources their shape.
+    #[doc(hidden)]
+    fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Self::Views;
 
     #[doc(hidden)]
     fn viewers(views: &mut Self::Views) -> Vec<&mut dyn Viewer>;
@@ -86,8 +119,12 @@ pub trait Databases: Send + Sync {
 impl<T: Databases> Databases for &T {
     type Views = T::Views;
 
-    fn open(&self) -> BoxFuture<'_, Result<T::Views, SnapshotError>> {
-        T::open(self)
+    fn sources(&self) -> Vec<&dyn Source> {
+        T::sources(self)
+    }
+
+    fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Self::Views {
+        T::views(self, opened)
     }
 
     fn viewers(views: &mut T::Views) -> Vec<&mut dyn Viewer> {
@@ -98,8 +135,12 @@ impl<T: Databases> Databases for &T {
 impl<T: Databases> Databases for Vec<T> {
     type Views = Vec<T::Views>;
 
-    fn open(&self) -> BoxFuture<'_, Result<Self::Views, SnapshotError>> {
-        Box::pin(try_join_all(self.iter().map(T::open)))
+    fn sources(&self) -> Vec<&dyn Source> {
+        self.iter().flat_map(T::sources).collect()
+    }
+
+    fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Self::Views {
+        self.iter().map(|each| T::views(each, opened)).collect()
     }
 
     fn viewers(views: &mut Self::Views) -> Vec<&mut dyn Viewer> {
@@ -110,9 +151,12 @@ impl<T: Databases> Databases for Vec<T> {
 impl<T: Databases, const N: usize> Databases for [T; N] {
     type Views = [T::Views; N];
 
-    fn open(&self) -> BoxFuture<'_, Result<Self::Views, SnapshotError>> {
-        let opening = try_join_all(self.iter().map(T::open));
-        Box::pin(async { Ok(opening.await?.try_into().ok().expect("there is a view for each")) })
+    fn sources(&self) -> Vec<&dyn Source> {
+        self.iter().flat_map(T::sources).collect()
+    }
+
+    fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Self::Views {
+        self.each_ref().map(|each| T::views(each, opened))
     }
 
     fn viewers(views: &mut Self::Views) -> Vec<&mut dyn Viewer> {
@@ -125,8 +169,12 @@ macro_rules! tuple {
         impl<$($kind: Databases),+> Databases for ($($kind,)+) {
             type Views = ($($kind::Views,)+);
 
-            fn open(&self) -> BoxFuture<'_, Result<Self::Views, SnapshotError>> {
-                Box::pin(async { tokio::try_join!($(self.$place.open()),+) })
+            fn sources(&self) -> Vec<&dyn Source> {
+                [$(self.$place.sources()),+].concat()
+            }
+
+            fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Self::Views {
+                ($(self.$place.views(opened),)+)
             }
 
             fn viewers(views: &mut Self::Views) -> Vec<&mut dyn Viewer> {

@@ -32,6 +32,7 @@ use uuid::Uuid;
 pub use self::contract::{ContractBroken, contract};
 pub use self::faults::{Fault, Faults};
 #[cfg(feature = "embedded-lean")]
+#[expect(deprecated, reason = "released programs use `start`")]
 pub use self::service::{start, start_strict};
 use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};
 #[cfg(feature = "mysql")]
@@ -62,6 +63,22 @@ pub trait Fixture: Sync {
     /// # Errors
     /// The store could not be read. The tests end with this text.
     fn count(&self, key: u64) -> impl Future<Output = Result<u64, String>> + Send;
+
+    /// Like [`work`](Self::work), but writes something else in the same place, which [`count`](Self::count) does not count.
+    /// Returns `true`. The tests then check that the later of the two wins, and for that may call both with one branch. By default
+    /// it returns `false`, which says that no change of this resource replaces another.
+    ///
+    /// # Errors
+    /// The work could not be done.
+    fn overwrite(
+        &self,
+        resource: &Self::Resource,
+        branch: &BranchContext,
+        key: u64,
+    ) -> impl Future<Output = Result<bool, String>> + Send {
+        let _ = (resource, branch, key);
+        std::future::ready(Ok(false))
+    }
 
     /// The one-shot operation that makes the change of `key`. `None` if the resource supports none.
     fn operation(&self, key: u64) -> Option<Operation> {

@@ -15,6 +15,8 @@ mod logged;
 #[cfg(feature = "all-tests")]
 mod mysql_resource;
 mod network;
+#[cfg(feature = "embedded")]
+mod old_peers;
 mod participant;
 mod postgres_resource;
 mod proxy;

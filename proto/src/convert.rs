@@ -10,7 +10,8 @@ use pactum_core::id::{
     Branch, BranchId, Gid, Incarnation, InstanceId, NameError, ResourceName, TransactionId,
 };
 use pactum_core::outcome::{BranchOutcome, Details, HeuristicOutcome};
-use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
+use pactum_core::spelling;
+use pactum_core::vote::{AbortCause, AbortKind, AbortReason, Evidence, Vote};
 
 use crate::{limits, v1};
 
@@ -171,13 +172,23 @@ impl TryFrom<v1::AbortKind> for AbortKind {
     }
 }
 
+/// The causes that `exact_kind` can state. Of two with the same value, the first is read.
+const EXACT_KINDS: [(i32, AbortCause<'static>); 5] = [
+    (v1::AbortKind::Deadlock as i32, AbortCause::Deadlock),
+    (v1::AbortKind::Deadlock as i32, AbortCause::DeadlockWithItself),
+    (v1::AbortCause::Withdrawn as i32, AbortCause::Withdrawn),
+    (v1::AbortCause::LoneCommit as i32, AbortCause::LoneCommit),
+    (v1::AbortCause::SuspectedLoneCommit as i32, AbortCause::SuspectedLoneCommit),
+];
+
 impl From<AbortReason> for v1::AbortReason {
     fn from(reason: AbortReason) -> Self {
-        let exact = if reason.is_deadlock() { v1::AbortKind::Deadlock } else { v1::AbortKind::Unspecified };
+        let exact =
+            reason.cause().and_then(|cause| EXACT_KINDS.into_iter().find(|(_, known)| *known == cause));
         Self {
             kind: v1::AbortKind::from(reason.kind).into(),
             message: reason.message.as_ref().to_owned(),
-            exact_kind: exact.into(),
+            exact_kind: exact.map(|(value, _)| value).unwrap_or_default(),
         }
     }
 }
@@ -190,15 +201,22 @@ impl v1::AbortReason {
     }
 }
 
-/// A message that is too long is cut, not refused, because it may contain the text of another program. The exact kind
-/// follows from the message.
+/// A message that is too long is cut, not refused, because it may contain the text of another program. Its words
+/// count only if the exact kind is not known.
 impl TryFrom<v1::AbortReason> for AbortReason {
     type Error = ConvertError;
 
     fn try_from(reason: v1::AbortReason) -> Result<Self, ConvertError> {
         let kind = v1::AbortKind::try_from(reason.kind)
             .map_err(|unknown| ConvertError::new("reason.kind", unknown.to_string()))?;
-        Ok(Self::new(kind.try_into()?, &reason.message.replace('\0', "")))
+        let kind = kind.try_into()?;
+        let message = reason.message.replace('\0', "");
+        let stated = EXACT_KINDS.into_iter().find(|(value, _)| *value == reason.exact_kind);
+        Ok(match stated {
+            Some((_, cause)) => spelling::stated_reason(kind, cause, &message),
+            None if reason.exact_kind == i32::from(v1::AbortCause::None) => Self::new(kind, &message),
+            None => spelling::read_reason(kind, &message),
+        })
     }
 }
 

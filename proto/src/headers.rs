@@ -1,16 +1,19 @@
-//! The two headers that carry a transaction, as text.
+//! The headers that carry a transaction, as text.
 //!
 //! `pactum-context: <incarnation>-<gid>-<milliseconds left>` names the transaction of a call.
 //! `pactum-enlisted: <branch>:<resource>:<instance>:<0|1>, …` names the branches that enlisted during the
-//! call.
+//! call. `pactum-aborted: <conflict|failed>; <message>` says why the transaction can only abort.
 //!
-//! Both are read strictly and have a limited length. An invalid header is an error, and never means "no
+//! The first two are read strictly and have a limited length. An invalid header is an error, and never means "no
 //! transaction": the work would then run outside the transaction and survive an abort.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
+use pactum_core::id::{
+    Branch, BranchId, CALLS_MAX, Gid, Incarnation, InstanceId, ResourceName, TransactionId,
+};
+use pactum_core::vote::{AbortKind, AbortReason};
 use uuid::Uuid;
 
 /// The request header's name.
@@ -18,6 +21,13 @@ pub const CONTEXT_HEADER: &str = "pactum-context";
 
 /// The response header's name.
 pub const ENLISTED_HEADER: &str = "pactum-enlisted";
+
+/// The response header that says why a service's work must not commit. Released callers do not read it, so it comes with
+/// [`EnlistedHeader::too_many`] or with a branch that votes no.
+pub const ABORTED_HEADER: &str = "pactum-aborted";
+
+/// The kind in [`ABORTED_HEADER`] after which another run of the transaction may succeed.
+const CONFLICT: &str = "conflict";
 
 /// The most branches of one transaction. The coordinator has the same limit.
 pub const BRANCHES_MAX: usize = 64;
@@ -31,8 +41,11 @@ const CONTEXT_BYTES_MAX: usize = 32 + 1 + 32 + 1 + 7;
 /// Longest entry of the response header: branch, resource, instance, flag, and their colons.
 const ENTRY_BYTES_MAX: usize = 16 + 1 + ResourceName::BYTES_MAX + 1 + 32 + 1 + 1;
 
+/// The most entries of the response header: all branches, and both words.
+const ENTRIES_MAX: usize = BRANCHES_MAX + CALLS_MAX + 2;
+
 /// Longest response header: all entries at full length, each followed by `", "`.
-const ENLISTED_BYTES_MAX: usize = (BRANCHES_MAX + 1) * (ENTRY_BYTES_MAX + 2);
+const ENLISTED_BYTES_MAX: usize = ENTRIES_MAX * (ENTRY_BYTES_MAX + 2);
 
 /// Entry of the response header that says that more branches may have enlisted, because a call to another
 /// service got no answer.
@@ -125,8 +138,8 @@ pub fn format_enlisted(enlisted: &EnlistedHeader) -> Option<String> {
 /// The rule that it breaks.
 pub fn parse_enlisted(text: &str) -> Result<EnlistedHeader, HeaderError> {
     let malformed = |rule| HeaderError { header: ENLISTED_HEADER, rule };
-    if text.len() > ENLISTED_BYTES_MAX {
-        return Err(malformed("it is longer than 64 branches can be"));
+    if text.len() > ENLISTED_BYTES_MAX || text.split(',').count() > ENTRIES_MAX {
+        return Err(malformed("it is longer than the branches of a transaction can be"));
     }
     let mut enlisted = EnlistedHeader::default();
     for entry in text.split(',') {
@@ -136,14 +149,32 @@ pub fn parse_enlisted(text: &str) -> Result<EnlistedHeader, HeaderError> {
             entry => {
                 let branch = parse_branch(entry)
                     .ok_or_else(|| malformed("<branch>:<resource>:<instance>:<0|1> is needed"))?;
-                if enlisted.branches.len() == BRANCHES_MAX {
-                    return Err(malformed("at most 64 branches are allowed"));
-                }
                 enlisted.branches.push(branch);
             }
         }
     }
+    let calls = enlisted.branches.iter().filter(|branch| branch.id.is_for_call()).count();
+    if enlisted.branches.len() - calls > BRANCHES_MAX {
+        return Err(malformed("at most 64 branches are allowed"));
+    }
+    if calls > CALLS_MAX {
+        return Err(malformed("at most 4096 further calls are allowed"));
+    }
     Ok(enlisted)
+}
+
+/// Writes [`ABORTED_HEADER`]. Characters that a header cannot carry become question marks.
+pub fn format_aborted(reason: &AbortReason) -> String {
+    let kind = if reason.kind == AbortKind::LockTimeout { CONFLICT } else { "failed" };
+    let message = reason.message.trim().replace(|letter: char| !matches!(letter, ' '..='~'), "?");
+    format!("{kind}; {message}")
+}
+
+/// Reads [`ABORTED_HEADER`]. An unknown kind counts as a failure.
+pub fn parse_aborted(text: &str) -> AbortReason {
+    let (kind, message) = text.split_once(';').unwrap_or((text, "no reason was given"));
+    let kind = if kind == CONFLICT { AbortKind::LockTimeout } else { AbortKind::LocalFailure };
+    AbortReason::new(kind, &format!("in a called service, {}", message.trim()))
 }
 
 /// Whether the text is a W3C `traceparent` of version 00. Others are ignored, as *Trace Context*, section

@@ -24,6 +24,9 @@ pub const SETTING_VALUE_BYTES_MAX: usize = 256;
 /// The setting, with its value, of a resource whose submitted operations take locks. Coordinators run the operations of
 /// such resources one after the other.
 pub const ORDERED_OPERATIONS: (&str, &str) = ("operations", "ordered");
+/// The setting, with its value, of a resource that applies writes when they commit. Coordinators commit its branches of one
+/// transaction oldest first, so that the later write wins.
+pub const OLDEST_FIRST: (&str, &str) = ("commits", "oldest-first");
 /// Most committed transactions that a participant names when it introduces itself.
 const COMMITTED_MAX: usize = 32;
 
@@ -43,7 +46,15 @@ pub struct Registration {
 impl Registration {
     /// Whether it has [`ORDERED_OPERATIONS`].
     pub fn orders_operations(&self) -> bool {
-        let (name, value) = ORDERED_OPERATIONS;
+        self.has(ORDERED_OPERATIONS)
+    }
+
+    /// Whether it has [`OLDEST_FIRST`].
+    pub fn commits_oldest_first(&self) -> bool {
+        self.has(OLDEST_FIRST)
+    }
+
+    fn has(&self, (name, value): (&str, &str)) -> bool {
         self.settings.get(name).is_some_and(|set| set == value)
     }
 }

@@ -16,7 +16,7 @@ pub const TRACEPARENT_BYTES_MAX: usize = 64;
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
 /// Most bytes of payload in one transaction.
 pub const PAYLOADS_BYTES_MAX: usize = 256 * 1024;
-/// Most branches in one transaction.
+/// Most branches in one transaction, beside [those for calls](pactum_core::id::CALLS_MAX).
 pub const BRANCHES_MAX: usize = 64;
 /// Longest text of a reason or an error, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = pactum_core::vote::AbortReason::MESSAGE_BYTES_MAX;

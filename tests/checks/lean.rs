@@ -16,11 +16,11 @@ fn get(admin: SocketAddr, host: &str, path: &str) -> String {
 async fn main() {
     rusqlite::Connection::open_in_memory().unwrap().execute_batch("SELECT 1").unwrap();
 
-    let refused = Pactum::embedded("sqlite:log.db").await.unwrap_err().to_string();
+    let refused = Pactum::embedded_strict("sqlite:log.db").await.unwrap_err().to_string();
     assert!(refused.contains("the feature `embedded`"), "{refused}");
 
     let admin = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let pactum = Pactum::embedded_with("memory:").admin(admin).start().await.unwrap();
+    let pactum = Pactum::embedded_strict_with("memory:").admin(admin).start().await.unwrap();
     for (host, path, status, text) in [
         ("localhost", "/", 404, "built without the console"),
         ("localhost", "/metrics", 200, "pactum_"),

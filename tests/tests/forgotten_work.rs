@@ -186,9 +186,9 @@ async fn a_closure_that_fails_changes_nothing() {
     assert_eq!(scene.balances().await, (OPENING, OPENING));
 }
 
-/// The closure stops waiting for a lock, and returns no error.
+/// The closure stops waiting for a lock, and returns no error. No driver can tell that from a stream of rows that is left early.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_does_not_commit_work_that_was_interrupted() {
+async fn a_statement_whose_future_is_dropped_commits_as_in_a_local_transaction() {
     let scene = Scene::open().await;
     let (a, b) = (&scene.a.resource, &scene.b.resource);
     let mut holder = scene.b.books.pool().begin().await.unwrap();
@@ -202,9 +202,9 @@ async fn a_closure_does_not_commit_work_that_was_interrupted() {
                             where datname = current_database() and wait_event_type = 'Lock'";
             sqlx::query(waiting).fetch_optional(scene.b.books.pool()).await.unwrap().map(drop)
         });
-        let credit = entry(5);
+        let credit = sqlx::query("update accounts set balance = balance + 5 where id = '1'");
         tokio::select! {
-            applied = apply(&mut branch, &credit) => panic!("it does not wait: {applied:?}"),
+            applied = credit.execute(&mut *branch) => panic!("it does not wait: {applied:?}"),
             () = waits => drop(branch),
         }
         // Now the statement can end.
@@ -212,9 +212,8 @@ async fn a_closure_does_not_commit_work_that_was_interrupted() {
         holder.rollback().await?;
         Ok(())
     });
-    let error = done.await.unwrap_err().to_string();
-    assert!(error.contains("bank-b") && error.contains("in the middle of a statement"), "{error}");
-    assert_eq!(scene.balances().await, (OPENING, OPENING));
+    done.await.unwrap();
+    assert_eq!(scene.balances().await, (OPENING - 5, OPENING + 5));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -225,3 +225,20 @@ async fn a_closure_that_joins_in_a_service_and_fails_aborts_whatever_the_transpo
     assert!(!tx.commit().await.unwrap().is_committed());
     assert_eq!(added(&bank).await, 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_that_is_no_application_can_participate() {
+    let (_cluster, bank, pactum) = open().await;
+    let builder = Pactum::builder_strict(pactum.coordinators()).connect_timeout(Duration::from_secs(2));
+    let service = builder.connect_as_participant().unwrap();
+    let resource = service.postgres("bank-a", bank.books.pool().clone()).await.unwrap();
+    let done = pactum.atomic(async |tx| -> Result<(), BoxError> {
+        let call = Context::parse(&tx.header_value())?;
+        service.participate(async |tx| add(&resource, &tx, 5).await).with(&call).await?;
+        tx.record_response(&call.response_headers());
+        Ok(())
+    });
+    done.await.unwrap();
+    assert_eq!(added(&bank).await, 5);
+    assert!(service.begin().await.unwrap_err().to_string().contains("only as a participant"));
+}

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use pactum::snapshot::SnapshotError;
 use pactum::{Pactum, PostgresResource};
 use pactum_tests::postgres;
+use pactum_tests::wait::eventually;
 use sea_orm::ConnectionTrait as _;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
@@ -19,6 +20,8 @@ struct Banks {
     urls: [String; 2],
     both: [PostgresResource; 2],
     transfers: AtomicU32,
+    /// Whether every second writer begins with the second bank.
+    has_both_orders: bool,
 }
 
 impl Banks {
@@ -33,12 +36,16 @@ impl Banks {
             pactum.postgres(name, pool).await.unwrap()
         };
         let both = [bank("a", &urls[0]).await, bank("b", &urls[1]).await];
-        Self { pactum, urls, both, transfers: AtomicU32::new(0) }
+        Self { pactum, urls, both, transfers: AtomicU32::new(0), has_both_orders: false }
     }
 
     async fn transfer(&self, account: i32) {
         let transfer = self.pactum.atomic(async |tx| {
-            for (bank, amount) in self.both.iter().zip([-1, 1]) {
+            let mut changes = [(&self.both[0], -1), (&self.both[1], 1)];
+            if self.has_both_orders && account % 2 == 1 {
+                changes.reverse();
+            }
+            for (bank, amount) in changes {
                 let change = sqlx::query("UPDATE accounts SET balance = balance + $1 WHERE id = $2");
                 change.bind(amount).bind(account).execute(&mut *bank.begin(&tx).await?).await?;
             }
@@ -92,6 +99,50 @@ async fn each_sum_is_right_and_none_is_refused() {
         banks.pactum.shutdown().await;
         pactum_coordinator::open_log(&file).await.expect("no hold keeps the file");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_readers_and_writers_share_small_pools_in_any_order() {
+    for (connections, has_both_orders) in [(4, false), (4, true), (1, false), (1, true)] {
+        let banks = Banks { has_both_orders, ..Banks::start(None, connections).await };
+        let case = &format!("pools of {connections}, both orders: {has_both_orders}");
+        let read = async |reader: usize| {
+            eventually("a transfer", async || (banks.transfers.load(Relaxed) > 0).then_some(())).await;
+            let both = [&banks.both[reader % 2], &banks.both[1 - reader % 2]];
+            let [mut one, mut other] = banks.pactum.snapshot(both).await.expect(case);
+            assert_eq!(sum(&mut one).await + sum(&mut other).await, 0);
+        };
+        banks.under_load(12, join_all((0..12).map(read))).await;
+        banks.pactum.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn waiting_readers_leave_the_last_connection_to_a_writer_that_has_the_other_pool() {
+    let banks = Banks::start(None, 1).await;
+    let url = &banks.urls[0];
+    let manager = deadpool_postgres::Manager::new(url.parse().unwrap(), tokio_postgres::NoTls);
+    let tokio_pool = deadpool_postgres::Pool::builder(manager).max_size(1).build().unwrap();
+    let manager = AsyncDieselConnectionManager::<AsyncPgConnection>::new(url);
+    let diesel_pool = deadpool::Pool::builder(manager).max_size(1).build().unwrap();
+    let options = sea_orm::ConnectOptions::new(url).max_connections(1).to_owned();
+    let sea = sea_orm::Database::connect(options).await.unwrap();
+    let resources = (
+        PostgresResource::with_driver("a", tokio_pool.clone(), url).unwrap(),
+        PostgresResource::with_driver("a", diesel_pool.clone(), url).unwrap(),
+        PostgresResource::sea_orm("a", sea.clone()).unwrap(),
+        &banks.both[1],
+    );
+    let first = banks.both[1].own_pool().acquire().await.unwrap();
+    let read = async |_| drop(banks.pactum.snapshot(&resources).await.unwrap());
+    let write = async {
+        let second = tokio_pool.get().await.unwrap();
+        let third = diesel_pool.get().await.unwrap();
+        sea.execute_unprepared("SELECT 1").await.unwrap();
+        drop((first, second, third));
+    };
+    tokio::join!(join_all((0..12).map(read)), write);
+    banks.pactum.shutdown().await;
 }
 
 #[tokio::test]

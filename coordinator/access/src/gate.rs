@@ -281,7 +281,13 @@ impl Gate {
             Some(Needed::Nothing) => return Ok(()),
             Some(Needed::Identity) => Role::Viewer,
             Some(Needed::Role(role)) => role,
-            Some(Needed::Application | Needed::Participant) | None => {
+            // A service has no operator's token, and asking for one would hide its mistake.
+            Some(Needed::Application | Needed::Participant) => {
+                return Err(Status::unimplemented(
+                    "this is the coordinator's admin address, for operators: services need the address of its setting `listen`",
+                ));
+            }
+            None => {
                 // The router answers requests for paths that do not exist.
                 return self.recognise(request).map(drop).map_err(|why| unauthenticated(&why));
             }

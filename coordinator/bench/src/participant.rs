@@ -34,6 +34,7 @@ async fn participate_as(
     coordinator: String,
     parent: &mut Parent,
 ) -> Result<(), Failure> {
+    #[expect(deprecated, reason = "the published figures were measured without strict mode")]
     let mut builder = Participant::builder([coordinator]);
     if let Some(identity) = identity {
         builder = builder.tls(identity.tls());

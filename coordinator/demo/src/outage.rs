@@ -176,7 +176,8 @@ impl Cast {
             clients.insert(*bank, BankClient::new(format!("http://{}", process.up().await?.0)));
         }
         let server = format!("http://{admin}");
-        let pactum = Pactum::connect(format!("http://{public}")).await.cannot_connect(NO_CONNECTION)?;
+        let pactum =
+            Pactum::connect_strict(format!("http://{public}")).await.cannot_connect(NO_CONNECTION)?;
         let admin = AdminServiceClient::connect(server.clone()).await.cannot_connect(NO_CONNECTION)?;
         Ok(Self { admin, server, banks, clients, pactum, _coordinator: coordinator, _ports: ports })
     }

@@ -153,7 +153,7 @@ async fn system(
             coordinator.public, BANKS[0], addresses[0], BANKS[1], addresses[1]
         ));
     }
-    let mut builder = Pactum::builder([coordinator.public.clone()]);
+    let mut builder = Pactum::builder_strict([coordinator.public.clone()]);
     if let Some(directory) = secure {
         builder = builder.tls(secure::of_application(directory));
     }

@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, Details, HeuristicOutcome};
-use pactum_core::vote::{AbortKind, AbortReason, Evidence};
+use pactum_core::spelling;
+use pactum_core::vote::{AbortKind, Evidence};
 use serde::{Deserialize, Serialize};
 
 use super::{DecisionLogError, LogEventKind, Proposal};
@@ -112,7 +113,7 @@ impl DecisionColumns {
             ("abort", Some(kind), Some(message), None) => Ok(DecisionRecord {
                 id,
                 decision: Decision::Abort,
-                reason: Some(AbortReason::new(read_kind(kind)?, message)),
+                reason: Some(spelling::read_reason(read_kind(kind)?, message)),
                 branches: Arc::new([]),
                 details,
             }),
@@ -365,6 +366,8 @@ pub(super) fn id_of(incarnation: uuid::Uuid, gid: uuid::Uuid) -> TransactionId {
 
 #[cfg(test)]
 mod tests {
+    use pactum_core::vote::AbortReason;
+
     use super::*;
 
     #[test]

@@ -250,7 +250,12 @@ pub async fn a_record_reads_back_with_all_that_it_says(log: Log) {
         traceparent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".into(),
         digest: Some(*b"\x00\x01\xfe\xffabcdefghijkl"),
     });
-    let odd = AbortReason::new(AbortKind::LocalFailure, "relation \"a'b\" {is} not\tthere \u{fffd}");
+    let odd = AbortReason::of_statement(
+        AbortKind::LocalFailure,
+        "42P01",
+        None,
+        "relation \"a'b\" {is} not\tthere \u{fffd}",
+    );
     let mut aborted = abort(own, gid(2));
     aborted.record.reason = Some(odd);
     aborted.record.details = Arc::clone(&full.record.details);
@@ -263,7 +268,7 @@ pub async fn a_record_reads_back_with_all_that_it_says(log: Log) {
     }
     // A character that a database cannot store does not fail the decision.
     let mut nul = abort(own, gid(4));
-    nul.record.reason = Some(AbortReason::new(AbortKind::VotedNo, "a\0b"));
+    nul.record.reason = Some(AbortReason { kind: AbortKind::VotedNo, message: "a\0b".into() });
     assert_eq!(write_one(&mut *writer, own, nul).await, ProposalResult::Won);
 }
 

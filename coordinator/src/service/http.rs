@@ -39,7 +39,8 @@ use self::requests::{Abort, Ask, Begin, Commit, Draw, Submit, details, enlisted_
 use crate::access::caller::Caller;
 use crate::given_id::GivenId;
 
-/// Limit of a request's body. The payloads of a transaction have at most 256 KiB, and JSON may double that.
+/// Limit of a request's body. The payloads of a transaction have at most 256 KiB, and JSON may double that. The longest
+/// list of branches, with those for calls, has 484 KiB.
 const BODY_BYTES_MAX: usize = 512 * 1024;
 
 /// The names of the calls, below `/v1/`.

@@ -217,7 +217,10 @@ impl TransactionProgress {
     }
 
     fn note(&mut self, gid: Gid, kind: Kind, branch: Option<BranchId>, detail: Detail, now: Timestamp) {
-        self.history.note(gid, kind, branch, detail, now);
+        // Thousands of calls would push all other steps out of the history.
+        if !branch.is_some_and(BranchId::is_for_call) {
+            self.history.note(gid, kind, branch, detail, now);
+        }
     }
 
     /// Calls `tell` if the transaction is traced.

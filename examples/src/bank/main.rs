@@ -3,12 +3,14 @@
 //! `GET /` returns the balance. `POST /-5` takes 5 away, within the transaction of the caller. `bank.py` is the
 //! same in Python. docs/http.md starts both, and transfers money between them with curl.
 
+use std::time::Duration;
+
 use anyhow::bail;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use pactum::{BoxError, Context, ContextLayer, Participant, PostgresResource};
+use pactum::{BoxError, ContextLayer, Pactum, PostgresResource};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
 
@@ -23,17 +25,19 @@ async fn main() -> anyhow::Result<()> {
         .execute(&database)
         .await?;
 
-    let bank = PostgresResource::new("bank-a", database.clone())?;
-    let participant = Participant::builder([coordinator]).strict().resource(bank.clone()).start().await?;
-    participant.attached().await;
+    // It is started together with its coordinator, so it waits longer than usual.
+    let pactum =
+        Pactum::builder_strict([coordinator]).connect_timeout(Duration::from_mins(2)).connect().await?;
+    let bank = pactum.postgres("bank-a", database.clone()).await?;
     let service = Router::new()
         .route("/", get(balance))
         .route("/{amount}", post(change))
         .layer(Extension(database))
+        .layer(Extension(pactum.clone()))
         .layer(Extension(bank))
         .layer(ContextLayer::server()); // finds out in which transaction a request is
     axum::serve(TcpListener::bind(format!("127.0.0.1:{port}")).await?, service).await?;
-    participant.shutdown().await;
+    pactum.shutdown().await;
     Ok(())
 }
 
@@ -43,17 +47,16 @@ async fn balance(Extension(database): Extension<PgPool>) -> Result<String, (Stat
 }
 
 async fn change(
-    Extension(tx): Extension<Context>,
+    Extension(pactum): Extension<Pactum>,
     Extension(bank): Extension<PostgresResource>,
     Path(amount): Path<i64>,
 ) -> Result<(), (StatusCode, String)> {
-    let work = async {
+    let changed = pactum.participate(async |tx| -> Result<_, BoxError> {
         let mut account = bank.begin(&tx).await?;
         sqlx::query("UPDATE account SET balance = balance + $1").bind(amount).execute(&mut *account).await?;
-        account.enlist().await?; // from here on, the transaction's outcome is also that of this change
         Ok(())
-    };
-    work.await.map_err(|error| refused(&error))
+    });
+    changed.await.map_err(|error| refused(&error))
 }
 
 fn refused(error: &BoxError) -> (StatusCode, String) {

@@ -135,7 +135,7 @@ async fn attach(
             tell.send(*gid).ok(); // the receiver may be gone
         }
     });
-    let builder = Participant::builder([coordinator]).strict().resource(files.clone()).observer(observer);
+    let builder = Participant::builder_strict([coordinator]).resource(files.clone()).observer(observer);
     let participant = builder.start().await?;
     timeout(PATIENCE, participant.attached()).await.context("the coordinator was not reached")?;
     Ok((participant, ended))

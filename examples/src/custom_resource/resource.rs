@@ -33,8 +33,8 @@ struct Inner {
     name: ResourceName,
     store: Store,
     enlister: OnceLock<Enlister>,
-    /// Publications that are not prepared yet. A branch id is unique only within its transaction.
-    asked: Mutex<HashMap<(TransactionId, BranchId), Publication>>,
+    /// Publications that are not prepared yet, oldest first. A branch id is unique only within its transaction.
+    asked: Mutex<HashMap<(TransactionId, BranchId), Vec<Publication>>>,
 }
 
 /// A file could not be added to a transaction. It will not be published.
@@ -75,8 +75,8 @@ impl FileResource {
         })
     }
 
-    /// Publishes a file as a branch of the context's transaction. Nothing is written yet. Prepare finds out
-    /// whether the directory accepts the file.
+    /// Publishes a file in the context's transaction. Nothing is written yet. Prepare finds out
+    /// whether the directory accepts the file. A later file with the same name replaces this one.
     ///
     /// # Errors
     /// See [`PublishError`].
@@ -88,21 +88,15 @@ impl FileResource {
     ) -> Result<(), PublishError> {
         let publication = Publication::new(name, bytes).ok_or(PublishError::Name)?;
         let enlister = self.inner.enlister.get().ok_or(PublishError::NotStarted)?;
-        let branch = BranchId::new(rand::random());
-        // Store it before the coordinator knows the branch, since Prepare or Abort may arrive at once.
-        self.asked().insert((context.id(), branch), publication);
-        match enlister.enlist(context, &self.inner.name, branch).await {
-            Ok(_branch) => Ok(()),
-            Err(error) => {
-                self.asked().remove(&(context.id(), branch));
-                Err(PublishError::NotEnlisted(error))
-            }
-        }
+        // All files of a transaction get the same branch. No hook runs for it until the turn is dropped.
+        let turn = enlister.begin(context, &self.inner.name).await.map_err(PublishError::NotEnlisted)?;
+        self.asked().entry((context.id(), turn.branch())).or_default().push(publication);
+        Ok(())
     }
 
     /// Adds work for a branch that no coordinator knows, for contract tests.
     pub fn hold(&self, branch: &BranchContext, publication: Publication) {
-        self.asked().insert(key(&branch.name), publication);
+        self.asked().entry(key(&branch.name)).or_default().push(publication);
     }
 
     /// The published file with this name, if there is one.
@@ -113,7 +107,7 @@ impl FileResource {
         self.inner.store.published(name)
     }
 
-    /// The number of prepared publications on disk.
+    /// The number of prepared branches on disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -129,12 +123,12 @@ impl FileResource {
         self.blocking(Store::freeze).await
     }
 
-    fn asked(&self) -> MutexGuard<'_, HashMap<(TransactionId, BranchId), Publication>> {
+    fn asked(&self) -> MutexGuard<'_, HashMap<(TransactionId, BranchId), Vec<Publication>>> {
         // No panic is possible while the lock is held.
         self.inner.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self, branch: &PreparedName) -> Option<Publication> {
+    fn take(&self, branch: &PreparedName) -> Option<Vec<Publication>> {
         self.asked().remove(&key(branch))
     }
 
@@ -152,7 +146,7 @@ impl FileResource {
     }
 
     fn evidence(&self, execution: &str) -> Evidence {
-        // The execution identifies the staged file, and the anchor identifies the directory.
+        // The execution identifies the staged files, and the anchor identifies the directory.
         Evidence::new(execution, self.inner.store.identity())
     }
 }
@@ -177,17 +171,17 @@ impl Resource for FileResource {
         branch: &BranchContext,
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
-        let publication = match operation {
+        let publications = match operation {
             None => self.take(&branch.name),
-            Some(operation) => Some(read(operation)?),
+            Some(operation) => Some(vec![read(operation)?]),
         };
         let name = branch.name.clone();
-        let Some(publication) = publication else {
+        let Some(publications) = publications else {
             // Also if a file is staged: an earlier call may have voted no, and failed to remove it.
             return Err(no(AbortKind::LocalFailure, "the branch has ended, or its process restarted"));
         };
         let staged = self.blocking(move |store| {
-            let staged = store.stage(&name, &publication);
+            let staged = store.stage(&name, &publications);
             if let Err(StageError::Disk(_)) = &staged {
                 // The file may be staged nevertheless. If this abort fails too, `recover` finds the file, and
                 // the coordinator aborts it because this vote is no.

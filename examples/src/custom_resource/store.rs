@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  root/published/menu.html                        a published file
-//!  root/staged/<branch>~<execution>~menu.html      a prepared file, which can be published at any later time
+//!  root/staged/<branch>~<execution>/menu.html      a prepared file, which can be published at any later time
 //!  root/ended/<branch>~<execution>~committed       evidence of how it ended, kept until `forget`
 //!  root/identity  root/lock
 //! ```
@@ -10,15 +10,14 @@
 //! Each step is one atomic operation of the file system. It is made durable by an fsync of the file and its
 //! directory before the next step, and can be repeated after a crash:
 //!
-//! * **stage**: write a temporary file, then rename it into `staged/`. Its new name contains the branch, the
-//!   execution, and the name under which it will be published.
-//! * **commit**: write the evidence into `ended/`, then rename the staged file into `published/`. The rename
-//!   moves the file, so no crash can publish an execution twice.
-//! * **abort**: write the evidence, then remove the staged file.
+//! * **stage**: write the branch's files into a temporary directory, then rename it into `staged/`. Its new name contains the
+//!   branch and the execution.
+//! * **commit**: write the evidence into `ended/`, rename each staged file into `published/`, then remove their directory. A
+//!   rename moves the file, so no crash can publish it twice.
+//! * **abort**: write the evidence, then remove the staged files.
 //!
-//! The evidence is written first. Once the staged file is gone, only the evidence tells whether it was
-//! committed. Until then the staged file works like a row lock: no other branch can publish under the same
-//! name.
+//! The evidence is written first. Once the staged files are gone, only the evidence tells whether they were
+//! committed. Until then each works like a row lock: no other transaction can publish under the same name.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -28,8 +27,7 @@ use std::sync::Arc;
 
 use pactum::resource::PreparedName;
 
-/// The longest name of a published file, in bytes. With the branch (up to 116) and the execution (32), the
-/// staged name stays below the 255 bytes that file systems allow.
+/// The longest name of a published file, in bytes.
 const NAME_BYTES_MAX: usize = 100;
 
 /// A file to be published.
@@ -50,26 +48,23 @@ impl Publication {
     }
 }
 
-/// A staged file on disk.
+/// The staged files of one branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Staged {
-    /// The branch that it belongs to.
+    /// The branch that they belong to.
     pub branch: PreparedName,
     /// The execution of the branch.
     pub execution: String,
-    /// The name under which it will be published.
-    name: String,
 }
 
 impl Staged {
     fn file_name(&self) -> String {
-        format!("{}~{}~{}", self.branch, self.execution, self.name)
+        format!("{}~{}", self.branch, self.execution)
     }
 
     fn parse(file_name: &str) -> Option<Self> {
-        let mut parts = file_name.splitn(3, '~');
-        let (branch, execution, name) = (parts.next()?, parts.next()?, parts.next()?);
-        Some(Self { branch: branch.parse().ok()?, execution: execution.into(), name: name.into() })
+        let (branch, execution) = file_name.split_once('~')?;
+        Some(Self { branch: branch.parse().ok()?, execution: execution.into() })
     }
 }
 
@@ -142,7 +137,7 @@ impl Store {
         for entry in fs::read_dir(root.join("staged"))? {
             let entry = entry?;
             if entry.file_name().as_encoded_bytes().starts_with(b".") {
-                fs::remove_file(entry.path())?; // a crash came before it was staged
+                fs::remove_dir_all(entry.path())?; // a crash came before it was staged
             }
         }
         store.identity = fs::read_to_string(&identity)?;
@@ -186,29 +181,42 @@ impl Store {
         if_found(fs::read(self.root.join("published").join(name)))
     }
 
-    /// Stages a file. After that it can be published or removed at any time, even after a crash.
+    /// Stages the files of a branch. After that they can be published or removed at any time, even after a crash. Of several
+    /// with one name, the last one counts.
     ///
     /// # Errors
-    /// The file was refused, or the disk failed. After a disk error the file may be staged, so abort it.
-    pub fn stage(&self, branch: &PreparedName, publication: &Publication) -> Result<Staged, StageError> {
-        let Publication { name, content } = publication;
-        if content.len() > self.content_bytes_max {
-            return Err(StageError::Refused(format!(
-                "{name} has {} bytes, and this directory takes {} at most",
-                content.len(),
-                self.content_bytes_max
-            )));
-        }
+    /// A file was refused, or the disk failed. After a disk error the files may be staged, so abort them.
+    pub fn stage(&self, branch: &PreparedName, publications: &[Publication]) -> Result<Staged, StageError> {
         let _lock = self.freeze()?;
-        let staged = self.staged()?;
-        if staged.iter().any(|other| other.branch == *branch || other.name == *name) {
-            return Err(StageError::Refused(format!("{name} is about to be published by another branch")));
-        }
-        let staged = Staged { branch: branch.clone(), execution: rand_hex(), name: name.clone() };
         let directory = self.root.join("staged");
-        // `parse` ignores this name, so a crash here leaves no staged file.
+        let others = self.staged()?;
+        for Publication { name, content } in publications {
+            if content.len() > self.content_bytes_max {
+                return Err(StageError::Refused(format!(
+                    "{name} has {} bytes, and this directory takes {} at most",
+                    content.len(),
+                    self.content_bytes_max
+                )));
+            }
+            for other in &others {
+                // Other branches of this transaction may have the same file, since they commit oldest first.
+                let is_locked = other.branch.id != branch.id
+                    && directory.join(other.file_name()).join(name).try_exists()?;
+                if is_locked || other.branch == *branch {
+                    return Err(StageError::Refused(format!(
+                        "{name} is about to be published by another branch"
+                    )));
+                }
+            }
+        }
+        let staged = Staged { branch: branch.clone(), execution: rand_hex() };
+        // `parse` ignores this name, so a crash here leaves nothing staged.
         let unfinished = directory.join(format!(".{}", staged.execution));
-        write_durably(&unfinished, content)?;
+        fs::create_dir(&unfinished)?;
+        for Publication { name, content } in publications {
+            write_durably(&unfinished.join(name), content)?;
+        }
+        sync_directory(&unfinished)?;
         fs::rename(&unfinished, directory.join(staged.file_name()))?;
         sync_directory(&directory)?;
         Ok(staged)
@@ -226,7 +234,7 @@ impl Store {
         Ok(staged)
     }
 
-    /// The staged file of this branch, if there is one.
+    /// The staged files of this branch, if there are any.
     ///
     /// # Errors
     /// The disk failed.
@@ -263,7 +271,7 @@ impl Store {
         Ok(false)
     }
 
-    /// Publishes or removes a staged file. If an earlier call has already started the opposite, that is
+    /// Publishes or removes staged files. If an earlier call has already started the opposite, that is
     /// completed instead, so use the returned value. Durable on return. Can be repeated.
     ///
     /// # Errors
@@ -279,15 +287,17 @@ impl Store {
         // Also if the evidence existed: its writer may have died before this step.
         sync_directory(&self.root.join("ended"))?;
         let from = self.root.join("staged").join(staged.file_name());
-        // If the file is gone, another call has completed the step. Check first, because "not found" from a
-        // rename can also mean the target directory.
+        // If the directory is gone, another call has completed the step.
         if from.try_exists()? {
-            match end {
-                End::Committed => fs::rename(&from, self.root.join("published").join(&staged.name))?,
-                End::Aborted => fs::remove_file(&from)?,
+            if end == End::Committed {
+                let published = self.root.join("published");
+                for file in fs::read_dir(&from)?.collect::<io::Result<Vec<_>>>()? {
+                    fs::rename(file.path(), published.join(file.file_name()))?;
+                }
+                sync_directory(&published)?;
             }
+            fs::remove_dir_all(&from)?;
         }
-        sync_directory(&self.root.join("published"))?;
         sync_directory(&self.root.join("staged"))?;
         Ok(end)
     }

@@ -43,12 +43,8 @@ fn identity(certs: &Path, name: &str) -> Tls {
 
 async fn attach(name: &str, coordinator: &str, certs: &Path) -> anyhow::Result<()> {
     let files = FileResource::open(name, Path::new(name), 64 * 1024)?;
-    let participant = Participant::builder([coordinator])
-        .strict()
-        .tls(identity(certs, name))
-        .resource(files)
-        .start()
-        .await?;
+    let builder = Participant::builder_strict([coordinator]).tls(identity(certs, name));
+    let participant = builder.resource(files).start().await?;
     participant.attached().await;
     println!("{name} is attached");
     tokio::signal::ctrl_c().await.context("no signal can be received")?;
@@ -57,7 +53,7 @@ async fn attach(name: &str, coordinator: &str, certs: &Path) -> anyhow::Result<(
 }
 
 async fn publish(coordinator: &str, identity: Tls, text: &str, resources: &[&str]) -> anyhow::Result<()> {
-    let pactum = Pactum::builder([coordinator]).strict().tls(identity).connect().await?;
+    let pactum = Pactum::builder_strict([coordinator]).tls(identity).connect().await?;
     let payload = format!("{FILE}\n{text}");
     let submit = resources
         .iter()

@@ -1,103 +1,92 @@
-//! Starts what the application needs: a temporary PostgreSQL server, a coordinator, and the two services as
-//! separate processes. In production these are already running.
+//! Starts a temporary PostgreSQL server, the coordinator and both services, each as a process of its own.
 
-use std::time::Duration;
+use std::net::SocketAddr;
+use std::os::unix::process::ExitStatusExt as _;
 
-use anyhow::{Context as _, bail};
-use pactum_coordinator::{Config, Coordinator, Listeners, open_log};
+use anyhow::{Context as _, ensure};
 use pactum_postgres_server::PostgresServer;
-use pactum_process::Child;
-use sqlx::PgPool;
+use pactum_process::{Child, Signal, free_address};
+use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use crate::PATIENCE;
 use crate::books::Books;
-use crate::service::{COORDINATOR, DATABASE_URL, SERVING};
-use crate::{inventory, ledger};
 
-/// How long a service may take to start or to stop.
-const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Everything that was started. [`Stage::stop`] shuts it down properly; dropping it just ends it.
-#[derive(Debug)]
+/// Everything that was started. Dropping it ends the processes and removes their files, in the order of the fields.
 pub(crate) struct Stage {
-    pub(crate) coordinator: Coordinator,
-    pub(crate) inventory: Service,
-    pub(crate) ledger: Service,
+    pub(crate) inventory: Process,
+    pub(crate) ledger: Process,
+    pub(crate) coordinator: Process,
     pub(crate) books: Books,
-    server: PostgresServer,
-}
-
-/// A service's process.
-#[derive(Debug)]
-pub(crate) struct Service {
-    pub(crate) address: String,
-    child: Child,
+    _postgres: PostgresServer,
+    _invoices: TempDir,
 }
 
 impl Stage {
-    /// Starts everything.
     pub(crate) async fn start() -> anyhow::Result<Self> {
         // This server has max_prepared_transactions above zero, which PREPARE TRANSACTION needs.
-        let server = tokio::task::spawn_blocking(PostgresServer::start).await??;
-        let url = |name: &str| server.create_database(name);
-        let (log, of_inventory, of_ledger) = (url("decisions")?, url("inventory")?, url("ledger")?);
-        let books = Books {
-            inventory: PgPool::connect(&of_inventory).await?,
-            ledger: PgPool::connect(&of_ledger).await?,
-        };
-        inventory::create(&books.inventory).await?;
-        ledger::create(&books.ledger).await?;
+        let postgres = tokio::task::spawn_blocking(PostgresServer::start).await??;
+        let decisions = postgres.create_database("decisions")?;
+        let goods = postgres.create_database("inventory")?;
+        let money = postgres.create_database("ledger")?;
+        let invoices = tempfile::tempdir()?;
+        let books = Books::create(&goods, &money, invoices.path()).await?;
 
-        let coordinator = start_coordinator(&log).await?;
-        let at = coordinator.public_url();
-        let inventory = Service::start(inventory::NAME, &of_inventory, &at).await?;
-        let ledger = Service::start(ledger::NAME, &of_ledger, &at).await?;
-        Ok(Self { coordinator, inventory, ledger, books, server })
+        let coordinator = Process::start("coordinator", &[("DATABASE_URL", &decisions)]).await?;
+        let url = format!("http://{}", coordinator.address);
+        let inventory =
+            Process::start("inventory", &[("DATABASE_URL", &goods), ("COORDINATOR", &url)]).await?;
+        let directory = invoices.path().to_str().context("the temporary directory's path is not UTF-8")?;
+        let settings = [("DATABASE_URL", money.as_str()), ("COORDINATOR", &url), ("INVOICES", directory)];
+        let ledger = Process::start("ledger", &settings).await?;
+        Ok(Self { inventory, ledger, coordinator, books, _postgres: postgres, _invoices: invoices })
+    }
+}
+
+/// This program, started again as one of the servers.
+pub(crate) struct Process {
+    pub(crate) role: &'static str,
+    pub(crate) address: SocketAddr,
+    command: Command,
+    child: Child,
+}
+
+impl Process {
+    async fn start(role: &'static str, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
+        let address = free_address();
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg(role).env("LISTEN", address.to_string()).envs(settings.iter().copied());
+        let child = Child::start(&mut command)?;
+        let mut process = Self { role, address, command, child };
+        process.ready().await?;
+        Ok(process)
     }
 
-    /// Shuts everything down.
-    pub(crate) async fn stop(self) -> anyhow::Result<()> {
-        self.inventory.stop().await?;
-        self.ledger.stop().await?;
-        self.coordinator.stop().await?;
-        self.books.inventory.close().await;
-        self.books.ledger.close().await;
-        let server = self.server;
-        tokio::task::spawn_blocking(move || server.stop()).await??;
+    /// Has the process killed when it next reaches this step.
+    pub(crate) async fn set_trap(&mut self, step: &str) -> anyhow::Result<()> {
+        self.child.order(&step)?;
+        self.ready().await
+    }
+
+    /// Waits until the process is killed.
+    pub(crate) async fn killed(&mut self) -> anyhow::Result<()> {
+        let ended = timeout(PATIENCE, self.child.ended()).await;
+        let status = ended.with_context(|| format!("the {} has not reached its trap", self.role))??;
+        ensure!(status.signal() == Some(Signal::KILL.as_raw()), "the {} has ended with {status}", self.role);
         Ok(())
     }
-}
 
-/// Starts a coordinator in this process. In production, run `pactum serve --log postgres://…`.
-async fn start_coordinator(log: &str) -> anyhow::Result<Coordinator> {
-    let config = Config {
-        listen: ([127, 0, 0, 1], 0).into(),
-        admin_listen: ([127, 0, 0, 1], 0).into(),
-        ..Config::default()
-    };
-    let listeners = Listeners::bind(&config).await?;
-    let coordinator = Coordinator::start(listeners, open_log(log).await?, config)?;
-    coordinator.ready().await;
-    Ok(coordinator)
-}
-
-impl Service {
-    /// Starts this program again as a service, and waits until it is ready.
-    async fn start(role: &str, database: &str, coordinator: &str) -> anyhow::Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
-        let mut child =
-            Child::start(command.arg(role).env(DATABASE_URL, database).env(COORDINATOR, coordinator))?;
-        let line = timeout(PATIENCE, child.hear()).await.with_context(|| format!("{role} is slow"))??;
-        match line.as_deref().and_then(|line| line.strip_prefix(SERVING)) {
-            Some(address) => Ok(Self { address: address.to_owned(), child }),
-            None => bail!("{role} has not started: {line:?}"),
-        }
+    /// Runs the same command again, as a supervisor would.
+    pub(crate) async fn restart(&mut self) -> anyhow::Result<()> {
+        self.child = Child::start(&mut self.command)?;
+        self.ready().await
     }
 
-    async fn stop(self) -> anyhow::Result<()> {
-        let status = self.child.stop(PATIENCE).await?;
-        anyhow::ensure!(status.success(), "a service ended with {status}");
+    async fn ready(&mut self) -> anyhow::Result<()> {
+        let heard = timeout(PATIENCE, self.child.hear()).await;
+        let line = heard.with_context(|| format!("the {} does not answer", self.role))??;
+        ensure!(line.as_deref() == Some("ready"), "the {} has failed", self.role);
         Ok(())
     }
 }

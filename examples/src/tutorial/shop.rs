@@ -3,7 +3,7 @@ use std::env::{args, var};
 use std::{process::Command, time::Duration};
 
 use pactum::observe::{Observer, Step};
-use pactum::{BoxError, Certainty, Pactum, PostgresResource, TransactionError};
+use pactum::{BoxError, Certainty, Pactum, TransactionError};
 use sqlx::PgPool;
 
 #[tokio::main]
@@ -11,17 +11,9 @@ async fn main() -> Result<(), BoxError> {
     let item = args().nth(1).ok_or("name an item")?;
     let pactum = Pactum::embedded_strict(var("STOCK")?).await?;
     let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
-
-    // The long form of `pactum.postgres`. Only step 2 needs it, to kill the program at the worst moment.
-    let orders = PostgresResource::new("orders", PgPool::connect(&var("ORDERS")?).await?)?;
-    let crash = Observer::new(|step| {
-        if matches!(step, Step::DecisionReceived { .. }) && var("CRASH").is_ok() {
-            Command::new("sh").args(["-c", "kill -9 $PPID"]).status().ok();
-        }
-    });
-    let participant = pactum.participant().resource(orders.clone()).observer(crash).start().await?;
-    participant.attached().await;
-    participant.recovered(Duration::from_secs(30)).await?;
+    pactum.observe(Observer::new(crash));
+    let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
+    pactum.recovered(Duration::from_secs(30)).await?;
 
     let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
         let mut order = orders.begin(&tx).await?;
@@ -41,7 +33,13 @@ async fn main() -> Result<(), BoxError> {
             Some(_) => println!("{item}: not known yet: {error}"),
         },
     }
-    participant.shutdown().await;
     pactum.shutdown().await;
     Ok(())
+}
+
+/// Only step 2 needs this. It kills the program at the worst moment, just before the order commits.
+fn crash(step: &Step) {
+    if matches!(step, Step::DecisionReceived { .. }) && var("CRASH").is_ok() {
+        Command::new("sh").args(["-c", "kill -9 $PPID"]).status().ok();
+    }
 }

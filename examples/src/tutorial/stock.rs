@@ -1,52 +1,46 @@
 // src/bin/stock.rs
 use std::env::var;
 
+use axum::extract::{Path, State};
 use axum::routing::{get, post};
-use axum::{Extension, Router, extract::Path, http::StatusCode};
+use axum::{Router, http::StatusCode};
 use pactum::observe::{Observer, Step};
-use pactum::{BoxError, Context, ContextLayer, Participant, PostgresResource};
+use pactum::{BoxError, ContextLayer, Pactum, PostgresResource};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let stock = PostgresResource::new("stock", PgPool::connect(&var("STOCK")?).await?)?;
-    let mut participant = Participant::builder([var("COORDINATOR")?]).strict().resource(stock.clone());
-    if var("CRASH").is_ok() {
-        // Only for the tutorial: exit in the middle of a commit.
-        participant = participant.observer(Observer::new(|step| {
-            if matches!(step, Step::DecisionReceived { .. }) {
-                std::process::exit(1);
-            }
-        }));
-    }
-    let participant = participant.start().await?;
-    participant.attached().await;
+    let pactum = Pactum::connect_strict(var("COORDINATOR")?).await?;
+    // Only the tutorial needs this, to exit in the middle of a commit.
+    pactum.observe(Observer::new(|step| {
+        if matches!(step, Step::DecisionReceived { .. }) && var("CRASH").is_ok() {
+            std::process::exit(1);
+        }
+    }));
+    let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
 
     let service = Router::new()
         .route("/", get(async || "the stock service is ready\n"))
-        .route("/take/{item}", post(handle))
-        .layer(Extension(stock))
+        .route("/take/{item}", post(take))
+        .with_state((pactum.clone(), stock))
         .layer(ContextLayer::server());
     axum::serve(TcpListener::bind(var("STOCK_SERVICE")?).await?, service).await?;
-    participant.shutdown().await;
+    pactum.shutdown().await;
     Ok(())
 }
 
-async fn handle(
-    Extension(tx): Extension<Context>,
-    Extension(stock): Extension<PostgresResource>,
+async fn take(
+    State((pactum, stock)): State<(Pactum, PostgresResource)>,
     Path(item): Path<String>,
 ) -> Result<(), (StatusCode, String)> {
-    take(&tx, &stock, &item).await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))
-}
-
-async fn take(tx: &Context, stock: &PostgresResource, item: &str) -> Result<(), BoxError> {
-    let mut shelf = stock.begin(tx).await?;
-    let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
-    if take.bind(item).execute(&mut *shelf).await?.rows_affected() == 0 {
-        return Err("sold out".into());
-    }
-    shelf.enlist().await?;
-    Ok(())
+    let taken = pactum.participate(async |tx| -> Result<_, BoxError> {
+        let mut shelf = stock.begin(&tx).await?;
+        let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
+        if take.bind(&item).execute(&mut *shelf).await?.rows_affected() == 0 {
+            return Err("sold out".into());
+        }
+        Ok(())
+    });
+    taken.await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))
 }

@@ -86,7 +86,11 @@ pub(crate) fn list(branches: Vec<Branch>) -> String {
 
 /// The transaction and its branches. With these, any coordinator gives a definite answer (law 9).
 pub(crate) fn receipt(context: &Context) -> String {
-    format!("{}/{}", headers::format_context(&context.id(), Duration::ZERO), list(context.enlisted()))
+    // Calls can add thousands of branches. A question needs only enough of them to tell the register.
+    let mut branches = context.enlisted();
+    branches.sort_by_key(|branch| branch.id.is_for_call());
+    branches.truncate(headers::BRANCHES_MAX);
+    format!("{}/{}", headers::format_context(&context.id(), Duration::ZERO), list(branches))
 }
 
 /// A context alone is a receipt without branches.

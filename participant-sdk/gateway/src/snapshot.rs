@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pactum::resource::postgres::list_prepared;
-use pactum::snapshot::{Databases, SnapshotError, Viewer};
+use pactum::snapshot::{AnyView, Databases, SnapshotError, Source, Viewer, next_view};
 use pactum::{BoxError, Resource as _, ResourceName};
 use pactum_proto::limits::BRANCHES_MAX;
 
@@ -39,7 +39,8 @@ pub(crate) async fn snapshot(
     };
     let databases = names.split(',').map(|name| shared.database(name.trim().as_bytes()).map(Arc::as_ref));
     let databases = databases.collect::<Result<Vec<_>, _>>()?;
-    let (home, login) = (home.open().await.map_err(|error| refusals::no_snapshot(&error))?, login.to_owned());
+    let (home, login) =
+        (export(home).await.map_err(|error| refusals::no_snapshot(&error))?, login.to_owned());
     let may_hold = home.exporter.run(|session| {
         Box::pin(async { Ok(sqlx::query_scalar::<_, bool>(MAY_HOLD).bind(login).fetch_one(session).await?) })
     });
@@ -61,17 +62,33 @@ pub(crate) struct Export {
     id: String,
 }
 
+async fn export(served: &Served) -> Result<Export, SnapshotError> {
+    let resource = served.database.resource().name().clone();
+    match served.exporters.get(served.database.options()).await {
+        Ok(exporter) => Ok(Export { resource, exporter, id: String::new() }),
+        Err(error) => Err(SnapshotError::Database { resource, problem: error.to_string() }),
+    }
+}
+
+impl Source for Served {
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
+    fn open(&self) -> BoxFuture<'_, Result<AnyView, SnapshotError>> {
+        Box::pin(async { Ok(AnyView(Box::new(export(self).await?))) })
+    }
+}
+
 impl Databases for Served {
     type Views = Export;
 
-    fn open(&self) -> BoxFuture<'_, Result<Export, SnapshotError>> {
-        Box::pin(async {
-            let resource = self.database.resource().name().clone();
-            match self.exporters.get(self.database.options()).await {
-                Ok(exporter) => Ok(Export { resource, exporter, id: String::new() }),
-                Err(error) => Err(SnapshotError::Database { resource, problem: error.to_string() }),
-            }
-        })
+    fn sources(&self) -> Vec<&dyn Source> {
+        vec![self]
+    }
+
+    fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Export {
+        next_view(opened)
     }
 
     fn viewers(export: &mut Export) -> Vec<&mut dyn Viewer> {

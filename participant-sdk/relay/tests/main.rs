@@ -7,6 +7,7 @@ mod bad_days;
 #[cfg(feature = "all-tests")]
 mod brokers;
 mod idempotency;
+mod keyed_work;
 mod publishing;
 mod stand;
 mod waiting;

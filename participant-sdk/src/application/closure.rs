@@ -11,7 +11,7 @@ use super::gates::Site;
 use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs, give_up};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
-use crate::error::{AsError, BoxError, TransactionError};
+use crate::error::{AsError, BeginError, BoxError, TransactionError};
 
 impl Pactum {
     /// Runs the closure as one transaction. It commits if the closure returns `Ok`, and aborts if that returns `Err` or is
@@ -34,8 +34,7 @@ impl Pactum {
     /// ```
     ///
     /// * Branches that were begun in this process are enlisted when the closure returns. The transaction aborts if a
-    ///   branch is still in use then, or was dropped in the middle of a statement of sqlx at PostgreSQL. Other drivers do
-    ///   not show that, so the statement commits.
+    ///   branch is still in use then. A statement whose future was dropped runs to its end, and commits.
     /// * Calls to other services through [`ContextLayer::client`](crate::ContextLayer::client) carry the transaction.
     /// * After a lock timeout, a deadlock, a serialization failure or an overload the closure runs again, up to five
     ///   times in all. If the outcome is unknown, it never runs again.
@@ -56,44 +55,40 @@ impl Pactum {
         self.begin().atomic(work).await
     }
 
-    /// Runs the closure as a part of the [current transaction](Context::current): that of an enclosing closure, or
-    /// that of the request which a handler serves. If there is none, that is an error in
-    /// [strict mode](crate#strict-mode). Otherwise the closure is then a transaction of its own.
+    /// Runs the closure as a part of the [current transaction](Context::current): that of the request which a handler serves,
+    /// or that of an enclosing closure. It has the same form as that of [`atomic`](Self::atomic), and uses the same helpers.
     ///
-    /// Use it in a function that may be called inside a transaction. There, `Ok` means only that the work is done. It
-    /// commits or aborts with the rest. If the closure returns `Err` or is dropped, the whole transaction aborts, even
-    /// if the caller goes on. So it does if it is committed, or if this service answers its caller, while the closure
-    /// still runs.
+    /// ```no_run
+    /// # async fn handler(pactum: pactum::Pactum, stock: pactum::PostgresResource) -> Result<(), tonic::Status> {
+    /// pactum
+    ///     .participate(async |tx| {
+    ///         let mut shelf = stock.begin(&tx).await?;
+    ///         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE id = 7");
+    ///         take.execute(&mut *shelf).await.map_err(|error| tonic::Status::from_error(error.into()))?;
+    ///         Ok(())
+    ///     })
+    ///     .await
+    /// # }
+    /// ```
     ///
-    /// A spawned task has no current transaction, and neither has code beside an explicit [`begin`](Self::begin). Pass it on:
-    /// `work.with(&tx)`.
+    /// `Ok` means only that the work is done. It commits or aborts with the rest. If the closure returns `Err` or is dropped, the
+    /// whole transaction aborts, even if the caller goes on. So it does if the closure still runs at the commit, or when this
+    /// service answers. After a conflict, the caller's `atomic` runs again.
     ///
-    /// # Errors
-    /// See [`TransactionError`]. Inside a transaction, only [`TransactionError::Failed`].
-    pub async fn join<T, F, W>(&self, work: F) -> Result<T, TransactionError>
-    where
-        F: FnMut(Context) -> W,
-        W: Future<Output = Result<T, BoxError>>,
-    {
-        match Joined::current(&self.shared)? {
-            Some(joined) => as_part(joined, work).await.map_err(TransactionError::Failed),
-            None => run_boxed(self.begin(), work).await,
-        }
-    }
-
-    /// Like [`join`](Self::join), for any closure and with your own error type. It never runs the closure again.
+    /// A handler gets its transaction from [`ContextLayer::server`](crate::ContextLayer::server). A spawned task has none, and
+    /// neither has code beside an explicit [`begin`](Self::begin). Pass it on: `work.with(&tx)`.
     ///
     /// # Errors
-    /// As of [`atomic`](Self::atomic). Inside a transaction, only the closure's error.
-    pub async fn join_once<T, E, W>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
+    /// The closure's error, unchanged. If there is no transaction, the closure does not run, since its work would commit alone.
+    /// You then get [`BeginError::NothingToJoin`], converted into your type.
+    pub async fn participate<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
         W: Future<Output = Result<T, E>>,
-        E: From<TransactionError> + Display,
+        E: From<TransactionError> + AsError<Kind>,
     {
-        match Joined::current(&self.shared)? {
-            Some(joined) => as_part(joined, work).await,
-            None => run_once(self.begin(), work).await,
-        }
+        let joined =
+            Joined::current(&self.shared)?.ok_or(TransactionError::Begin(BeginError::NothingToJoin))?;
+        as_part(joined, work, |error| Failure::of(error.as_error())).await
     }
 }
 
@@ -154,13 +149,21 @@ async fn repeat<T, E, W: Future<Output = Result<T, E>>, F: FnMut(Context) -> W>(
     }
 }
 
-async fn as_part<T, E, W: Future<Output = Result<T, E>>>(
+pub(super) async fn as_part<T, E, W: Future<Output = Result<T, E>>>(
     joined: Joined<'_>,
     work: impl FnOnce(Context) -> W,
+    judge: fn(&E) -> Failure,
 ) -> Result<T, E> {
-    let value = inside(&joined.context, work).await?;
-    joined.succeeded();
-    Ok(value)
+    let error = match inside(&joined.context, work).await {
+        Ok(value) => {
+            joined.succeeded();
+            return Ok(value);
+        }
+        Err(error) => error,
+    };
+    let failure = judge(&error);
+    joined.failed(failure).await;
+    Err(error)
 }
 
 /// Runs the closure once, in the context's transaction.

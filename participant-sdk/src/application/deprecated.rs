@@ -1,15 +1,53 @@
-//! The forms of a closure that [`Pactum::atomic`] has replaced.
+//! The forms of a closure that [`Pactum::atomic`] and [`Pactum::participate`] have replaced.
 
 use std::fmt::Display;
 use std::future::Future;
 
 use super::Pactum;
-use super::closure::{run_boxed, run_once};
+use super::closure::{as_part, run_boxed, run_once};
+use super::runs::{Failure, Joined};
 use super::transaction::Begin;
 use crate::context::Context;
 use crate::error::{AsError, BoxError, TransactionError};
 
 impl Pactum {
+    /// Like [`participate`](Self::participate), with the closure's error in a box. Without strict mode and without a current
+    /// transaction, the closure is a transaction of its own.
+    ///
+    /// # Errors
+    /// See [`TransactionError`]. Inside a transaction, only [`TransactionError::Failed`].
+    #[deprecated(
+        note = "use `Pactum::participate`, which takes any closure, also `async move`, and returns its own error type"
+    )]
+    pub async fn join<T, F, W>(&self, work: F) -> Result<T, TransactionError>
+    where
+        F: FnMut(Context) -> W,
+        W: Future<Output = Result<T, BoxError>>,
+    {
+        match Joined::current(&self.shared)? {
+            Some(joined) => {
+                as_part(joined, work, |error| Failure::of(&**error)).await.map_err(TransactionError::Failed)
+            }
+            None => run_boxed(self.begin(), work).await,
+        }
+    }
+
+    /// Like [`join`](Self::join), for any closure and with your own error type. It never runs the closure again.
+    ///
+    /// # Errors
+    /// As of [`atomic`](Self::atomic). Inside a transaction, only the closure's error.
+    #[deprecated(note = "use `Pactum::participate`, which also tells the caller of a conflict")]
+    pub async fn join_once<T, E, W>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
+    where
+        W: Future<Output = Result<T, E>>,
+        E: From<TransactionError> + Display,
+    {
+        match Joined::current(&self.shared)? {
+            Some(joined) => as_part(joined, work, |error| Failure::last(error)).await,
+            None => run_once(self.begin(), work).await,
+        }
+    }
+
     /// Like [`atomic`](Self::atomic), with the closure's error in a box.
     ///
     /// # Errors

@@ -70,6 +70,16 @@ impl Details {
     }
 }
 
+/// Whether the commit order is one label too many for a coordinator that does not know it.
+pub(super) fn is_order_beyond_limit(call: &Call) -> bool {
+    matches!(
+        call,
+        Call::Commit(v1::CommitRequest { details: Some(details), .. })
+        | Call::Submit(v1::SubmitRequest { details: Some(details), .. })
+            if details.labels.len() > LABELS_MAX
+    )
+}
+
 /// The same call for a coordinator that counts the commit order among the 16 labels, since it does not know it.
 pub(super) fn without_order(mut call: Call) -> Call {
     if let Call::Commit(v1::CommitRequest { details: Some(details), .. })
@@ -103,7 +113,7 @@ macro_rules! details_options {
         }
 
         /// How long each branch waits for those that were begun after it, before it commits.
-        pub fn commit_order(mut self, order: crate::CommitOrder) -> Self {
+        pub fn commit_order(mut self, order: pactum_core::commit_order::CommitOrder) -> Self {
             self.details.commit_order = order;
             self
         }

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_core::id::Branch;
+use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::time::{Instant, sleep};
 
 use super::ask::{Ask, Asked, query, wire_branches};
-use super::details::without_order;
+use super::details::{is_order_beyond_limit, without_order};
 use crate::testing::faults::{Fault, Faults};
 
 const INJECTED: &str = "a test has injected this fault";
@@ -26,7 +27,8 @@ impl Ask<'_> {
         match self.shared.faults.get().and_then(Faults::take) {
             None => match self.run(&make).await {
                 Asked::Refused { refusal, may_have_arrived: false }
-                    if refusal.message().contains("details.labels") =>
+                    if refusal.reason() == ErrorCode::InvalidArgument.reason()
+                        && is_order_beyond_limit(&make(Duration::ZERO)) =>
                 {
                     Box::pin(self.run(|left| without_order(make(left)))).await
                 }

@@ -16,6 +16,7 @@ use super::Pactum;
 use super::here::Connection;
 use crate::error::BoxError;
 use crate::members::Dialer;
+use crate::observe::Observer;
 use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
 use crate::resource::{PostgresResource, Resource};
 
@@ -27,6 +28,7 @@ pub(super) struct Local {
     addresses: Vec<String>,
     dialer: Dialer,
     discovery: bool,
+    observer: Observer,
     resources: Vec<ResourceName>,
     participants: Vec<Participant>,
     /// Stops the coordinator in this process when it is polled. Dropping it ends the coordinator at once.
@@ -39,6 +41,7 @@ impl Local {
             addresses,
             dialer,
             discovery,
+            observer: Observer::default(),
             resources: Vec::new(),
             participants: Vec::new(),
             coordinator: None,
@@ -159,10 +162,16 @@ impl Pactum {
     /// drain it or to see its state.
     pub fn participant(&self) -> ParticipantBuilder {
         let local = self.shared.local();
-        let builder = Participant::builder(local.addresses.clone())
+        let builder = ParticipantBuilder::new(local.addresses.clone())
             .dialer(local.dialer.clone())
-            .discovery(local.discovery);
+            .discovery(local.discovery)
+            .observer(local.observer.clone());
         if self.shared.mode.is_strict { builder.strict() } else { builder }
+    }
+
+    /// Reports to `observer` the steps of each resource that is added after this call, for tests and demonstrations.
+    pub fn observe(&self, observer: Observer) {
+        self.shared.local().observer = observer;
     }
 
     /// Why this process must be restarted, for the liveness check of a service. It is the [failure](Participant::failure) of a

@@ -18,7 +18,7 @@ macro_rules! mode_options {
         }
 
         /// The commit order of transactions that do not choose one.
-        pub fn commit_order(mut self, order: crate::CommitOrder) -> Self {
+        pub fn commit_order(mut self, order: pactum_core::commit_order::CommitOrder) -> Self {
             self.mode.commit_order = order;
             self
         }

@@ -12,6 +12,7 @@
 //! wins.
 
 mod batch;
+mod outdated;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -290,7 +291,7 @@ impl Task {
     async fn stay_connected(&mut self) {
         let mut delays = reconnect_delays();
         loop {
-            let opening = open(self.target.clone());
+            let opening = open(self.address.clone(), self.target.clone());
             let opened = timeout(self.connect_timeout, opening);
             let problem = match self.meanwhile(opened).await {
                 None => return,
@@ -480,11 +481,11 @@ impl Task {
     }
 }
 
-async fn open(target: Target) -> Result<(Open, Welcome), String> {
-    dial(&target).await.map_err(|problem| target.why(problem))
+async fn open(address: String, target: Target) -> Result<(Open, Welcome), String> {
+    dial(&address, &target).await.map_err(|problem| target.why(problem))
 }
 
-async fn dial(target: &Target) -> Result<(Open, Welcome), String> {
+async fn dial(address: &str, target: &Target) -> Result<(Open, Welcome), String> {
     let connection = target.connect().await?;
     let mut client =
         TransactionsServiceClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -494,6 +495,7 @@ async fn dial(target: &Target) -> Result<(Open, Welcome), String> {
     let first = responses.message().await.map_err(|status| status_text(&status))?;
     let welcome = first.and_then(|first| first.welcome);
     let welcome = welcome.ok_or("the stream did not open with a Welcome")?;
+    outdated::warn_if_without_order(address, &welcome, &connection);
     let welcome = read_welcome(&welcome)?;
     let open = Open { connection, outbox, responses, in_flight: HashMap::new(), next_call_id: 1 };
     Ok((open, welcome))

@@ -28,9 +28,10 @@ use super::gates::{Place, Site, Ticket};
 use super::outcome::Outcome;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
+use crate::error::statuses::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
 use crate::participant::EnlistError;
-use crate::resource::is_conflict;
+use crate::resource::{SqlError, is_conflict};
 
 /// How often a closure runs at most. If a conflict lasts longer, another run is unlikely to help.
 pub(super) const RUNS_MAX: usize = 5;
@@ -44,6 +45,9 @@ const PAUSE_AFTER_DEADLOCK: Duration = Duration::from_millis(2);
 
 /// With less of the total timeout left, a run would only replace the true error with one about its deadline.
 const RUN_TIME_MIN: Duration = Duration::from_millis(250);
+
+/// The SQLSTATE of each statement after one that has failed.
+const FAILED_BEFORE: &str = "25P02";
 
 /// The runs of one closure. Each is a transaction of its own.
 pub(super) struct Runs {
@@ -72,6 +76,12 @@ pub(super) struct Failure {
     message: String,
     /// How long to wait before the next run. `None` if there must be none.
     again: Option<Duration>,
+    /// Whether another run can do no work twice.
+    is_certain: bool,
+    /// The code of the statement that has failed, if the error shows it.
+    sqlstate: Option<String>,
+    /// Whether it is a status of gRPC or HTTP that does not blame the request.
+    is_server_error: bool,
 }
 
 /// What follows a run.
@@ -97,7 +107,7 @@ impl Runs {
         {
             tracing::warn!(
                 outer = %outer.id(),
-                "a transaction runs inside another one, and commits even if that aborts; `Pactum::join` takes part \
+                "a transaction runs inside another one, and commits even if that aborts; `Pactum::participate` takes part \
                  in the outer one"
             );
         }
@@ -215,6 +225,11 @@ async fn commit(transaction: Transaction) -> Ended {
 
 async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
     let id = transaction.id();
+    // The error of a called service does not show its cause, but its answer has told it.
+    let mut is_conflict = failure.is_certain && transaction.context().has_met_conflict();
+    if !is_conflict && failure.is_server_error && failure.may_hide_conflict() {
+        is_conflict = transaction.context().look_for_hidden_failure().await;
+    }
     // If this does not reach the coordinator, the transaction aborts at its deadline.
     match transaction.abort().message(&failure.message).await {
         // Its statements were cancelled because of a deadlock, and the closure's error is only a result of that.
@@ -224,7 +239,7 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
         Ok(outcome) if outcome.heuristic().is_some() => {
             (Some(TransactionError::Heuristic { id, outcome }), None)
         }
-        Ok(_) | Err(_) => (None, failure.again),
+        Ok(_) | Err(_) => (None, failure.again.or(is_conflict.then_some(Duration::ZERO))),
     }
 }
 
@@ -258,12 +273,33 @@ impl Failure {
                 .downcast_ref::<TransactionError>()
                 .is_some_and(|inner| inner.certainty() != Certainty::DidNotHappen)
         };
-        Self { message: error.to_string(), again: again.filter(|_| !causes().any(is_uncertain)) }
+        let is_certain = !causes().any(is_uncertain);
+        let sqlstate = SqlError::find(error).and_then(|error| error.sqlstate().map(str::to_owned));
+        Self {
+            message: error.to_string(),
+            again: again.filter(|_| is_certain),
+            is_certain,
+            sqlstate,
+            is_server_error: is_server_error(error),
+        }
+    }
+
+    /// See `Context::respond` for the rule.
+    fn may_hide_conflict(&self) -> bool {
+        self.is_certain
+            && self.again.is_none()
+            && self.sqlstate.as_deref().is_none_or(|code| code == FAILED_BEFORE)
     }
 
     /// For a closure that cannot run again.
     pub(super) fn last(error: &dyn Display) -> Self {
-        Self { message: error.to_string(), again: None }
+        Self {
+            message: error.to_string(),
+            again: None,
+            is_certain: false,
+            sqlstate: None,
+            is_server_error: false,
+        }
     }
 }
 
@@ -281,12 +317,36 @@ impl<'a> Joined<'a> {
         let Some(context) = Context::current() else {
             return if shared.mode.is_strict { Err(BeginError::NothingToJoin.into()) } else { Ok(None) };
         };
+        if shared.mode.is_strict {
+            context.make_strict();
+        }
         context.begin_joined();
         Ok(Some(Self { shared, context, has_succeeded: false }))
     }
 
     pub(super) fn succeeded(mut self) {
         self.has_succeeded = true;
+    }
+
+    /// Notes why the transaction must abort. A caller is told that, but not the error's text, which the service may want to hide.
+    pub(super) fn failed(self, failure: Failure) -> BoxFuture<'a, ()> {
+        let why = match &failure.sqlstate {
+            Some(code) => {
+                format!("a closure that had joined it failed, after the error {code} of a statement")
+            }
+            None => String::from("a closure that had joined it failed"),
+        };
+        if failure.again.is_some() {
+            self.context.spoil_by_conflict(&why);
+        } else {
+            self.context.spoil(&why);
+        }
+        Box::pin(async move {
+            if failure.may_hide_conflict() && !self.context.is_own() {
+                self.context.look_for_hidden_failure().await;
+            }
+            drop(self);
+        })
     }
 }
 

@@ -1,7 +1,6 @@
 //! Does the steps of a snapshot, as a coordinator orders them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use pactum_proto::v1::snapshots_service_client::SnapshotsServiceClient;
@@ -15,11 +14,8 @@ use tonic::{Code, Status};
 use super::pipeline::Pipeline;
 use super::{Pactum, Shared};
 use crate::error::Unreachable;
+use crate::snapshot::gather::gather;
 use crate::snapshot::{Databases, SnapshotError, Viewer};
-
-/// How many milliseconds each attempt waits for its connections. Between two, it returns those that it has: writers may need
-/// them before they can free the others.
-const OPEN_WITHIN: [u64; 8] = [250, 250, 500, 500, 1000, 1000, 2000, 5000];
 
 impl Pactum {
     /// Returns a read-only transaction on each database. Each transaction of Pactum is in all of them or in none, and those
@@ -32,15 +28,10 @@ impl Pactum {
         databases: D,
     ) -> BoxFuture<'a, Result<D::Views, SnapshotError>> {
         Box::pin(async move {
-            for limit in OPEN_WITHIN {
-                let Ok(opened) = timeout(Duration::from_millis(limit), databases.open()).await else {
-                    continue;
-                };
-                let mut views = opened?;
-                take(&self.shared, D::viewers(&mut views)).await?;
-                return Ok(views);
-            }
-            Err(SnapshotError::NoConnection)
+            let opened = gather(databases.sources()).await?;
+            let mut views = databases.views(&mut opened.into_iter());
+            take(&self.shared, D::viewers(&mut views)).await?;
+            Ok(views)
         })
     }
 }

@@ -67,7 +67,7 @@ impl Begin {
         let id = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
         if self.shared.mode.is_strict {
-            context.refuse_split_work();
+            context.make_strict();
         }
         Ok(Transaction {
             shared: self.shared,
@@ -246,7 +246,7 @@ impl Commit {
     }
 
     /// Replaces the [commit order](Begin::commit_order) with which it has begun.
-    pub fn order(mut self, order: crate::CommitOrder) -> Self {
+    pub fn order(mut self, order: pactum_core::commit_order::CommitOrder) -> Self {
         self.transaction.details.commit_order = order;
         self
     }
@@ -304,12 +304,11 @@ impl Commit {
         let transaction = &self.transaction;
         let id = transaction.id();
         let set = transaction.context.branch_set();
-        if let Some(problem) = &set.broken {
+        if let Some(reason) = &set.broken {
             // The coordinator would refuse an incomplete set (law 9), and committing a part is forbidden.
             // Commit has not been requested yet, so any coordinator may abort.
-            transaction.tell_abort(&set, problem);
-            let reason = AbortReason::new(AbortKind::BranchSetDiffers, problem);
-            return Ok(Outcome::aborted(reason));
+            transaction.tell_abort(&set, &reason.message);
+            return Ok(Outcome::aborted(reason.clone()));
         }
         if set.branches.is_empty() && !set.may_miss {
             return Ok(Outcome::nothing_to_commit());
@@ -350,7 +349,16 @@ impl Commit {
             | Asked::Refused { .. }
             | Asked::GaveUp { .. }
             | Asked::OwnerGone { .. }
-            | Asked::Malformed { .. }) => settle(id, set.branches, other),
+            | Asked::Malformed { .. }) => {
+                let mut outcome = settle(id, set.branches, other)?;
+                if let Outcome::Aborted { reason, .. } = &mut outcome
+                    && reason.kind == AbortKind::BranchSetDiffers
+                    && set.may_miss
+                {
+                    *reason = reason.within("a call was cancelled, or got no answer");
+                }
+                Ok(outcome)
+            }
         }
     }
 }

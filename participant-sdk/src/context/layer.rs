@@ -17,13 +17,13 @@ use std::task::{self, Poll, ready};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
 use pin_project_lite::pin_project;
+use tonic::Code;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::{CONTEXT_HEADER, CURRENT, Context, ENLISTED_HEADER, HeaderError, InTransaction, WithTransaction};
+use super::{CONTEXT_HEADER, CURRENT, Context, HeaderError, InTransaction, WithTransaction};
 
 const CONTEXT: HeaderName = HeaderName::from_static(CONTEXT_HEADER);
-const ENLISTED: HeaderName = HeaderName::from_static(ENLISTED_HEADER);
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// The response header that says why an HTTP request was refused.
@@ -36,7 +36,7 @@ const ERROR: HeaderName = HeaderName::from_static("pactum-error");
 /// # fn layers<C>(channel: C, router: axum::Router) -> (impl Sized, axum::Router) {
 /// use tower::Layer as _;
 /// let client = ContextLayer::client().layer(channel); // BankClient::new(client)
-/// let router = router.layer(ContextLayer::server());  // handlers: Extension<pactum::Context>
+/// let router = router.layer(ContextLayer::server());  // handlers call `pactum.participate`
 /// # (client, router)
 /// # }
 /// ```
@@ -109,6 +109,10 @@ where
     type Future = ClientFuture<S::Future>;
 
     fn poll_ready(&mut self, cx: &mut task::Context<'_>) -> Poll<Result<(), S::Error>> {
+        // The called service may need the rows and locks of statements that were given to `at_commit`.
+        if let Some(context) = Context::current() {
+            ready!(context.poll_statements(cx));
+        }
         self.inner.poll_ready(cx)
     }
 
@@ -226,9 +230,9 @@ where
             StageProjection::Outside { response } => response.poll(cx),
             StageProjection::Inside { response, context } => {
                 let mut response = ready!(response.poll(cx))?;
-                if let Some(Ok(value)) = context.response_value().map(HeaderValue::try_from) {
+                for (name, value) in &context.respond(is_server_error(&response)) {
                     // Append: the handler may have passed on the header of another response.
-                    response.headers_mut().append(ENLISTED, value);
+                    response.headers_mut().append(name, value.clone());
                 }
                 Poll::Ready(Ok(response))
             }
@@ -256,6 +260,17 @@ fn read<B>(request: &Request<B>) -> Result<Option<Context>, HeaderError> {
 fn is_grpc<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(CONTENT_TYPE);
     content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Whether the handler has failed, and does not blame the request.
+fn is_server_error<R>(response: &Response<R>) -> bool {
+    let code = response.headers().get("grpc-status").map(|value| Code::from_bytes(value.as_bytes()));
+    response.status().is_server_error() || code.is_some_and(is_server_code)
+}
+
+/// Whether a status of gRPC does not blame the request.
+pub(crate) fn is_server_code(code: Code) -> bool {
+    matches!(code, Code::Unknown | Code::Internal | Code::Unavailable | Code::Aborted)
 }
 
 fn refuse<R: Default>(error: &HeaderError, grpc: bool) -> Response<R> {

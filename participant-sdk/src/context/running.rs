@@ -65,8 +65,7 @@ impl Drop for Scope {
         let mut enlisted = self.context.lock();
         enlisted.running.scopes -= 1;
         if self.is_half_done {
-            enlisted
-                .spoil("work that was given the transaction was cancelled half-way, or has panicked".into());
+            enlisted.spoil("work that was given the transaction was cancelled half-way, or has panicked");
         }
     }
 }
@@ -89,6 +88,7 @@ impl Context {
 
     /// Waits for the work that was given the application's transaction, unless this is called from inside of it.
     pub(crate) async fn await_work(&self) {
+        self.await_statements().await;
         self.lock().running.awaits_scopes = Self::current().is_none_or(|current| !current.is_same(self));
         self.objection().await;
     }
@@ -102,10 +102,10 @@ impl Context {
                 let is_running =
                     enlisted.joined > 0 || enlisted.running.awaits_scopes && enlisted.running.scopes > 0;
                 if is_running && Instant::now() >= until {
-                    enlisted.spoil(STILL_RUNNING.into());
+                    enlisted.spoil(STILL_RUNNING);
                 }
                 if enlisted.spoilt || !is_running {
-                    return enlisted.broken.clone();
+                    return enlisted.broken.as_ref().map(|reason| Arc::clone(&reason.message));
                 }
             }
             sleep(LOOK_AGAIN).await;

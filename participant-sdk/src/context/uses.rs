@@ -32,46 +32,95 @@ impl Drop for UseWatch<'_> {
 
 #[derive(Debug, Default)]
 pub(super) struct Uses {
-    /// The branches that were begun since the last use.
-    unused: Vec<BranchId>,
-    /// Between the begin and the first use of these, another branch was used.
+    pub(super) is_strict: bool,
+    /// Counts the borrows and the calls.
+    clock: u64,
+    /// The branches that the program holds or is beginning, by their numbers, with the time of their last borrow.
+    held: Vec<(u64, u64)>,
+    last_number: u64,
+    /// The guarded branches that were not borrowed yet.
+    unused: Vec<Unused>,
+    /// The guard of these may have taken the snapshot before a lock in another database.
     begun_early: Vec<BranchId>,
-    /// Whether `at_commit` was called.
-    has_statements: bool,
+}
+
+#[derive(Debug)]
+struct Unused {
+    branch: BranchId,
+    since: u64,
+    has_snapshot: bool,
+}
+
+impl Uses {
+    pub(super) fn holds_any(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    pub(super) fn note_call(&mut self) {
+        self.clock += 1;
+    }
+
+    /// A branch takes its snapshot now at the latest. In `helper(&mut *order, &mut *shelf)`, that is before the helper's lock.
+    fn is_early(&self, unused: &Unused) -> bool {
+        if unused.has_snapshot {
+            self.clock > unused.since
+        } else {
+            self.held.iter().any(|(_, borrowed)| *borrowed > unused.since)
+        }
+    }
+}
+
+/// A strict program holds a resource until this is dropped, and could use it at any time.
+#[derive(Debug)]
+pub(crate) struct Held {
+    context: Context,
+    number: u64,
+}
+
+impl Held {
+    pub(crate) fn new(context: &Context) -> Self {
+        let uses = &mut context.lock().uses;
+        uses.last_number += 1;
+        uses.held.push((uses.last_number, 0));
+        Self { context: context.clone(), number: uses.last_number }
+    }
+
+    pub(crate) fn note_begin(&self, branch: BranchId, has_snapshot: bool) {
+        let uses = &mut self.context.lock().uses;
+        uses.unused.push(Unused { branch, since: uses.clock, has_snapshot });
+    }
+
+    /// The program borrows the connection.
+    pub(crate) fn note_use(&self, resource: &ResourceName, branch: BranchId) {
+        COUNT.set(COUNT.get().wrapping_add(1));
+        let mut enlisted = self.context.lock();
+        enlisted.check_work_after_statements(resource);
+        let uses = &mut enlisted.uses;
+        let first = uses.unused.extract_if(.., |unused| unused.branch == branch).next();
+        if first.is_some_and(|first| uses.is_early(&first)) {
+            uses.begun_early.push(branch);
+        }
+        uses.clock += 1;
+        if let Some((_, borrowed)) = uses.held.iter_mut().find(|(number, _)| *number == self.number) {
+            *borrowed = uses.clock;
+        }
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.context.lock().uses.held.retain(|(number, _)| *number != self.number);
+    }
 }
 
 impl Context {
-    pub(crate) fn note_begin(&self, branch: BranchId) {
-        self.lock().uses.unused.push(branch);
+    /// Turns on the rules of strict mode that need to see the whole call or transaction.
+    pub(crate) fn make_strict(&self) {
+        self.lock().uses.is_strict = true;
+        self.refuse_split_work();
     }
 
-    /// `has_statements`: the resource has some of `at_commit`, perhaps from an earlier call.
-    pub(crate) fn note_use(&self, resource: &ResourceName, branch: BranchId, has_statements: bool) {
-        COUNT.set(COUNT.get().wrapping_add(1));
-        let mut enlisted = self.lock();
-        let uses = &mut enlisted.uses;
-        uses.begun_early.extend(uses.unused.drain(..).filter(|unused| *unused != branch));
-        if has_statements || uses.has_statements {
-            let problem = format!(
-                "work in {resource} would run before the statements that were given to at_commit, without their rows and \
-                 locks: call at_commit after all other work"
-            );
-            enlisted.spoil(problem.into());
-        }
-    }
-
-    /// `is_beside_branch`: a connection to this resource is still in use, and may be inside a savepoint.
-    pub(crate) fn note_statements(&self, resource: &ResourceName, is_beside_branch: bool) {
-        let mut enlisted = self.lock();
-        enlisted.uses.has_statements = true;
-        if is_beside_branch {
-            let problem =
-                format!("a branch of {resource} was still in use: call at_commit after it is dropped");
-            enlisted.spoil(problem.into());
-        }
-    }
-
-    /// Whether a lock may have been taken elsewhere between the branch's begin and its first statement.
+    /// Whether a lock may have been taken elsewhere between the branch's snapshot and its first statement.
     pub(crate) fn was_begun_early(&self, branch: BranchId) -> bool {
         self.lock().uses.begun_early.contains(&branch)
     }

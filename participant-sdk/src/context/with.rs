@@ -9,6 +9,7 @@ use pin_project_lite::pin_project;
 use tokio::task::futures::TaskLocalFuture;
 
 use super::running::Scope;
+use super::stall::Watched;
 use super::{CURRENT, Context};
 
 /// Runs a future inside a transaction: `client.reserve(request).with(&tx).await?`.
@@ -22,7 +23,11 @@ pub trait WithTransaction: Future + Sized {
     /// Runs this future inside the transaction (or a service's [`Context`]).
     fn with(self, transaction: &impl AsRef<Context>) -> InTransaction<Self> {
         let context = transaction.as_ref().clone();
-        InTransaction { counted: Some(Scope::new(&context)), scoped: CURRENT.scope(context, self) }
+        InTransaction {
+            watched: Watched::new(),
+            counted: Some(Scope::new(&context)),
+            scoped: CURRENT.scope(context, self),
+        }
     }
 }
 
@@ -35,6 +40,7 @@ pin_project! {
         #[pin]
         scoped: TaskLocalFuture<Context, F>,
         counted: Option<Scope>,
+        watched: Watched,
     }
 }
 
@@ -44,7 +50,7 @@ impl<F: Future> Future for InTransaction<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<F::Output> {
         let this = self.project();
         let watch = this.counted.as_mut().map(Scope::watch);
-        let output = task::ready!(this.scoped.poll(cx));
+        let output = task::ready!(this.watched.poll(this.scoped, cx));
         drop(watch);
         if let Some(scope) = this.counted.take() {
             scope.finish();

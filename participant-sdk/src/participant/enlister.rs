@@ -9,6 +9,7 @@ use pactum_guards::last_branch::LastBranches;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::owner::LocalOwners;
 use super::status::SessionStatus;
 use crate::context::Context;
 use crate::error::Refusal;
@@ -27,7 +28,8 @@ impl Enlister {
         Self { shared }
     }
 
-    /// Adds a branch to the context's transaction. The caller chooses a random id for it.
+    /// Adds a new branch to the context's transaction. The caller chooses a random id for it. For work that may change the same
+    /// data twice, use [`begin`](Self::begin), which gives a transaction one branch.
     ///
     /// Usually call it when the branch can be prepared. If you call it earlier, the resource must vote no until
     /// then, because Prepare or Abort can arrive even before this returns. On success commit will name the
@@ -48,6 +50,55 @@ impl Enlister {
     ) -> Result<Branch, EnlistError> {
         self.shared.observer.see(&Step::WorkDone { gid: context.id().gid, branch });
         self.add(context, resource, branch).await
+    }
+
+    /// Adds a branch in the order of these calls, which becomes the commit order. This runs in a task, so that the context names
+    /// the branch even if the future is dropped. Otherwise the transaction could not commit. `then` learns there whether it has failed.
+    pub(crate) async fn add_in_task<T: Send + 'static>(
+        &self,
+        context: &Context,
+        resource: &ResourceName,
+        branch: BranchId,
+        then: impl FnOnce(bool) -> T + Send + 'static,
+    ) -> Result<T, EnlistError> {
+        let turn = context.turn_to_enlist();
+        let (enlister, context, resource) = (self.clone(), context.clone(), resource.clone());
+        let adding = tokio::spawn(async move {
+            let _turn = turn.await;
+            let added = enlister.add(&context, &resource, branch).await;
+            let is_unreached = matches!(added, Err(EnlistError::NotAttached | EnlistError::Unanswered));
+            if is_unreached && !context.time_left().is_zero() {
+                // Another run has another coordinator.
+                context.spoil_by_conflict("its coordinator has ended");
+            }
+            let value = then(added.is_err());
+            added.map(|_| value)
+        });
+        adding.await.unwrap_or(Err(EnlistError::Stopping))
+    }
+
+    /// A call continues the work of an earlier one. If its answer is lost, it may be repeated. An empty branch, which the commit
+    /// would not name, makes the transaction abort then, instead of working twice.
+    pub(crate) async fn add_for_call(
+        &self,
+        context: &Context,
+        resource: &ResourceName,
+    ) -> Result<(), EnlistError> {
+        if context.would_be_missed() {
+            return Ok(());
+        }
+        let (calls, id) = (self.shared.calls.clone(), context.id());
+        let branch = calls.add_empty(context);
+        let forget_if_failed = move |has_failed| {
+            if has_failed {
+                calls.take(id, branch);
+            }
+        };
+        self.add_in_task(context, resource, branch, forget_if_failed).await
+    }
+
+    pub(super) fn owners(&self) -> &LocalOwners {
+        &self.shared.calls.owners
     }
 
     /// The same as [`enlist`](Self::enlist), for a branch whose work has not begun.
@@ -76,7 +127,7 @@ impl Enlister {
         room.send(enlist);
         let added = answer.await.unwrap_or(Err(EnlistError::Stopping));
         match &added {
-            Ok(branch) => context.record_enlisted(branch.clone()),
+            Ok(branch) => context.record_own(branch.clone()),
             Err(EnlistError::BranchInUse) => {}
             Err(_) => {
                 self.shared.calls.take(context.id(), branch);
@@ -138,10 +189,10 @@ impl Enlister {
         self.shared.is_strict
     }
 
-    /// A strict service refuses split work, whatever its caller does.
+    /// A strict service keeps its rules, whatever its caller does.
     pub(crate) fn apply_mode(&self, context: &Context) {
         if self.is_strict() {
-            context.refuse_split_work();
+            context.make_strict();
         }
     }
 
@@ -221,6 +272,9 @@ pub enum EnlistError {
     /// The participant has stopped by itself. [`Participant::failure`](super::Participant::failure) says why.
     #[error("the participant has stopped, because one of its tasks panicked: restart its process")]
     Failed,
+    /// Other work of the transaction does not give up its [`Turn`](super::Turn). No hook runs.
+    #[error("other work of this transaction still holds the resource: drop its turn before the next begin")]
+    TurnHeld,
 }
 
 impl EnlistError {
@@ -234,6 +288,7 @@ impl EnlistError {
             | Self::BranchInUse
             | Self::Draining
             | Self::Stopping
+            | Self::TurnHeld
             | Self::Failed => None,
         }
     }

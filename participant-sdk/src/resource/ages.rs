@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::full_pool::FullPool;
 use super::waits::{Named, SessionName};
+use crate::snapshot::Precedence;
 
 /// A branch may be stuck if it has been open since the last look, or for this long.
 const PERIOD_MAX: Duration = Duration::from_millis(250);
@@ -36,6 +37,8 @@ struct State {
     pool: Option<u64>,
     /// Whether the pool was full at the last look, and no holder was aborted since.
     is_full: bool,
+    /// That of the last snapshot which has asked for it.
+    precedence: Option<Precedence>,
 }
 
 #[derive(Debug)]
@@ -90,6 +93,15 @@ impl Ages {
     /// A branch begins to wait for the service's pool.
     pub(super) fn wait(self: &Arc<Self>, name: &PreparedName) -> Age {
         self.add(name, Session::Awaited(None))
+    }
+
+    pub(super) fn grant(&self, precedence: &Precedence) {
+        self.lock().precedence = Some(precedence.clone());
+    }
+
+    /// The snapshot that should get a connection of the pool before a new transaction with this deadline.
+    pub(super) fn precedence(&self, deadline: Instant) -> Option<Precedence> {
+        self.lock().precedence.as_ref().filter(|precedence| precedence.holds_back(deadline)).cloned()
     }
 
     /// The branch is not needed any more. Ends its wait for the pool.

@@ -22,11 +22,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 
+use super::options::BeginOptions;
 use crate::lone_commit::Watch;
 
 /// The branches that were begun at one resource. `L` is an open local transaction.
 pub(crate) struct BegunBranches<L> {
     all: Mutex<BTreeMap<PreparedName, Entry<L>>>,
+    /// The options that idempotency keys have named for this database.
+    preferred: Mutex<BTreeMap<TransactionId, BeginOptions>>,
 }
 
 struct Entry<L> {
@@ -37,13 +40,18 @@ struct Entry<L> {
     is_shared_writer: bool,
     /// Whether it only reads, and would expect to see the changes of other work.
     is_shared_reader: bool,
+    /// Whether it is known to read above READ COMMITTED, so that a second reader would see other rows.
+    keeps_snapshot: bool,
     watch: Option<Watch>,
 }
 
 impl<L> Entry<L> {
     fn writes(&self) -> bool {
-        self.is_shared_writer
-            && matches!(self.work, Work::Finished(_) | Work::Unfinished(Unfinished::InProgress))
+        self.is_shared_writer && self.is_open()
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self.work, Work::Finished(_) | Work::Unfinished(Unfinished::InProgress))
     }
 }
 
@@ -63,8 +71,6 @@ pub(crate) enum Unfinished {
     Left,
     /// The service dropped it without `enlist` or `leave`.
     Lost,
-    /// The service dropped it in the middle of a statement.
-    Interrupted,
     /// The application stopped waiting for its transaction.
     Abandoned,
     /// The service enlisted it, but it could not be prepared.
@@ -80,9 +86,10 @@ impl Unfinished {
             Self::InProgress => {
                 "is still in progress: commit was requested before the service called enlist()"
             }
-            Self::Lost => "was dropped without enlist() or leave()",
+            Self::Lost => {
+                "has failed, as after an error of a statement, or was dropped without enlist() or leave() outside of a closure"
+            }
             Self::Abandoned => "was rolled back, because the application stopped waiting for the transaction",
-            Self::Interrupted => "was dropped in the middle of a statement, or after a failed one",
         };
         let message = format!("work in {resource} {what}");
         Some(AbortReason::new(AbortKind::LocalFailure, &message))
@@ -97,7 +104,14 @@ impl<L> BegunBranches<L> {
         let number = all.range(siblings(&name)).map(|(_, entry)| entry.number + 1).max().unwrap_or(0);
         let earlier = all.insert(
             name.clone(),
-            Entry { work, number, is_shared_writer, is_shared_reader: false, watch: None },
+            Entry {
+                work,
+                number,
+                is_shared_writer,
+                is_shared_reader: false,
+                keeps_snapshot: false,
+                watch: None,
+            },
         );
         debug_assert!(earlier.is_none(), "branch ids are drawn at random");
         InProgress { begun: Arc::clone(self), name, dropped: Some(Unfinished::Left) }
@@ -140,8 +154,18 @@ impl<L> BegunBranches<L> {
 
     /// Whether a read-only branch of the same transaction is in use, which would miss the changes of this one.
     pub(crate) fn has_open_reader(&self, name: &PreparedName) -> bool {
-        self.lock().range(siblings(name)).any(|(_, entry)| {
-            entry.is_shared_reader && matches!(entry.work, Work::Unfinished(Unfinished::InProgress))
+        self.lock().range(siblings(name)).any(|(other, entry)| {
+            other != name
+                && entry.is_shared_reader
+                && matches!(entry.work, Work::Unfinished(Unfinished::InProgress))
+        })
+    }
+
+    /// Whether such a branch has a snapshot, which this one would not share.
+    pub(crate) fn has_open_snapshot(&self, name: &PreparedName) -> bool {
+        self.lock().range(siblings(name)).any(|(other, entry)| {
+            let is_in_use = matches!(entry.work, Work::Unfinished(Unfinished::InProgress));
+            other != name && is_in_use && entry.is_shared_reader && entry.keeps_snapshot
         })
     }
 
@@ -150,10 +174,46 @@ impl<L> BegunBranches<L> {
         self.lock().iter().any(|(name, entry)| name.id == id && entry.writes())
     }
 
-    /// Whether the service still uses such a branch.
-    pub(crate) fn has_open_writer(&self, id: TransactionId) -> bool {
-        let is_open = |entry: &Entry<L>| matches!(entry.work, Work::Unfinished(Unfinished::InProgress));
-        self.lock().iter().any(|(name, entry)| name.id == id && entry.is_shared_writer && is_open(entry))
+    /// Whether the transaction has a branch here that has only read so far, and that its later work would continue.
+    pub(crate) fn has_reader(&self, id: TransactionId) -> bool {
+        self.lock().iter().any(|(name, entry)| name.id == id && entry.is_shared_reader && entry.is_open())
+    }
+
+    /// Whether the transaction has a branch here that its later work would continue.
+    #[cfg(feature = "outbox")]
+    pub(crate) fn has_begun(&self, id: TransactionId) -> bool {
+        self.has_writer(id) || self.has_reader(id)
+    }
+
+    /// Why work of the transaction was rolled back here, if some was found unable to go on.
+    pub(crate) fn failure(&self, id: TransactionId) -> Option<AbortReason> {
+        self.lock().iter().filter(|(name, _)| name.id == id).find_map(|(_, entry)| match &entry.work {
+            Work::Unfinished(Unfinished::Failed(reason)) => Some(reason.clone()),
+            Work::Unfinished(_) | Work::Finished(_) => None,
+        })
+    }
+
+    /// The transaction's first `begin` takes the level and the lock timeout of these options, unless it names its own.
+    #[cfg(feature = "outbox")]
+    pub(crate) fn prefer(self: &Arc<Self>, context: &crate::context::Context, options: BeginOptions)
+    where
+        L: Send + 'static,
+    {
+        if options != BeginOptions::new() {
+            let (begun, id) = (Arc::clone(self), context.id());
+            self.lock_preferred().insert(id, options);
+            context.at_end(move || {
+                begun.lock_preferred().remove(&id);
+            });
+        }
+    }
+
+    pub(crate) fn preferred(&self, id: TransactionId) -> Option<BeginOptions> {
+        self.lock_preferred().get(&id).copied()
+    }
+
+    fn lock_preferred(&self) -> MutexGuard<'_, BTreeMap<TransactionId, BeginOptions>> {
+        self.preferred.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drops finished work that was not asked to vote. The branch then votes no.
@@ -227,6 +287,22 @@ impl<L> InProgress<L> {
         }
     }
 
+    /// See [`BegunBranches::has_open_snapshot`].
+    pub(crate) fn keeps_snapshot(&self) {
+        if let Some(entry) = self.begun.lock().get_mut(&self.name) {
+            entry.keeps_snapshot = true;
+        }
+    }
+
+    /// A branch that has only read goes on with work that writes.
+    pub(crate) fn writes(&mut self) {
+        self.may_lose_work();
+        if let Some(entry) = self.begun.lock().get_mut(&self.name) {
+            entry.is_shared_writer = true;
+            entry.is_shared_reader = false;
+        }
+    }
+
     /// Notes that the branch could commit alone.
     pub(crate) fn watch(&self, watch: Watch) {
         if let Some(entry) = self.begun.lock().get_mut(&self.name) {
@@ -252,11 +328,6 @@ impl<L> InProgress<L> {
     /// Takes the branch out, so that the transaction may commit without it.
     pub(crate) fn leave(mut self) {
         self.dropped = Some(Unfinished::Left);
-    }
-
-    /// The service dropped the branch in the middle of a statement.
-    pub(crate) fn interrupt(mut self) {
-        self.dropped = Some(Unfinished::Interrupted);
     }
 
     /// The work is done but cannot be prepared.
@@ -290,7 +361,7 @@ impl<L> fmt::Debug for InProgress<L> {
 
 impl<L> Default for BegunBranches<L> {
     fn default() -> Self {
-        Self { all: Mutex::default() }
+        Self { all: Mutex::default(), preferred: Mutex::default() }
     }
 }
 

@@ -2,22 +2,24 @@
 //!
 //! A transaction has one local transaction in each database, so that its statements see each other's changes: a second
 //! `begin` continues the first, if that was enlisted or dropped. Each such *part* begins with a savepoint, so that it can
-//! be left alone.
+//! be left alone, or be read-only. In strict mode each part first waits for its turn (`participant/owner.rs`).
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use pactum_core::id::{Branch as Identity, BranchId, PreparedName};
+use pactum_core::id::{BranchId, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::CANCEL_PATIENCE;
 
-use super::begun::InProgress;
+use super::begun::{BegunBranches, InProgress};
 use super::database::{Database, Finished, Local as _, refuse};
 use super::errors::BranchError;
 use super::hooks::BranchContext;
 use super::options::BeginOptions;
 use crate::context::{Context, WithTransaction as _};
 use crate::lone_commit::State;
+use crate::participant::owner::{Access, Purpose};
 use crate::participant::{EnlistError, Enlister};
 
 /// A branch that its service works on. It derefs to the connection.
@@ -27,6 +29,8 @@ pub(super) struct Branch<D: Database> {
     database: Arc<D>,
     /// `None` if a contract test began the branch without a coordinator.
     global: Option<(Context, Enlister)>,
+    /// `None` without strict mode. It is dropped last, when the next part can find the work.
+    access: Option<Access>,
 }
 
 /// The work of one branch.
@@ -44,6 +48,16 @@ impl<D: Database> Branch<D> {
         context: &Context,
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
+        let purpose = if options.separate { Purpose::SeparateWork } else { Purpose::Work };
+        Self::begin_for(purpose, database, context, options).await
+    }
+
+    pub(super) async fn begin_for(
+        purpose: Purpose,
+        database: &Arc<D>,
+        context: &Context,
+        mut options: BeginOptions,
+    ) -> Result<Self, BranchError> {
         let enlister = database.enlister().ok_or(BranchError::NotStarted)?;
         if enlister.is_draining() {
             return Err(BranchError::NotEnlisted(EnlistError::Draining));
@@ -58,12 +72,22 @@ impl<D: Database> Branch<D> {
             id: context.id(),
             branch: BranchId::new(rand::random()),
         };
-        enlister.apply_mode(context);
+        let access = enlister.access(context, database.name(), purpose).await.map_err(BranchError::Ended)?;
+        options.may_write_later = access.is_some() && !options.separate;
+        // A new local transaction would lack the earlier rows, and the work might fail for that instead of the true cause.
+        if let Some(reason) = access.as_ref().and_then(|_| database.begun().failure(context.id())) {
+            return Err(BranchError::Ended(reason));
+        }
+        let (begun, sibling) = (Arc::clone(database.begun()), draw());
+        context.add_post_mortem(database.name(), Box::new(move || Box::pin(post_mortem(begun, sibling))));
         let global = Some((context.clone(), enlister.clone()));
         if let Some(mut work) = Work::resume(database, context, &enlister, draw(), options).await? {
             work.local.report(State::InUse);
             *work.local.user() = Some(context.clone());
-            return Ok(Self { work: Some(work), database: Arc::clone(database), global });
+            return Ok(Self { work: Some(work), database: Arc::clone(database), global, access });
+        }
+        if let Some(preferred) = database.begun().preferred(context.id()).filter(|_| !options.separate) {
+            options = options.or(preferred);
         }
         let name = draw();
         // The statements must see this work, so they will run on its connection instead.
@@ -76,12 +100,12 @@ impl<D: Database> Branch<D> {
         }
         // Until the service works, the transaction may commit without this branch.
         let place = database.begun().begin(name.clone(), options.is_shared_writer());
-        if options.read_only && !options.separate && enlister.is_strict() {
+        if options.read_only && options.may_write_later {
             place.only_reads();
         }
         if !options.separate
             && (database.begun().overlaps(&name)
-                || !options.read_only && database.begun().has_open_reader(&name))
+                || !options.read_only && parts_with_reader(database.begun(), &name))
             && let Some(problem) = context.found_overlap(database.name())
         {
             place.forget();
@@ -90,14 +114,30 @@ impl<D: Database> Branch<D> {
         // It need not wait for a coordinator to learn that its own application has given up.
         let (begun, abandoned) = (Arc::clone(database.begun()), name.clone());
         context.at_end(move || begun.abandon(&abandoned));
-        let added = add(Arc::clone(database), context.clone(), name.clone(), enlister.clone());
+        let (begun, refused) = (Arc::clone(database.begun()), name.clone());
+        let added = enlister.add_in_task(context, database.name(), name.branch, move |has_failed| {
+            // The coordinator will not ask for its vote.
+            if has_failed {
+                begun.take(&refused);
+            }
+        });
         // A wait for the pool depends on the transaction's other branches.
         let local = database.begin(name, deadline, options).with(context);
         // Wait for both: the coordinator may know the branch even if the database failed.
-        match tokio::try_join!(added, async { Ok(local.await) }) {
-            Ok((_branch, local)) => Ok(Self::new(local?, place, Arc::clone(database), global)),
-            Err(error) => Err(BranchError::NotEnlisted(error)),
+        let ((), local) =
+            tokio::try_join!(added, async { Ok(local.await) }).map_err(BranchError::NotEnlisted)?;
+        let local = local?;
+        if options.read_only && options.may_write_later {
+            if local.keeps_snapshot() {
+                place.keeps_snapshot();
+            }
+            if database.begun().has_open_snapshot(local.name())
+                && let Some(problem) = context.found_overlap(database.name())
+            {
+                return Err(BranchError::Ended(AbortReason::new(AbortKind::LocalFailure, &problem)));
+            }
         }
+        Ok(Self::new(local, place, Arc::clone(database), global, access))
     }
 
     /// Begins a branch that no coordinator knows.
@@ -108,7 +148,7 @@ impl<D: Database> Branch<D> {
     ) -> Result<Self, BranchError> {
         let place = database.begun().begin(branch.name.clone(), options.is_shared_writer());
         match database.begin(branch.name.clone(), branch.deadline, options).await {
-            Ok(local) => Ok(Self::new(local, place, Arc::clone(database), None)),
+            Ok(local) => Ok(Self::new(local, place, Arc::clone(database), None, None)),
             Err(error) => {
                 place.forget();
                 Err(error)
@@ -121,19 +161,17 @@ impl<D: Database> Branch<D> {
         place: InProgress<Finished<D>>,
         database: Arc<D>,
         global: Option<(Context, Enlister)>,
+        access: Option<Access>,
     ) -> Self {
         *local.user() = global.as_ref().map(|(context, _)| context.clone());
-        if let Some((context, enlister)) = &global
-            && enlister.is_strict()
-            && !local.options().separate
-        {
-            context.note_begin(local.name().branch);
+        if let Some(access) = access.as_ref().filter(|_| local.options().is_shared_writer()) {
+            access.held.note_begin(local.name().branch, local.has_early_snapshot());
         }
         if let Some(reporter) = local.reporter() {
             place.watch(reporter.watch());
             global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
         }
-        Self { work: Some(Work::new(local, place, None)), database, global }
+        Self { work: Some(Work::new(local, place, None)), database, global, access }
     }
 
     /// Takes the work from the service.
@@ -143,12 +181,8 @@ impl<D: Database> Branch<D> {
 
     /// The service uses the connection.
     fn note_use(&self) {
-        if let (Some((context, enlister)), Some(work)) = (&self.global, &self.work)
-            && enlister.is_strict()
-            && !work.local.options().separate
-        {
-            let has_statements = self.database.has_statements(context.id());
-            context.note_use(self.database.name(), work.local.name().branch, has_statements);
+        if let (Some(access), Some(work)) = (&self.access, &self.work) {
+            access.held.note_use(self.database.name(), work.local.name().branch);
         }
     }
 
@@ -162,7 +196,12 @@ impl<D: Database> Branch<D> {
         let Some(work) = self.take_work() else { return Ok(()) };
         let enlister = self.global.as_ref().map(|(_, enlister)| enlister.clone());
         // A task, so that a caller who hangs up leaves no session in the middle of a message.
-        match tokio::spawn(work.hand_over(Arc::clone(&self.database), enlister)).await {
+        let handing_over = tokio::spawn(async move {
+            let result = work.hand_over(Arc::clone(&self.database), enlister).await;
+            drop(self);
+            result
+        });
+        match handing_over.await {
             Ok(result) => result,
             Err(_) => Err(BranchError::NoConnection { message: Arc::from("the runtime is shutting down") }),
         }
@@ -198,36 +237,41 @@ impl<D: Database> Branch<D> {
         }
     }
 
+    /// Rolls all work back. The branch votes no.
+    pub(super) async fn fail(mut self, reason: AbortReason) {
+        if let Some(work) = self.take_work() {
+            work.fail(reason).await;
+        }
+    }
+
     /// Enlists the work without checking it.
     pub(super) fn hold_unseen(mut self, checked: D::Checked) {
         if let Some(Work { local, place, .. }) = self.take_work() {
             // The branch is asked to vote only after this.
-            drop(place.finish(Finished { local, checked: Some(checked) }));
+            drop(place.finish(Finished { local, checked: Some(checked), is_optional: false }));
         }
     }
 }
 
 const HELD: &str = "the work is taken only by the calls that consume the branch";
 
-/// Tells the coordinator of a branch. This runs in a task, so that the context names the branch even if
-/// the service drops `begin`. Otherwise the transaction could not commit.
-async fn add<D: Database>(
-    database: Arc<D>,
-    context: Context,
-    name: PreparedName,
-    enlister: Enlister,
-) -> Result<Identity, EnlistError> {
-    let turn = context.turn_to_enlist();
-    let adding = tokio::spawn(async move {
-        let _turn = turn.await;
-        let added = enlister.add(&context, database.name(), name.branch).await;
-        if added.is_err() {
-            // The coordinator will not ask for its vote.
-            database.begun().take(&name);
-        }
-        added
-    });
-    adding.await.unwrap_or(Err(EnlistError::Stopping))
+/// Whether a write in this branch would be apart from reads of its transaction. A reader that is still in use would miss it. And
+/// above READ COMMITTED, a database finds a conflict only between the reads and writes of one local transaction.
+fn parts_with_reader<D: Database>(begun: &BegunBranches<Finished<D>>, name: &PreparedName) -> bool {
+    let protects =
+        |local: &D::Local| local.is_read_only() && local.options().may_write_later && local.keeps_snapshot();
+    begun.has_open_reader(name)
+        || begun.find_finished(name, |other| protects(&other.local).then_some(())).is_some()
+}
+
+/// Rolls back the work of a transaction that must abort. Returns whether one of its statements had failed.
+async fn post_mortem<D: Database>(begun: Arc<BegunBranches<Finished<D>>>, name: PreparedName) -> bool {
+    let Some((mut place, mut work)) = begun.resume(&name, |_| true) else {
+        return begun.failure(name.id).is_some();
+    };
+    place.may_lose_work();
+    // A failed transaction refuses every question. Silence means that a statement still runs.
+    matches!(tokio::time::timeout(CANCEL_PATIENCE.get(), work.local.isolation()).await, Ok(Err(_)))
 }
 
 impl<D: Database> Work<D> {
@@ -252,39 +296,68 @@ impl<D: Database> Work<D> {
         {
             return Ok(None);
         }
-        if !context.would_be_missed() {
-            // The work is of an earlier call, and this one may be repeated. An empty branch makes the transaction abort
-            // then, instead of working twice.
-            begun.begin(name.clone(), false).leave();
-            let added = add(Arc::clone(database), context.clone(), name.clone(), enlister.clone());
-            added.await.map_err(BranchError::NotEnlisted)?;
-        }
+        enlister.add_for_call(context, database.name()).await.map_err(BranchError::NotEnlisted)?;
         // Changes first: a read-only branch may be older than they are.
         let written = |earlier: &Finished<D>| fits(earlier) && !earlier.local.is_read_only();
-        let surely = |earlier: &Finished<D>| written(earlier) && options.continues(earlier.local.options());
+        let surely = |earlier: &Finished<D>| {
+            written(earlier) && !earlier.local.is_placeholder() && options.continues(earlier.local.options())
+        };
         let found = begun.resume(&name, surely).or_else(|| begun.resume(&name, written));
         let Some((place, earlier)) = found.or_else(|| begun.resume(&name, fits)) else { return Ok(None) };
         let mut work = Self::new(earlier.local, place, Some(options));
-        if let Some(wanted) = options.isolation.filter(|_| !options.continues(work.local.options())) {
-            match work.local.isolation().await {
-                Ok(level) if wanted.is(&level) => {}
-                Ok(_) => {
-                    work.keep();
-                    return Ok(None);
-                }
-                Err(reason) => return Err(work.fail(reason).await),
+        // An older reader must not be continued beside the work that has written.
+        if work.local.is_read_only()
+            && work.local.options().may_write_later
+            && begun.overlaps(work.local.name())
+        {
+            work.keep_as(earlier.is_optional);
+            return Ok(None);
+        }
+        match work.begin_part(database, context, options).await {
+            Ok(true) => return Ok(Some(work)),
+            Ok(false) => work.keep_as(earlier.is_optional),
+            Err(_) if earlier.is_optional && !context.is_spoilt() => {
+                work.place.leave();
+                work.local.roll_back().await;
             }
+            Err(reason) => return Err(work.fail(reason).await),
         }
-        match work.local.begin_part(context.deadline(), options).await {
-            Ok(()) => Ok(Some(work)),
-            Err(reason) => Err(work.fail(reason).await),
+        Ok(None)
+    }
+
+    /// Returns false if the local transaction has another isolation level.
+    async fn begin_part(
+        &mut self,
+        database: &D,
+        context: &Context,
+        options: BeginOptions,
+    ) -> Result<bool, AbortReason> {
+        if let Some(wanted) = options.isolation.filter(|_| !options.continues(self.local.options()))
+            && !wanted.is(&self.local.isolation().await?)
+        {
+            return Ok(false);
         }
+        if self.local.is_read_only() && !options.read_only {
+            if parts_with_reader(database.begun(), self.local.name())
+                && let Some(problem) = context.found_overlap(database.name())
+            {
+                return Err(AbortReason::new(AbortKind::LocalFailure, &problem));
+            }
+            self.place.writes();
+        }
+        self.local.begin_part(context.deadline(), options).await?;
+        Ok(true)
     }
 
     /// Enlists the work at once. It is checked at its vote.
     fn keep(self) {
+        self.keep_as(false);
+    }
+
+    /// See [`Finished::is_optional`].
+    fn keep_as(self, is_optional: bool) {
         // If the branch has ended, dropping rolls the work back.
-        drop(self.place.finish(Finished { local: self.local, checked: None }));
+        drop(self.place.finish(Finished { local: self.local, checked: None, is_optional }));
     }
 
     /// Rolls back. The branch votes no.
@@ -299,7 +372,7 @@ impl<D: Database> Work<D> {
                 if let Some(enlister) = enlister {
                     enlister.work_done(self.local.name());
                 }
-                let finished = Finished { local: self.local, checked: Some(checked) };
+                let finished = Finished { local: self.local, checked: Some(checked), is_optional: false };
                 let Err(late) = self.place.finish(finished) else { return Ok(()) };
                 late.local.roll_back().await;
                 Err(BranchError::ended())
@@ -311,15 +384,18 @@ impl<D: Database> Work<D> {
 
 impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {
-        let Some(mut work) = self.take_work() else { return };
+        let Some(work) = self.take_work() else { return };
         match &self.global {
-            // A part that only reads has nothing to lose, and the earlier work stays.
-            Some(_) if work.part.is_some_and(|part| part.read_only) => work.keep(),
-            Some(_) if work.local.is_interrupted() => work.place.interrupt(),
             Some((context, enlister)) if context.enlists_dropped() && !std::thread::panicking() => {
                 enlister.work_done(work.local.name());
                 work.keep();
             }
+            // Work that only reads has nothing to lose. Its snapshot and its locks stay for later work, and so does earlier work.
+            Some(_) if work.local.is_read_only() && work.local.options().may_write_later => {
+                let is_optional = work.local.refuses_writes();
+                work.keep_as(is_optional);
+            }
+            Some(_) if work.part.is_some_and(|part| part.read_only) => work.keep(),
             // `begun` knows what a dropped branch means.
             Some(_) => {}
             None => work.place.forget(),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum_core::coordinator::Operation;
-use pactum_core::id::{PreparedName, ResourceName, TransactionId};
+use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::ages::Ages;
@@ -19,7 +19,7 @@ use super::begun::{BegunBranches, Unfinished, Work};
 use super::errors::BranchError;
 use super::hooks::BranchContext;
 use super::operation::{self, Handler};
-use super::options::BeginOptions;
+use super::options::{BeginOptions, Isolation};
 use crate::context::Context;
 use crate::lone_commit::{self, Reporter, State};
 use crate::participant::Enlister;
@@ -63,11 +63,6 @@ pub(super) trait Database: Send + Sync + Sized + 'static {
         std::future::ready(())
     }
 
-    /// Whether statements of the transaction wait for its vote.
-    fn has_statements(&self, _id: TransactionId) -> bool {
-        false
-    }
-
     /// Checks that finished work can be prepared.
     fn check(
         &self,
@@ -82,7 +77,7 @@ pub(super) trait Local: Send + 'static {
     /// The name of its branch.
     fn name(&self) -> &PreparedName;
 
-    /// The options that it began with.
+    /// The options that it began with. It is no longer `read_only` once a part may write.
     fn options(&self) -> BeginOptions;
 
     fn is_read_only(&self) -> bool {
@@ -129,9 +124,22 @@ pub(super) trait Local: Send + 'static {
     /// Rolls back what was done since [`begin_part`](Self::begin_part).
     fn undo_part(&mut self) -> impl Future<Output = Result<(), AbortReason>> + Send;
 
-    /// Whether a statement's answer was not read to its end. The branch may then contain only half of its work.
-    fn is_interrupted(&mut self) -> bool;
+    /// Whether the database refuses writes in a read-only part. Otherwise only the check finds them.
+    fn refuses_writes(&self) -> bool {
+        false
+    }
 
+    /// Whether its level may be above READ COMMITTED, so that its reads protect its later writes.
+    fn keeps_snapshot(&self) -> bool {
+        self.options().isolation != Some(Isolation::ReadCommitted)
+    }
+
+    /// Whether a statement of Pactum has taken its snapshot, before the service got the connection.
+    fn has_early_snapshot(&self) -> bool {
+        false
+    }
+
+    /// The connection, for the service.
     fn connection(&mut self) -> &mut Self::Connection;
 
     fn connection_ref(&self) -> &Self::Connection;
@@ -149,6 +157,8 @@ pub(super) struct Finished<D: Database> {
     pub(super) local: D::Local,
     /// `None` if it was dropped instead of enlisted. It is then checked at its vote.
     pub(super) checked: Option<D::Checked>,
+    /// Whether it has only read, and was dropped outside of a closure. If it has failed, the transaction goes on without it.
+    pub(super) is_optional: bool,
 }
 
 /// A branch that can be prepared, and whose local transaction is still open.
@@ -180,10 +190,13 @@ pub(super) async fn ready<D: Database>(
     let local = match operation {
         Some(operation) => operation::execute(database, branch, operation).await?,
         None => match database.begun().take(&branch.name) {
-            Some(Work::Finished(Finished { local, checked: Some(checked) })) => {
+            Some(Work::Finished(Finished { local, checked: Some(checked), .. })) => {
                 return Ok(Ready::Open(Open { local, checked }));
             }
-            Some(Work::Finished(Finished { local, checked: None })) => local,
+            Some(Work::Finished(Finished { local, is_optional: true, .. })) => {
+                return Ok(Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open));
+            }
+            Some(Work::Finished(Finished { local, .. })) => local,
             Some(Work::Unfinished(how)) => {
                 let Some(reason) = how.reason(database.name()) else { return Ok(Ready::Left) };
                 return Err(lone_commit::find(watch).await.unwrap_or(reason));

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
+use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::hooks::HookError;
@@ -37,6 +38,11 @@ pub enum BranchError {
 }
 
 impl BranchError {
+    /// The reason of a no vote. It keeps the cause with which this error ends, such as the SQLSTATE of a failed begin.
+    pub(super) fn reason(&self, kind: AbortKind) -> AbortReason {
+        spelling::read_reason(kind, &self.to_string())
+    }
+
     /// The transaction has ended. Its application learns why from the coordinator.
     pub(super) fn ended() -> Self {
         Self::NotEnlisted(EnlistError::Refused(Refusal::transaction_ended()))
@@ -55,7 +61,7 @@ impl fmt::Display for BranchError {
                 write!(f, "the database did not begin the local transaction: {message}")
             }
             Self::Ended(reason) => write!(f, "the branch can no longer take part: {reason}"),
-            Self::NotEnlisted(_) => f.write_str("the branch was not enlisted"),
+            Self::NotEnlisted(error) => write!(f, "the branch was not enlisted: {error}"),
         }
     }
 }

@@ -24,6 +24,9 @@ use crate::participant::Enlister;
 /// * branches that the resource enlists by itself: `bind`
 /// * work that is still owed after a decision: `catch_up`
 /// * data that is kept about ended branches: `forget`
+///
+/// The later of two writes must win. With [`Enlister::begin`], a transaction has one branch here, and the resource keeps its writes
+/// in order. If it has several, they are prepared in any order, and committed oldest first.
 pub trait Resource: Send + Sync + 'static {
     /// The resource's name. It must be the same in every process that uses the same database.
     fn name(&self) -> &ResourceName;
@@ -232,12 +235,14 @@ pub struct Registration {
     pub identity: String,
     /// Whether it has a marker table, so that a transaction with one branch needs no record in the log.
     pub marker: bool,
-    /// Settings and versions that help an operator, for example `server_version`. The first 32 are sent. Keys
+    /// Settings and versions that help an operator, for example `server_version`. The first 31 are sent. Keys
     /// are cut to 64 bytes and values to 256. Never include a secret.
     pub settings: BTreeMap<String, String>,
     /// Identities (or their beginnings) of resources that this one has replaced for good. Their branches are
     /// ended here. The first 16 are sent, with at most 256 bytes each.
     pub replaces: Vec<String>,
+    /// See [`Self::with_nested_branches`].
+    pub(crate) nests_branches: bool,
 }
 
 impl Registration {
@@ -265,6 +270,15 @@ impl Registration {
     pub fn with_ordered_operations(self) -> Self {
         let (name, value) = pactum_proto::hello::ORDERED_OPERATIONS;
         self.with_setting(name, value)
+    }
+
+    /// Says that the order of commits does not decide which write wins, as in a database, where a write locks its row. Each
+    /// branch of a transaction then has its own place in the commit order, so the newest commits first. By default they share
+    /// the place of the first, and commit oldest first. Pactum's own resources say this, and so does a wrapper that returns
+    /// their registration.
+    #[must_use]
+    pub fn with_nested_branches(self) -> Self {
+        Self { nests_branches: true, ..self }
     }
 
     /// Adds the identity of a resource that this one has replaced, or the beginning of such identities.

@@ -192,6 +192,9 @@ pub enum ReserveError {
 impl ReserveError {
     /// The reason of the branch's no vote.
     fn reason(&self) -> AbortReason {
+        if let Self::Branch(error) = self {
+            return error.reason(AbortKind::LocalFailure);
+        }
         let kind =
             if matches!(self, Self::Refused(_)) { AbortKind::VotedNo } else { AbortKind::LocalFailure };
         AbortReason::new(kind, &self.to_string())

@@ -110,7 +110,7 @@ fn not_begun(error: &BranchError) -> AbortReason {
         | BranchError::Ended(_)
         | BranchError::NotEnlisted(_) => AbortKind::LocalFailure,
     };
-    AbortReason::new(kind, &error.to_string())
+    error.reason(kind)
 }
 
 /// The message of a panic.

@@ -9,6 +9,8 @@ pub struct BeginOptions {
     pub(super) isolation: Option<Isolation>,
     lock_timeout: Option<Duration>,
     pub(super) separate: bool,
+    /// Whether `read_only` holds only for this part of the local transaction, as in strict mode.
+    pub(super) may_write_later: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +42,8 @@ impl BeginOptions {
         Self::default()
     }
 
-    /// `READ ONLY`. The branch votes read-only and needs no PREPARE, unless it has an advisory or a table lock at
-    /// PostgreSQL. In a called service it ends at its vote.
+    /// `READ ONLY`. In [strict mode](crate#strict-mode), a later `begin` can write in the same local transaction. If none does,
+    /// the branch votes read-only and needs no PREPARE, unless it has an advisory or a table lock at PostgreSQL.
     #[must_use]
     pub fn read_only(mut self) -> Self {
         self.read_only = true;
@@ -88,10 +90,24 @@ impl BeginOptions {
         self
     }
 
+    /// Whether a local transaction that begins with these options must be able to write.
+    pub(super) fn may_write(self) -> bool {
+        !self.read_only || self.may_write_later
+    }
+
+    /// Takes the level and the lock timeout from `other`, if these options name none.
+    pub(super) fn or(self, other: Self) -> Self {
+        Self {
+            isolation: self.isolation.or(other.isolation),
+            lock_timeout: self.lock_timeout.or(other.lock_timeout),
+            ..self
+        }
+    }
+
     /// Whether work with these options can go on in a local transaction that began with `first`.
     pub(super) fn continues(self, first: Self) -> bool {
         let same_isolation = self.isolation.is_none() || self.isolation == first.isolation;
-        !self.separate && !first.separate && same_isolation && (self.read_only || !first.read_only)
+        !self.separate && !first.separate && same_isolation && (self.read_only || first.may_write())
     }
 
     /// The same if the level that `first` has by default turns out to be the one of these options.

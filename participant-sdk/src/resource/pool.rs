@@ -138,13 +138,19 @@ async fn connection_of_branch<S: Source + ?Sized>(
     name: &PreparedName,
     deadline: Instant,
 ) -> Result<S::Taken, BranchError> {
-    let has_other_branch =
-        |context: Context| context.enlisted().iter().any(|branch| branch.id != name.branch);
+    let has_other_branch = |context: Context| context.has_other_branch(name.branch);
     let (waiting, mut taking) = (ages.wait(name), pin!(connection(pool, deadline)));
     loop {
         tokio::select! {
             biased;
-            taken = &mut taking => return taken,
+            taken = &mut taking => match ages.precedence(deadline) {
+                Some(snapshot) if taken.is_ok() && !Context::current().is_some_and(has_other_branch) => {
+                    drop(taken);
+                    snapshot.ended().await;
+                    taking.set(connection(pool, deadline));
+                }
+                Some(_) | None => return taken,
+            },
             signal = waiting.signal() => match signal {
                 Ok(()) if Context::current().is_some_and(has_other_branch) => {}
                 Ok(()) => taking.set(connection(pool, deadline)),

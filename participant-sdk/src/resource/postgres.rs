@@ -49,6 +49,7 @@ mod hooks;
 #[cfg(feature = "outbox")]
 pub mod idempotency;
 mod recovery;
+mod rolled_back;
 pub(crate) mod sessions;
 mod snapshot;
 mod state;

@@ -2,28 +2,54 @@
 //! abort the transaction (`context/running.rs`).
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{BranchId, TransactionId};
 
 use crate::context::Context;
+use crate::participant::owner::LocalOwners;
 
-/// The context of each such branch, until its first hook. Clones share them.
+/// The work that a branch's first hook must wait for. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CallContexts(Arc<Mutex<HashMap<(TransactionId, BranchId), Context>>>);
+pub(crate) struct CallContexts {
+    calls: Arc<Mutex<HashMap<(TransactionId, BranchId), Call>>>,
+    pub(crate) owners: LocalOwners,
+}
+
+/// The call in which a branch was enlisted.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) context: Context,
+    /// Whether the branch only stands for the call. Its resource does not know it.
+    pub(crate) is_empty: bool,
+}
 
 impl CallContexts {
     pub(crate) fn add(&self, context: &Context, branch: BranchId) {
         if !context.is_own() {
             context.add_voter();
-            self.0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert((context.id(), branch), context.clone());
+            let call = Call { context: context.clone(), is_empty: false };
+            self.lock().entry((context.id(), branch)).or_insert(call);
         }
     }
 
-    pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<Context> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&(id, branch))
+    /// Draws the id of an empty branch.
+    pub(crate) fn add_empty(&self, context: &Context) -> BranchId {
+        loop {
+            let branch = BranchId::for_call(rand::random());
+            if let Entry::Vacant(free) = self.lock().entry((context.id(), branch)) {
+                free.insert(Call { context: context.clone(), is_empty: true });
+                return branch;
+            }
+        }
+    }
+
+    pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<Call> {
+        self.lock().remove(&(id, branch))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<(TransactionId, BranchId), Call>> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

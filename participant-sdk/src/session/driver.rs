@@ -6,6 +6,7 @@
 //! makes all choices about votes and decisions. This file handles inputs, and `driver/orders.rs` the orders.
 
 mod orders;
+mod second_branch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -19,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
+use self::second_branch::FirstBranches;
 use super::enlists::Enlists;
 use super::hooks::{Due, Runner};
 use super::inquiries::Inquiries;
@@ -58,6 +60,7 @@ pub(crate) struct Driver {
     inquiries: Inquiries,
     enlists: Enlists,
     operators: Operators,
+    first_branches: FirstBranches,
     /// Enlisted branches for which no hook was ordered. They are ended when the participant stops.
     open: BTreeSet<BranchKey>,
     /// Trace ids of the Prepares in this round, for the spans of their hooks.
@@ -94,6 +97,7 @@ impl Driver {
             now: Instant::now(),
             inquiries: Inquiries::new(Arc::clone(&shared)),
             operators: Operators::new(Arc::clone(&shared), tasks, resources),
+            first_branches: FirstBranches::default(),
             cluster: None,
             resources: resources_served,
             shared,
@@ -184,8 +188,11 @@ impl Driver {
     fn take_in(&mut self, input: Input) {
         match input {
             Input::Attached { session, place, welcome, outbox } => {
-                let Welcome { incarnation, knows_lock_waits, .. } = welcome;
-                self.peers.insert(session, Peer { place, incarnation, knows_lock_waits, outbox });
+                let Welcome { incarnation, knows_lock_waits, knows_oldest_first, .. } = welcome;
+                self.peers.insert(
+                    session,
+                    Peer { place, incarnation, knows_lock_waits, knows_oldest_first, outbox },
+                );
                 if self.shared.is_draining() {
                     self.send(session, wire::operators::draining(true));
                 }
@@ -425,7 +432,12 @@ impl Driver {
 
     fn send_enlist(&mut self, key: BranchKey) {
         let Some(session) = self.peers.owner(key.id.incarnation) else { return };
-        if let Some(message) = self.enlists.call(key, session, self.now) {
+        if let Some((branch, deadline)) = self.enlists.waiting(key)
+            && self.refuses_second(key.id, &branch, deadline)
+        {
+            self.enlists.finish(key, Err(EnlistError::Refused(second_branch::refusal())));
+            self.tell(Event::EnlistRefused { key });
+        } else if let Some(message) = self.enlists.call(key, session, self.now) {
             self.send(session, message);
         }
     }

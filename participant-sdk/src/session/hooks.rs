@@ -83,6 +83,16 @@ async fn run(
     })
 }
 
+/// The result of a hook for a branch that only stands for a call. `None` if the resource must be asked.
+fn without_work(hook: &Hook, branch: &BranchContext) -> Option<Event> {
+    let key = BranchKey { id: branch.name.id, branch: branch.name.branch };
+    match hook {
+        Hook::Prepare { .. } => Some(Event::PrepareFinished { key, vote: Vote::ReadOnly }),
+        Hook::Abort { .. } => Some(Event::BranchEnded { key, outcome: BranchOutcome::Aborted }),
+        Hook::OnePhase { .. } | Hook::Settle | Hook::Commit { .. } | Hook::Forget => None,
+    }
+}
+
 /// Ends a branch that is asked to vote, although its work must not commit.
 async fn refuse(resource: &dyn DynResource, hook: &Hook, branch: &BranchContext, why: &str) -> Event {
     let key = BranchKey { id: branch.name.id, branch: branch.name.branch };

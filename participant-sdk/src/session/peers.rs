@@ -15,6 +15,8 @@ pub(super) struct Peer {
     pub(super) incarnation: Option<Incarnation>,
     /// Whether it accepts reports about lock waits.
     pub(super) knows_lock_waits: bool,
+    /// Whether it can commit the branches of a resource oldest first.
+    pub(super) knows_oldest_first: bool,
     pub(super) outbox: mpsc::Sender<Outgoing>,
 }
 

@@ -5,7 +5,7 @@
 
 pub(crate) mod operators;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -17,7 +17,9 @@ use pactum_core::time::Timestamp;
 use pactum_core::vote::{Evidence, Vote};
 use pactum_proto::frames::read::{self as read_frame, ToParticipant};
 use pactum_proto::frames::write;
-use pactum_proto::hello::{REPLACES_MAX, SETTING_KEY_BYTES_MAX, SETTING_VALUE_BYTES_MAX, SETTINGS_MAX};
+use pactum_proto::hello::{
+    OLDEST_FIRST, REPLACES_MAX, SETTING_KEY_BYTES_MAX, SETTING_VALUE_BYTES_MAX, SETTINGS_MAX,
+};
 use pactum_proto::v1::coordinator_message::Message as FromCoordinator;
 use pactum_proto::v1::participant_message::Message as ToCoordinator;
 use pactum_proto::{features, v1};
@@ -77,6 +79,8 @@ pub(crate) struct Welcome {
     pub(crate) members: Vec<Member>,
     /// Whether it accepts reports about lock waits.
     pub(crate) knows_lock_waits: bool,
+    /// Whether it can commit the branches of a resource oldest first.
+    pub(crate) knows_oldest_first: bool,
 }
 
 /// A message from a coordinator.
@@ -234,7 +238,14 @@ fn read_welcome(welcome: &v1::Welcome) -> Result<Welcome, Malformed> {
     };
     let cluster = Cluster::new(&welcome.cluster).map_err(malformed)?;
     let knows_lock_waits = features::names(&welcome.features, v1::Feature::LockWaits);
-    Ok(Welcome { cluster, incarnation, members: members::read(welcome), knows_lock_waits })
+    let knows_oldest_first = features::has(&welcome.features, v1::Capability::OldestFirst);
+    Ok(Welcome {
+        cluster,
+        incarnation,
+        members: members::read(welcome),
+        knows_lock_waits,
+        knows_oldest_first,
+    })
 }
 
 fn read_id(id: Option<v1::TransactionId>) -> Result<TransactionId, Malformed> {
@@ -273,7 +284,7 @@ pub(crate) fn hello<'a>(
         resource: name.to_string(),
         identity: registration.identity.clone(),
         marker: registration.marker,
-        settings: settings(&registration.settings),
+        settings: settings(registration),
         replaces: registration.replaces.iter().take(REPLACES_MAX).cloned().collect(),
     });
     message(ToCoordinator::Hello(v1::Hello {
@@ -287,8 +298,10 @@ pub(crate) fn hello<'a>(
 }
 
 /// The settings of a resource, cut to what may be sent.
-fn settings(settings: &BTreeMap<String, String>) -> HashMap<String, String> {
-    let told = settings.iter().take(SETTINGS_MAX).map(|(key, value)| {
+fn settings(registration: &Registration) -> HashMap<String, String> {
+    let kind = (!registration.nests_branches).then_some(OLDEST_FIRST);
+    let given = registration.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let told = kind.into_iter().chain(given).take(SETTINGS_MAX).map(|(key, value)| {
         (cut(key, SETTING_KEY_BYTES_MAX).to_owned(), cut(value, SETTING_VALUE_BYTES_MAX).to_owned())
     });
     told.collect()

@@ -1,6 +1,7 @@
 //! The contract of [`Resource`]: the rules that keep transactions atomic.
 
 mod operators;
+mod writes;
 
 use std::future::Future;
 use std::time::Duration;
@@ -28,8 +29,8 @@ pub struct ContractBroken {
 
 type Checked = Result<(), String>;
 
-/// Checks every rule and returns the list of them. Skips the rules for operations and one-phase commit if the
-/// resource does not support these.
+/// Checks every rule and returns the list of them. Skips the rules for operations, one-phase commit and
+/// [overwriting](Fixture::overwrite) if the resource does not support these.
 ///
 /// # Errors
 /// The first broken rule.
@@ -70,6 +71,13 @@ pub async fn contract<F: Fixture>(fixture: &F) -> Result<Vec<&'static str>, Cont
         suite.run("a refused operation votes no and leaves nothing", c.operation_refused(&refused)).await?;
     }
     let registration = fixture.restart().await.check().await;
+    let rule = "the later write of a branch wins";
+    if c.overwrites().await.map_err(|found| ContractBroken { rule, found })? {
+        suite.run(rule, c.writes_in_one_branch()).await?;
+        if registration.as_ref().is_ok_and(|registration| !registration.nests_branches) {
+            suite.run("the write of a later branch wins, or is refused", c.writes_in_two_branches()).await?;
+        }
+    }
     if registration.is_ok_and(|registration| registration.marker) {
         suite.run("one-phase commit is durable, and its register says so", c.one_phase()).await?;
         suite

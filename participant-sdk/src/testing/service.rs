@@ -28,15 +28,16 @@ use crate::embedded::{Embedded, EmbeddedError};
 /// # Errors
 /// See [`EmbeddedError`]. Nothing is running.
 pub async fn start_strict() -> Result<(Pactum, Faults), EmbeddedError> {
-    for_tests(Pactum::embedded_with("memory:").strict()).await
+    for_tests(Pactum::embedded_strict_with("memory:")).await
 }
 
 /// The same as [`start_strict`], without strict mode.
 ///
 /// # Errors
 /// See [`EmbeddedError`]. Nothing is running.
+#[deprecated(note = "use `testing::start_strict`, which turns on strict mode")]
 pub async fn start() -> Result<(Pactum, Faults), EmbeddedError> {
-    for_tests(Pactum::embedded_with("memory:")).await
+    for_tests(Embedded::new("memory:")).await
 }
 
 async fn for_tests(embedded: Embedded) -> Result<(Pactum, Faults), EmbeddedError> {

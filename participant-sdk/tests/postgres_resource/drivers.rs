@@ -419,3 +419,84 @@ async fn a_deadlock_in_nested_transactions_of_sea_orm_is_repeated() {
     }
     assert_eq!([keys(&banks[0]).await, keys(&banks[1]).await], [[2 * rounds]; 2]);
 }
+
+/// Fails unless the snapshot has the row that was committed after the begin.
+const SEES_ROW: &str = "SELECT 1 / count(*) FROM ledger";
+
+#[tokio::test]
+async fn the_guard_takes_no_snapshot_at_the_begin_and_still_refuses_a_first_commit() {
+    use sqlx::Executor as _;
+
+    let bank = Bank::open().await;
+    let url = &bank.url;
+    macro_rules! check {
+        ($resource:expr, |$branch:pat_param, $sql:ident| $send:expr) => {
+            let resource = $resource.unwrap();
+            let pactum = pactum::testing::start_strict().await.unwrap().0;
+            pactum.attach(resource.clone()).await.unwrap();
+            for ($sql, succeeds) in [(SEES_ROW, true), ("INSERT INTO ledger VALUES (2); COMMIT", false)] {
+                bank.run("DELETE FROM ledger").await;
+                let options = BeginOptions::new().serializable();
+                let tx = pactum.begin().await.unwrap();
+                let $branch = resource.begin_with(tx.context(), options).await.unwrap();
+                bank.run("INSERT INTO ledger VALUES (1)").await;
+                assert_eq!($send.await.is_ok(), succeeds, "{}", stringify!($resource));
+                assert_eq!(keys(&bank).await, [1]);
+            }
+        };
+    }
+    check!(PostgresResource::new("bank", pool(url, 1)), |mut branch, sql| branch.execute(sql));
+    check!(PostgresResource::with_driver("bank", deadpool(url.parse().unwrap()), url), |branch, sql| branch
+        .batch_execute(sql));
+    check!(PostgresResource::with_driver("bank", diesel(url), url), |mut branch, sql| branch
+        .batch_execute(sql));
+    check!(PostgresResource::with_driver("bank", diesel(url), url), |branch, sql| (&*branch)
+        .batch_execute(sql));
+    check!(PostgresResource::sea_orm("bank", sea_orm(url).await), |branch, sql| branch
+        .execute_unprepared(sql));
+}
+
+#[tokio::test]
+async fn a_pool_may_discard_all() {
+    let bank = Bank::open().await;
+    let recycling_method = deadpool_postgres::RecyclingMethod::Custom("DISCARD ALL".into());
+    let manager = Manager::from_config(
+        bank.url.parse().unwrap(),
+        NoTls,
+        deadpool_postgres::ManagerConfig { recycling_method },
+    );
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
+    let resource = pactum
+        .postgres_with("bank", Pool::builder(manager).max_size(1).build().unwrap(), &bank.url)
+        .await
+        .unwrap();
+    for key in 1..=4_i64 {
+        let done = pactum.atomic(async |tx| -> Result<_, BoxError> {
+            Ok(resource.begin(&tx).await?.execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await?)
+        });
+        done.await.unwrap();
+    }
+    assert_eq!(keys(&bank).await, [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn statements_see_the_rows_of_an_open_branch_without_strict_mode() {
+    let bank = Bank::open().await;
+    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pool = Pool::builder(Manager::new(bank.url.parse().unwrap(), NoTls)).max_size(3).build().unwrap();
+    let resource = pactum.postgres_with("bank", pool, &bank.url).await.unwrap();
+    let update = || Statement::new("UPDATE ledger SET key = -key WHERE key > 0");
+    for (key, is_at_once) in [(1_i64, false), (2, true)] {
+        let done = pactum.atomic(async |tx| -> Result<_, BoxError> {
+            let branch = if is_at_once {
+                tokio::try_join!(biased; resource.at_commit(&tx, Statement::new("SELECT")), resource.begin(&tx))?.1
+            } else {
+                resource.begin(&tx).await?
+            };
+            branch.execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await?;
+            Ok(resource.at_commit(&tx, update()).await?)
+        });
+        done.await.unwrap();
+        assert!(bank.sees(-key).await, "{key}");
+    }
+}

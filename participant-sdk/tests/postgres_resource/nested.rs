@@ -1,13 +1,16 @@
 //! A program has the effect of nested local transactions, or an error and no effect.
 
+mod handlers;
 mod late;
 mod notify;
 mod order;
+mod owner;
 mod runs;
 mod strict;
 
-use pactum::{BoxError, Context, Pactum, PostgresResource};
+use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource};
 use sqlx::Executor as _;
+use tower::{Layer as _, ServiceExt as _};
 
 use crate::postgres_resource::bank::{Bank, pool};
 
@@ -52,6 +55,29 @@ impl Shop {
     /// A helper that works in the outer database.
     async fn joined(&self, sql: &'static str) -> Done {
         Ok(self.pactum.join(async |tx| self.send(OUTER, &tx, sql).await).await?)
+    }
+
+    /// Calls a handler through both layers. Its error becomes this status, and nothing else of it is sent.
+    async fn call(&self, if_failed: u16, handler: impl Future<Output = Done>) -> Done {
+        let mut handler = Some(Box::pin(handler));
+        let service = tower::service_fn(|_: http::Request<()>| {
+            let handler = handler.take().unwrap();
+            async move { http::Response::builder().status(handler.await.map_or(if_failed, |()| 200)).body(()) }
+        });
+        let service = ContextLayer::client().layer(ContextLayer::server().layer(service));
+        let status = service.oneshot(http::Request::new(())).await?.status();
+        if status.is_success() { Ok(()) } else { Err(status.to_string().into()) }
+    }
+
+    /// A helper that knows nothing of `enlist`.
+    async fn helper(&self, place: usize, tx: &Context, sql: &'static str) -> Done {
+        self.resources[place].begin(tx).await?.execute(sql).await?;
+        Ok(())
+    }
+
+    /// The same in a called service.
+    async fn called(&self, place: usize, sql: &'static str) -> Done {
+        self.call(500, self.pactum.participate(async |tx| self.helper(place, &tx, sql).await)).await
     }
 
     async fn amounts(&self, place: usize) -> Vec<i64> {

@@ -1,6 +1,9 @@
 //! The order in which branches commit: the reverse of their begin, as with nested local transactions. So a lock of an outer
 //! branch guards the inner ones, and whoever sees the rows of an outer branch also sees theirs.
 //!
+//! A resource may apply its writes only when they commit, and take a branch for each. Those branches share the place of the first,
+//! and commit [oldest first](crate::coordinator::Coordinator::commit_oldest_first), whatever order the request names.
+//!
 //! The order is a part of the decision. It is kept in a label, because released versions read no other addition to a record:
 //!
 //! | Where | Value of `pactum.order` |
@@ -11,7 +14,6 @@
 //! It is the order of the enlistments, whatever list a caller sends. Participants know nothing of it: they are only told later.
 //! How long to wait is no setting of a coordinator, so that a successor waits as the owner would have.
 
-use std::fmt::Write as _;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use smallvec::SmallVec;
 
 use crate::id::BranchId;
 use crate::outcome::{DecidedBranch, DecisionRecord, Details};
+use crate::spelling;
 
 /// How long a branch waits for those that were begun after it, before it commits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -36,7 +39,7 @@ pub enum CommitOrder {
 
 impl CommitOrder {
     /// The key of the label.
-    pub const LABEL: &'static str = "pactum.order";
+    pub const LABEL: &'static str = spelling::ORDER_LABEL;
 
     /// The kind of step with which a coordinator shows operators the branch that they can unblock.
     pub const BLOCKED_STEP: &'static str = "blocked";
@@ -87,25 +90,14 @@ impl Nesting {
 
     /// Reads it. It has no branches if the label is missing, or was stored by a coordinator that does not know it.
     pub fn of(details: &Details) -> Self {
-        let read = || {
-            let (order, ids) = details.labels.get(CommitOrder::LABEL)?.split_once(':')?;
-            let ids = ids.split(',').map(|id| u64::from_str_radix(id, 16).ok().map(BranchId::new));
-            Some(Self { order: order.parse().ok()?, branches: ids.collect::<Option<_>>()? })
-        };
-        read().unwrap_or_else(|| Self::new(CommitOrder::None, []))
+        let stored = details.labels.get(CommitOrder::LABEL).and_then(|label| spelling::read_nesting(label));
+        stored.unwrap_or_else(|| Self::new(CommitOrder::None, []))
     }
 
     /// Replaces the label. A single branch needs none.
     pub fn store(&self, details: &mut Details) {
-        let label = (self.branches.len() > 1).then(|| {
-            // Each branch takes a separator and up to 16 digits.
-            let mut value = String::with_capacity(self.order.name().len() + 17 * self.branches.len());
-            value.push_str(self.order.name());
-            for (place, id) in self.branches.iter().enumerate() {
-                write!(value, "{}{:x}", if place == 0 { ':' } else { ',' }, id.number()).ok();
-            }
-            (CommitOrder::LABEL.into(), value.into())
-        });
+        let label = (self.branches.len() > 1)
+            .then(|| (CommitOrder::LABEL.into(), spelling::write_nesting(self).into()));
         if label.is_none() && details.labels.get(CommitOrder::LABEL).is_none() {
             return;
         }

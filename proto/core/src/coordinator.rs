@@ -109,6 +109,18 @@ impl Coordinator {
         }
     }
 
+    /// Says that the resource of this branch needs its branches committed oldest first, so that the later write wins. Call it
+    /// when the branch's Prepare is handed over, since its participant is certainly known then.
+    pub fn commit_oldest_first(&mut self, gid: Gid, branch: BranchId) {
+        #[cfg(pactum_mutants)]
+        if self.config.plays(Mutant::EarlierWriteWins) {
+            return;
+        }
+        if let Some(transaction) = self.open.get_mut(&gid) {
+            transaction.commit_oldest_first(branch);
+        }
+    }
+
     /// Handles one event.
     ///
     /// # Errors
@@ -156,7 +168,7 @@ impl Coordinator {
             Event::BranchFinished { id, branch, outcome } => return self.finished(id, &branch, outcome, now),
             Event::BranchFailed { id, branch, error } => {
                 self.with_same(id, now, |transaction, step| {
-                    transaction.branch_failed(&branch, error, step);
+                    transaction.branch_failed(&branch, &error, step);
                 });
             }
             Event::PrepareNotSent { id, branch } => {

@@ -29,8 +29,9 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::id::{BranchId, Gid, InstanceId, ResourceName};
+use crate::spelling::POOL;
 use crate::time::Timestamp;
-use crate::vote::AbortReason;
+use crate::vote::{AbortCause, AbortReason};
 
 /// A report counts for this long, unless a newer one replaces it. Participants report at least every second while a
 /// branch waits.
@@ -39,12 +40,6 @@ const REPORT_VALID: Duration = Duration::from_secs(5);
 /// After a transaction was chosen, its waits are ignored for this long. Reports that were made before its end would
 /// otherwise cost another one. It is short, since the transaction's own coordinator may have chosen differently.
 const CHOSEN_FOR: Duration = Duration::from_millis(200);
-
-/// The first half of the gid of a [`pool`]: version 8, at time zero. So it is older than every transaction.
-const POOL: u64 = 0x8000;
-
-/// How the reason begins if no other transaction is in the circle. SDKs of other versions look for these words.
-const ITSELF: &str = "the transaction waits for itself in ";
 
 /// Stands for a pool whose connections are all held by branches. Report that it waits for each of their transactions, and
 /// that the branches which need a connection wait for it. Draw another number whenever the holders change.
@@ -59,7 +54,7 @@ pub const fn is_pool(gid: Gid) -> bool {
 
 /// Whether this is a deadlock of a transaction with itself, which another run would meet again.
 pub fn is_with_itself(reason: &AbortReason) -> bool {
-    reason.is_deadlock() && reason.message.contains(ITSELF)
+    reason.cause() == Some(AbortCause::DeadlockWithItself)
 }
 
 /// A branch waits for a lock.
@@ -273,17 +268,18 @@ fn circle<'a>(edges: &Edges<'a>, start: Edge<'a>) -> Option<Vec<Edge<'a>>> {
 impl Edge<'_> {
     fn deadlock(&self, circle: &[Edge<'_>], edges: &Edges<'_>) -> Deadlock {
         let resource = self.resource;
-        let message = if self.to == self.wait.gid {
-            format!(
-                "{ITSELF}{resource}: two of its branches need the same lock; do its work there in one branch"
-            )
+        let with_itself =
+            |why| AbortReason::caused_by(AbortCause::DeadlockWithItself, &format!("{resource}: {why}"));
+        let waited_for = |what: &str| {
+            AbortReason::caused_by(AbortCause::Deadlock, &format!("it waited in {resource} for {what}"))
+        };
+        let reason = if self.to == self.wait.gid {
+            with_itself("two of its branches need the same lock; do its work there in one branch")
         } else if is_pool(self.to) {
             if edges.get(&self.to).into_iter().flatten().all(|edge| edge.to == self.wait.gid) {
-                format!("{ITSELF}{resource}: it needs more connections than the pool has")
+                with_itself("it needs more connections than the pool has")
             } else {
-                format!(
-                    "it waited in {resource} for a connection, and all of the pool are held by transactions that wait"
-                )
+                waited_for("a connection, and all of the pool are held by transactions that wait")
             }
         } else {
             let others: BTreeSet<&str> = circle
@@ -294,9 +290,9 @@ impl Edge<'_> {
             let others: Vec<&str> = others.into_iter().collect();
             let there =
                 if others.is_empty() { String::new() } else { format!(" in {}", others.join(" and ")) };
-            format!("it waited in {resource} for {}, which waits for it{there}", self.wait.holder)
+            waited_for(&format!("{}, which waits for it{there}", self.wait.holder))
         };
-        Deadlock { gid: self.wait.gid, branch: self.wait.branch, reason: AbortReason::deadlock(&message) }
+        Deadlock { gid: self.wait.gid, branch: self.wait.branch, reason }
     }
 }
 

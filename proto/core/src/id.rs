@@ -12,6 +12,8 @@ use std::str::FromStr;
 use smol_str::SmolStr;
 use uuid::Uuid;
 
+use crate::spelling;
+
 /// A name that does not have the form of its kind. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} {given:?} is malformed: {rule}")]
@@ -157,21 +159,31 @@ impl fmt::Debug for TransactionId {
     }
 }
 
+/// Most branches [for calls](BranchId::for_call) in one transaction. They do not count against the limit of other branches.
+pub const CALLS_MAX: usize = 4096;
+
+/// What a [`BranchId`] says about its branch.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum BranchKind {
+    /// None of the others.
+    Plain,
+    /// It [takes its locks when it votes](BranchId::working_at_vote).
+    WorksAtVote,
+    /// Its program can [withdraw](BranchId::withdrawable) it.
+    Withdrawable,
+    /// Its commit is a call to a [remote system](BranchId::remote).
+    Remote,
+    /// It is empty, and [stands for a call](BranchId::for_call).
+    Call,
+}
+
 /// One branch within its transaction: a random number of the participant that enlists it, or chosen by the
 /// application of a one-shot transaction. Written as 16 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BranchId(u64);
 
 impl BranchId {
-    /// The first three bytes of an id that is made by [`Self::working_at_vote`].
-    const AT_VOTE: u64 = 0xa7c0_1700_0000_0000;
-    /// The same for [`Self::withdrawable`].
-    const WITHDRAWABLE: u64 = 0x6a7e_3a00_0000_0000;
-    const DRAWN: u64 = (1 << 40) - 1;
-    /// The first five bytes of a [remote](Self::remote) id. So many, because a random id must not have them.
-    const REMOTE: u64 = 0x7e40_7eca_1100_0000;
-    const REMOTE_DRAWN: u64 = (1 << 24) - 1;
-
     /// Wraps a number that the caller has drawn.
     pub const fn new(number: u64) -> Self {
         Self(number)
@@ -180,34 +192,51 @@ impl BranchId {
     /// The id of a branch that takes its locks only when it is asked to vote. It has the last 40 bits of the number.
     /// Resources with such a branch are asked one after the other, in the order of their names.
     pub const fn working_at_vote(number: u64) -> Self {
-        Self(Self::AT_VOTE | (number & Self::DRAWN))
+        Self(spelling::branch_number(BranchKind::WorksAtVote, number))
     }
 
     /// Whether it has the form of [`Self::working_at_vote`]. If that is by chance, the branch only votes later.
     pub const fn works_at_vote(self) -> bool {
-        self.0 & !Self::DRAWN == Self::AT_VOTE
+        matches!(self.kind(), BranchKind::WorksAtVote)
     }
 
     /// The id of a branch that its program can [withdraw](crate::vote::AbortReason::withdrawal). It has the last 40 bits of the
     /// number.
     pub const fn withdrawable(number: u64) -> Self {
-        Self(Self::WITHDRAWABLE | (number & Self::DRAWN))
+        Self(spelling::branch_number(BranchKind::Withdrawable, number))
     }
 
     /// Whether it has the form of [`Self::withdrawable`]. If that is by chance, its transaction only aborts later.
     pub const fn is_withdrawable(self) -> bool {
-        self.0 & !Self::DRAWN == Self::WITHDRAWABLE
+        matches!(self.kind(), BranchKind::Withdrawable)
     }
 
     /// The id of a branch whose commit is a call to a remote system, and may be slow. It has the last 24 bits of the number.
     /// Such a branch has no place in the [commit order](crate::commit_order), so that no locks wait for it.
     pub const fn remote(number: u64) -> Self {
-        Self(Self::REMOTE | (number & Self::REMOTE_DRAWN))
+        Self(spelling::branch_number(BranchKind::Remote, number))
     }
 
     /// Whether it has the form of [`Self::remote`].
     pub const fn is_remote(self) -> bool {
-        self.0 & !Self::REMOTE_DRAWN == Self::REMOTE
+        matches!(self.kind(), BranchKind::Remote)
+    }
+
+    /// The id of an empty branch, which stands for a call that has continued another branch of its resource. It has the last 40
+    /// bits of the number. Such a branch votes read-only, has no place in the [commit order](crate::commit_order), and counts
+    /// against [`CALLS_MAX`].
+    pub const fn for_call(number: u64) -> Self {
+        Self(spelling::branch_number(BranchKind::Call, number))
+    }
+
+    /// Whether it has the form of [`Self::for_call`]. That can be by chance, so it is no proof that the branch is empty.
+    pub const fn is_for_call(self) -> bool {
+        matches!(self.kind(), BranchKind::Call)
+    }
+
+    /// What the id says about its branch.
+    pub const fn kind(self) -> BranchKind {
+        spelling::branch_kind(self.0)
     }
 
     /// The number within.

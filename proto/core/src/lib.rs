@@ -84,6 +84,7 @@ pub mod participant;
 pub mod proof;
 pub mod rendezvous;
 pub mod snapshot;
+pub mod spelling;
 pub mod time;
 pub mod verdict;
 pub mod vote;

@@ -3,6 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::id::ResourceName;
+use crate::spelling;
+
 /// A branch's answer to Prepare. A `Commit` vote is a promise: the branch's work is durable at the resource before
 /// the vote is sent (AC3), or becomes durable [with the decision](Evidence::of_last_branch).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -39,12 +42,12 @@ impl Evidence {
     /// The vote of a *last branch*. It is in the log's database and is not prepared: it stays open, inserts the commit
     /// record, and commits together with it. `server` is the beginning of its anchor.
     pub fn of_last_branch(execution: impl Into<Arc<str>>, server: &str) -> Self {
-        Self::new(execution, format!("{server}{LAST_BRANCH}"))
+        Self::new(execution, spelling::last_branch_anchor(server))
     }
 
     /// Whether this is the vote of a [last branch](Self::of_last_branch).
     pub fn is_of_last_branch(&self) -> bool {
-        self.anchor.ends_with(LAST_BRANCH)
+        spelling::is_last_branch_anchor(&self.anchor)
     }
 
     /// Whether both are about the same execution.
@@ -53,17 +56,13 @@ impl Evidence {
     }
 }
 
-/// Ends the anchor of a last branch. Earlier versions read it as the WAL position zero, and find the branch committed by
-/// its xid.
-const LAST_BRANCH: &str = "/+0/+0";
-
 impl fmt::Debug for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", self.execution, self.anchor)
     }
 }
 
-/// Why a transaction or a branch aborted: a kind for programs, and a text for people.
+/// Why a transaction or a branch aborted: a kind and a [cause](Self::cause) for programs, and a text for people.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct AbortReason {
     /// The kind, for programs.
@@ -76,42 +75,82 @@ impl AbortReason {
     /// Longest message kept, in bytes; a longer one is cut at a character boundary.
     pub const MESSAGE_BYTES_MAX: usize = 512;
 
-    /// A reason with its text, cut to [`Self::MESSAGE_BYTES_MAX`].
+    /// A reason without a [cause](Self::cause). Its text is cut to [`Self::MESSAGE_BYTES_MAX`], and put in quotes if a
+    /// released program would read a cause in it. To add words to another reason, use [`within`](Self::within).
     pub fn new(kind: AbortKind, message: &str) -> Self {
-        let mut end = message.len().min(Self::MESSAGE_BYTES_MAX);
-        while !message.is_char_boundary(end) {
-            end -= 1;
-        }
-        Self { kind, message: message[..end].into() }
+        spelling::write_reason(kind, None, message, Self::MESSAGE_BYTES_MAX)
+    }
+
+    /// A reason with a cause, and with the kind that belongs to it. The text says where it has happened.
+    pub fn caused_by(cause: AbortCause<'_>, text: &str) -> Self {
+        let kind = match cause {
+            AbortCause::Deadlock | AbortCause::DeadlockWithItself => AbortKind::LockTimeout,
+            AbortCause::Withdrawn | AbortCause::LoneCommit | AbortCause::SuspectedLoneCommit => {
+                AbortKind::LocalFailure
+            }
+            AbortCause::Statement { .. } => AbortKind::VotedNo,
+        };
+        spelling::write_reason(kind, Some(cause), text, spelling::CAUSED_BYTES_MAX)
+    }
+
+    /// The reason of a [refused statement](AbortCause::Statement). `kind` is `VotedNo`, `LocalFailure`, `LockTimeout` or
+    /// `Deadline`.
+    pub fn of_statement(kind: AbortKind, sqlstate: &str, constraint: Option<&str>, text: &str) -> Self {
+        let cause = AbortCause::Statement { sqlstate, constraint };
+        spelling::write_reason(kind, Some(cause), text, spelling::CAUSED_BYTES_MAX)
+    }
+
+    /// What has happened, if that is known more closely than the kind says.
+    pub fn cause(&self) -> Option<AbortCause<'_>> {
+        spelling::split_reason(self.kind, &self.message).0
+    }
+
+    /// The same kind and cause, with `place` and a colon before the text.
+    #[must_use]
+    pub fn within(&self, place: &str) -> Self {
+        let (cause, text) = spelling::split_reason(self.kind, &self.message);
+        spelling::write_reason(self.kind, cause, &[place, ": ", text].concat(), Self::MESSAGE_BYTES_MAX)
     }
 
     /// A deadlock across databases. Its kind is [`AbortKind::LockTimeout`], because programs that know only the first
     /// kinds repeat such a transaction. [`is_deadlock`](Self::is_deadlock) tells it apart.
     pub fn deadlock(message: &str) -> Self {
-        Self::new(AbortKind::LockTimeout, &format!("{DEADLOCK}{message}"))
+        spelling::read_deadlock(message)
     }
 
     /// Whether the transaction was aborted because of a deadlock across databases. Another try can succeed.
     pub fn is_deadlock(&self) -> bool {
-        self.kind == AbortKind::LockTimeout && self.message.starts_with(DEADLOCK)
+        matches!(self.cause(), Some(AbortCause::Deadlock | AbortCause::DeadlockWithItself))
     }
 
     /// The no vote of a branch that its own program has rolled back. A commit that does not name it goes on without it.
-    pub fn withdrawal(resource: &crate::id::ResourceName) -> Self {
-        Self::new(AbortKind::LocalFailure, &format!("the local transaction in {resource}{WITHDRAWAL}"))
-    }
-
-    pub(crate) fn is_withdrawal(&self) -> bool {
-        self.kind == AbortKind::LocalFailure && self.message.ends_with(WITHDRAWAL)
+    pub fn withdrawal(resource: &ResourceName) -> Self {
+        Self::caused_by(AbortCause::Withdrawn, &format!("the local transaction in {resource}"))
     }
 }
 
-/// Ends the message of a withdrawal. Coordinators read it, so it must not change.
-const WITHDRAWAL: &str = " had not committed: its client has rolled it back";
-
-/// Begins the message of a deadlock. The log, and peers that know only the first kinds, keep kind and message. No other
-/// reason begins so: that of a branch begins with its resource.
-const DEADLOCK: &str = "deadlock: ";
+/// A fact about an abort that programs act on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum AbortCause<'a> {
+    /// The transaction was aborted so that the others of a deadlock can go on.
+    Deadlock,
+    /// The transaction has waited for itself, which another run would do again.
+    DeadlockWithItself,
+    /// The branch's own program has rolled it back. A commit that does not name it goes on without it.
+    Withdrawn,
+    /// The branch's program has sent `COMMIT` itself. That work stays, and must not run again.
+    LoneCommit,
+    /// The same may have happened, and the database could not tell.
+    SuspectedLoneCommit,
+    /// PostgreSQL has refused a statement.
+    Statement {
+        /// The five characters of the error's code.
+        sqlstate: &'a str,
+        /// The constraint that was violated.
+        constraint: Option<&'a str>,
+    },
+}
 
 impl fmt::Display for AbortReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -174,3 +174,32 @@ fn a_reason_that_is_too_long_is_cut_at_a_character() {
     assert!(reason.message.len() <= limits::MESSAGE_BYTES_MAX);
     assert!(reason.message.chars().all(|character| character == 'é'));
 }
+
+#[test]
+fn a_cause_arrives_also_through_a_peer_that_does_not_know_its_field() {
+    for (value, cause) in EXACT_KINDS {
+        let reason = AbortReason::caused_by(cause, "bank-a");
+        let sent = v1::AbortReason::from(reason.clone());
+        assert_eq!(sent.exact_kind, value);
+        for exact_kind in [value, 0, 999] {
+            let received = v1::AbortReason { exact_kind, ..sent.clone() };
+            assert_eq!(AbortReason::try_from(received).unwrap(), reason);
+        }
+    }
+}
+
+#[test]
+fn the_field_wins_over_the_words() {
+    let stated = [
+        (100, None),
+        (101, Some(AbortCause::Withdrawn)),
+        (102, Some(AbortCause::LoneCommit)),
+        (103, Some(AbortCause::SuspectedLoneCommit)),
+    ];
+    for (_, spelled) in EXACT_KINDS {
+        for (exact_kind, cause) in stated {
+            let sent = v1::AbortReason { exact_kind, ..AbortReason::caused_by(spelled, "bank-a").into() };
+            assert_eq!(AbortReason::try_from(sent).unwrap().cause(), cause);
+        }
+    }
+}

@@ -88,6 +88,7 @@ async fn measure(
     log: &Place,
     banks: &[Bank; 2],
 ) -> Result<Row, Failure> {
+    #[expect(deprecated, reason = "the published figures were measured without strict mode")]
     let pactum = Pactum::embedded(log.url()).await.context("the coordinator could not be started")?;
     let connections = options.in_flight.min(CONNECTIONS_MAX);
     let mut resources = Vec::new();

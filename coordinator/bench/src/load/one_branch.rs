@@ -24,6 +24,7 @@ pub(crate) async fn start(
     let pool = pool(&work.bank, work.connections).await?;
     PostgresResource::install(&pool).await.context(NOT_STARTED)?;
     let resource = PostgresResource::new(RESOURCE, pool).context(NOT_STARTED)?;
+    #[expect(deprecated, reason = "the published figures were measured without strict mode")]
     let builder = Participant::builder([work.coordinator.clone()]).resource(resource.clone());
     let participant = builder.start().await.context(NOT_STARTED)?;
     participant.attached().await;

@@ -24,8 +24,7 @@ impl Service {
     /// Starts the coordinator, and connects to the banks.
     pub(crate) async fn open(work: &OneProcessWork) -> Result<Self, Failure> {
         let order = if work.is_unordered { CommitOrder::None } else { CommitOrder::default() };
-        let pactum = Pactum::embedded_with(work.log.as_str())
-            .strict()
+        let pactum = Pactum::embedded_strict_with(work.log.as_str())
             .commit_order(order)
             .start()
             .await

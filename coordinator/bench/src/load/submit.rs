@@ -87,6 +87,7 @@ impl Worker for Transferring {
     }
 }
 
+#[expect(deprecated, reason = "the published figures were measured without strict mode")]
 pub(crate) async fn connect(coordinator: &str) -> Result<Pactum, Failure> {
     Pactum::connect(coordinator.to_owned()).await.context(NO_CONNECTION)
 }

@@ -50,7 +50,8 @@ impl Blocked {
     }
 
     /// The one to offer: the innermost that can commit. Those around it then follow in their order. A branch is passed over if
-    /// its database is silent, or if it was unblocked before and has not committed.
+    /// its database is silent, or if it was unblocked before and has not committed. One that waits for its own resource comes
+    /// last, since an earlier write could then replace a later one.
     pub(super) fn innermost(found: &Found, said: impl Fn(&Branch) -> InDatabase) -> Option<Self> {
         let was_told = |branch: &Branch| {
             let mut views = found.open.iter().flat_map(|open| &open.branches);
@@ -59,7 +60,8 @@ impl Blocked {
         let left = found.branches().filter(|branch| said(branch) != InDatabase::Ended);
         left.filter_map(|branch| Self::new(found, branch, &said)).min_by_key(|blocked| {
             let is_silent = said(&blocked.branch) == InDatabase::Unknown;
-            (is_silent, was_told(&blocked.branch), blocked.awaited.len())
+            let waits_for_own = blocked.awaited.iter().any(|inner| inner.resource == blocked.branch.resource);
+            (waits_for_own, is_silent, was_told(&blocked.branch), blocked.awaited.len())
         })
     }
 

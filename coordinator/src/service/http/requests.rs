@@ -1,7 +1,7 @@
 //! The bodies of the calls. They are read as the JSON libraries of other languages write them: `null` for a field that is
 //! not set, `30.0` for 30, and `[]` for an empty map.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -185,12 +185,14 @@ pub(super) fn ordered(mut details: v1::Details, order: Option<&str>) -> Result<v
 /// The branches in `pactum-enlisted` headers.
 pub(super) fn enlisted_in(headers: &[String]) -> Result<EnlistedHeader, Status> {
     let mut all = EnlistedHeader::default();
+    let mut seen = HashSet::new();
     for header in headers {
         let enlisted = parse_enlisted(header).map_err(|error| invalid_argument("enlisted", error.rule))?;
         all.more |= enlisted.more;
         all.too_many |= enlisted.too_many;
-        let new = enlisted.branches.into_iter().filter(|branch| !all.branches.contains(branch));
+        let new = enlisted.branches.into_iter().filter(|branch| !seen.contains(branch));
         let new: Vec<_> = new.collect();
+        seen.extend(new.iter().cloned());
         all.branches.extend(new);
     }
     Ok(all)

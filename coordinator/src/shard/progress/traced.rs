@@ -78,7 +78,7 @@ impl Traced {
         }
     }
 
-    /// Begins a child span, unless it exists already because of an earlier attempt.
+    /// Begins a child span, unless it exists already because of an earlier attempt. Branches for calls get none.
     pub(super) fn begin(
         &mut self,
         name: &'static str,
@@ -86,7 +86,7 @@ impl Traced {
         resource: &str,
         now: Timestamp,
     ) {
-        if self.place(name, branch).is_none() {
+        if !branch.is_some_and(BranchId::is_for_call) && self.place(name, branch).is_none() {
             let id = self.own.child();
             self.open.push(Open { name, branch, resource: resource.to_owned(), id, began: now });
         }

@@ -34,7 +34,8 @@ impl<Request: 'static, Receipt: 'static> Resource for Journaled<Request, Receipt
     }
 
     async fn check(&self) -> Result<Registration, HookError> {
-        Box::pin(self.journal.store.check()).await
+        // Reservations do not depend on each other, so submitted ones need no order either.
+        Box::pin(self.journal.store.check()).await.map(Registration::with_nested_branches)
     }
 
     async fn prepare(

@@ -105,7 +105,7 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
         None => sql,
         Some(isolation) => sql.text("; SET TRANSACTION ISOLATION LEVEL ").text(isolation.sql()),
     };
-    if options.read_only {
+    if !options.may_write() {
         return sql.text("; START TRANSACTION READ ONLY");
     }
     sql.text("; XA START ").splice(xid).text("; SET SESSION TRANSACTION READ ONLY")
@@ -225,7 +225,8 @@ impl Local for LocalTransaction {
 
     async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
         self.end_part().await?;
-        if options.read_only && !self.is_read_only() {
+        self.options.read_only &= options.read_only;
+        if options.read_only && self.options.may_write() {
             self.writes_before = Some(self.writes().await?);
         }
         let left = deadline.saturating_duration_since(Instant::now());
@@ -239,11 +240,6 @@ impl Local for LocalTransaction {
         undone.map_err(|error| abort_reason("the work cannot be left", &error))?;
         self.writes_before = None;
         Ok(())
-    }
-
-    /// This cannot be known: `fetch_one` also leaves the rest of its answer unread. The check reads it.
-    fn is_interrupted(&mut self) -> bool {
-        false
     }
 
     fn connection(&mut self) -> &mut MySqlConnection {
@@ -285,11 +281,11 @@ async fn begin_on(
         .map_err(|error| BranchError::NotBegun { message: describe(&error).into() })?;
     let how = XaRollback {
         pool: inner.pool.clone(),
-        xid: (!options.read_only).then(|| xid.clone()),
+        xid: options.may_write().then(|| xid.clone()),
         kind: server.kind,
         cancelling: Arc::clone(&inner.cancelling),
     };
-    Ok(LocalTransaction {
+    let mut local = LocalTransaction {
         session: InTransaction::new(beginning, how),
         name: name.clone(),
         xid,
@@ -298,7 +294,11 @@ async fn begin_on(
         age: inner.ages.begin(name),
         writes_before: None,
         user: None,
-    })
+    };
+    if options.read_only && options.may_write_later {
+        local.writes_before = Some(local.writes().await.map_err(BranchError::Ended)?);
+    }
+    Ok(local)
 }
 
 /// Returns the session to the pool, which rolls back before it uses the session again. For a session in whose transaction

@@ -79,7 +79,10 @@ impl Resource for Inner {
     }
 
     async fn check(&self) -> Result<Registration, HookError> {
-        checks::check(self).await.map(Registration::with_ordered_operations)
+        checks::check(self)
+            .await
+            .map(Registration::with_ordered_operations)
+            .map(Registration::with_nested_branches)
     }
 
     fn bind(&self, enlister: Enlister) {

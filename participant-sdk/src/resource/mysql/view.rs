@@ -12,7 +12,7 @@ use super::server::Server;
 use super::sql::{Sql, is_on, send};
 use super::{MysqlResource, sessions};
 use crate::error::BoxError;
-use crate::snapshot::{Databases, SnapshotError, Viewer};
+use crate::snapshot::{AnyView, Databases, Precedence, SnapshotError, Source, Viewer, next_view};
 
 /// At any other isolation level the server would take no snapshot.
 const TAKE: &str = "ROLLBACK AND NO CHAIN NO RELEASE; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; \
@@ -25,10 +25,16 @@ pub struct MysqlView {
     transaction: Transaction<'static, MySql>,
 }
 
-impl Databases for MysqlResource {
-    type Views = MysqlView;
+impl Source for MysqlResource {
+    fn address(&self) -> usize {
+        Arc::as_ptr(&self.inner).addr()
+    }
 
-    fn open(&self) -> BoxFuture<'_, Result<MysqlView, SnapshotError>> {
+    fn grant(&self, precedence: &Precedence) {
+        self.inner.ages.grant(precedence);
+    }
+
+    fn open(&self) -> BoxFuture<'_, Result<AnyView, SnapshotError>> {
         let opening = async {
             let server = self.inner.server().await?;
             let connection = self.inner.pool.acquire().await?;
@@ -40,9 +46,21 @@ impl Databases for MysqlResource {
                     "it is read-only, and a replica may lack commits: connect to its primary",
                 ));
             }
-            Ok(MysqlView { resource: self.inner.name.clone(), server, transaction })
+            Ok(AnyView(Box::new(MysqlView { resource: self.inner.name.clone(), server, transaction })))
         };
         Box::pin(async { opening.await.map_err(|error| SnapshotError::of(&self.inner.name, error)) })
+    }
+}
+
+impl Databases for MysqlResource {
+    type Views = MysqlView;
+
+    fn sources(&self) -> Vec<&dyn Source> {
+        vec![self]
+    }
+
+    fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Self::Views {
+        next_view(opened)
     }
 
     fn viewers(view: &mut MysqlView) -> Vec<&mut dyn Viewer> {

@@ -129,9 +129,9 @@ impl Declared {
         is_open
     }
 
-    /// Whether statements of the transaction wait here.
-    pub(super) fn has_statements(&self, id: TransactionId) -> bool {
-        has_statements(&self.lock(), id)
+    /// Takes the statements of the transaction, which run before the vote. Their branches stay, and vote read-only.
+    pub(super) fn take_early(&self, id: TransactionId) -> Vec<Statement> {
+        take_all(&mut self.lock(), id).list
     }
 
     /// Gives a branch the connection for its statements.

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
-use pactum_core::id::{Cluster, PreparedName, ResourceName, TransactionId};
+use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
@@ -67,14 +67,12 @@ impl Database for Inner {
 
     async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
         if !local.declared.is_empty() {
+            // An earlier check has lifted the time limits.
+            Box::pin(local.begin_part(local.deadline, local.options)).await?;
             // In a box, since the future is large.
             Box::pin(in_transaction::run_declared(local)).await?;
         }
         probe::probe(self, local).await.inspect(|_| local.report(State::Intact))
-    }
-
-    fn has_statements(&self, id: TransactionId) -> bool {
-        self.declared.has_statements(id)
     }
 
     async fn stop_waiting(&self, name: &PreparedName) {
@@ -88,7 +86,10 @@ impl Resource for Inner {
     }
 
     async fn check(&self) -> Result<Registration, HookError> {
-        checks::check(self).await.map(Registration::with_ordered_operations)
+        checks::check(self)
+            .await
+            .map(Registration::with_ordered_operations)
+            .map(Registration::with_nested_branches)
     }
 
     fn bind(&self, enlister: Enlister) {

@@ -18,40 +18,36 @@
 //!
 //! All rules are in the SQL functions of `tables/idempotency.sql`, which other languages call too. `docs/idempotency.md` describes them.
 
+mod error;
 mod exact;
+mod failure;
+mod key;
+pub(super) mod locks;
+mod steps;
 mod turns;
 
-use std::fmt::{self, Display};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::PgPool;
 
-use self::turns::Ticket;
+pub use self::error::KeyError;
+use self::failure::{Around, Failure};
+pub use self::key::Key;
+use self::steps::Call;
 use super::PostgresResource;
-use super::branch::required::rows;
-use super::declared::statement::Statement;
-use super::driver::{Driver, SqlError};
+use super::driver::Driver;
 use super::tables::install::Tables;
 use super::tables::{lease, outbox};
 use crate::application::{Begin, Pactum};
 use crate::context::Context;
 use crate::error::{AsError, TransactionError};
-use crate::resource::errors::BranchError;
 use crate::resource::hooks::HookError;
-use crate::resource::options::BeginOptions;
 
 static TABLES: Tables = Tables::new(&[lease::INSTALL, outbox::INSTALL, INSTALL]);
 
 const INSTALL: &str = include_str!("tables/idempotency.sql");
-
-const CLAIM: &str = "SELECT result FROM (SELECT pg_catalog.set_config('pactum.result_follows', 'on', true), \
-     pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval) AS result) AS claim \
-     WHERE result IS NOT NULL";
-
-const STORE: &str = "SELECT FROM pactum_participant.store_result($1::text, $2::text, $3::text)";
 
 /// Creates [the outbox and the inbox](outbox::install), and adds keys to the inbox. Can be repeated, and then updates the SQL
 /// functions of an earlier version, if the role owns them.
@@ -68,140 +64,10 @@ pub fn install_sql() -> String {
     TABLES.sql().to_owned()
 }
 
-/// The name that a caller has given to a request, with that request.
-#[derive(Clone)]
-#[must_use = "pass it to `idempotent`"]
-pub struct Key {
-    scope: String,
-    name: String,
-    request: String,
-    keep: Option<Duration>,
-    options: BeginOptions,
-}
-
-impl Key {
-    /// `scope` says whose key it is, such as the caller's account: everyone with the same scope can get the result. `request` is
-    /// all that makes it this request: the operation and its arguments.
-    ///
-    /// # Errors
-    /// The request cannot be written as JSON.
-    pub fn new(
-        scope: impl Display,
-        key: impl Display,
-        request: &(impl Serialize + ?Sized),
-    ) -> Result<Self, KeyError> {
-        let mut request = serde_json::to_value(request).map_err(KeyError::json)?;
-        // A hash map has another order each time.
-        request.sort_all_objects();
-        let (scope, name) = (scope.to_string(), key.to_string());
-        Ok(Self { scope, name, request: request.to_string(), keep: None, options: BeginOptions::new() })
-    }
-
-    /// How long a repetition is recognised: 1 second to 366 days. Default: 24 hours.
-    pub fn keep(self, time: Duration) -> Self {
-        Self { keep: Some(time), ..self }
-    }
-
-    /// The options of the branch that stores the key. Give those with which the work begins that database.
-    pub fn begin_with(self, options: BeginOptions) -> Self {
-        Self { options, ..self }
-    }
-
-    fn statement(&self, sql: &'static str, text: &str) -> Statement {
-        Statement::new(sql).bind(&*self.scope).bind(&*self.name).bind(text)
-    }
-
-    async fn claim<D: Driver>(
-        &self,
-        database: &PostgresResource<D>,
-        tx: &Context,
-    ) -> Result<Option<String>, KeyError> {
-        let keep = self.keep.map(|time| format!("{} seconds", time.as_secs()));
-        let claim = self.statement(CLAIM, &self.request).bind(keep);
-        let mut branch = database.begin_with(tx, self.options).await?;
-        let found = rows(branch.local(), claim, "the idempotency key was not claimed").await;
-        found.map_err(KeyError::of_claim)?.first().map(|row| row.get(0)).transpose().map_err(KeyError::json)
-    }
-
-    async fn store<D: Driver>(
-        &self,
-        database: &PostgresResource<D>,
-        tx: &Context,
-        result: &str,
-    ) -> Result<(), KeyError> {
-        let mut branch = database.begin_with(tx, self.options).await?;
-        rows(branch.local(), self.statement(STORE, result), "the result was not stored").await?;
-        Ok(())
-    }
-}
-
-/// Leaves out the request, which may be confidential.
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Key").field("scope", &self.scope).field("name", &self.name).finish_non_exhaustive()
-    }
-}
-
-/// This run has no effect. An earlier one with the same key may have committed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum KeyError {
-    /// The caller's mistake. HTTP has the status 422 for it.
-    #[error("the idempotency key was used for another request")]
-    Reused,
-    /// The key, its scope or its expiry is over a limit.
-    #[error("{0}")]
-    Invalid(String),
-    /// The request cannot be written as JSON.
-    #[error("the request or the result of an idempotency key does not fit JSON: {0}")]
-    Json(String),
-    /// The key's database has failed.
-    #[error("the idempotency key could not be used")]
-    Branch(#[source] BranchError),
-    /// Another call has had the key for as long as this one could wait. HTTP has the status 409 for it.
-    #[error("a request with this idempotency key still runs")]
-    InUse(#[source] Option<BranchError>),
-    /// An earlier call has committed, so do not send the request with a new key. Its result did not fit JSON, or the result's type
-    /// has changed since.
-    #[error("the request with this idempotency key has committed, but its result cannot be read: {problem}")]
-    Committed {
-        /// The stored JSON. Empty if the result could not be written.
-        result: String,
-        /// Why it cannot be read.
-        problem: String,
-    },
-}
-
-impl KeyError {
-    fn json(error: impl Display) -> Self {
-        Self::Json(error.to_string())
-    }
-
-    /// A wait for the key ends with `lock_timeout` or `statement_timeout`.
-    fn of_claim(error: BranchError) -> Self {
-        let BranchError::Ended(reason) = &error else { return error.into() };
-        let has_waited =
-            SqlError::of(reason).is_some_and(|cause| matches!(cause.sqlstate(), Some("55P03" | "57014")));
-        if has_waited { Self::InUse(Some(error)) } else { error.into() }
-    }
-}
-
-impl From<BranchError> for KeyError {
-    fn from(error: BranchError) -> Self {
-        let BranchError::Ended(reason) = &error else { return Self::Branch(error) };
-        match SqlError::of(reason) {
-            Some(cause) if cause.constraint() == Some("pactum_idempotency_key") => Self::Reused,
-            Some(cause) if cause.sqlstate().is_some_and(|code| code.starts_with("22")) => {
-                Self::Invalid(reason.to_string())
-            }
-            Some(_) | None => Self::Branch(error),
-        }
-    }
-}
-
 impl Pactum {
     /// Like [`atomic`](Self::atomic), but `work` commits at most once for a [`Key`]. Its result is stored with the key in
-    /// `database`, which commits last. A repetition returns that result, and one that comes meanwhile waits.
+    /// `database`. A repetition returns that result, and one that comes meanwhile waits. The work has the same commit order,
+    /// isolation and connections as without a key.
     ///
     /// # Errors
     /// As of `atomic`, or a [`KeyError`]. An error is not stored. After each, also an unknown outcome, the call may be repeated.
@@ -236,22 +102,41 @@ impl Begin {
         W: Future<Output = Result<T, E>>,
         E: From<TransactionError> + From<KeyError> + AsError<Kind>,
     {
+        let pactum = self.pactum();
+        let call = Call { pactum: &pactum, inner: &database.inner, key };
+        // The deadline of the last run that has begun the work.
+        let worked_until = &Mutex::new(None);
         let once = move |tx: Context| async move {
-            let resource = Arc::as_ptr(&database.inner).addr();
-            let ticket = Ticket::new((resource, key.scope.clone(), key.name.clone()));
-            let turn = tokio::time::timeout(tx.time_left(), ticket.turn()).await;
-            let _turn = turn.map_err(|_elapsed| KeyError::InUse(None))?;
-            if let Some(result) = key.claim(database, &tx).await? {
-                let read = exact::from_str::<T>(&result);
-                return read
-                    .map_err(|error| E::from(KeyError::Committed { result, problem: error.to_string() }));
+            let stored = call.enter(&tx).await.map_err(Failure::<E>::Key)?;
+            if let Some(result) = stored {
+                return replay::<T>(result).map_err(Failure::<E>::Key);
             }
-            let value = work(tx.clone()).await?;
+            *worked_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(tx.deadline());
+            let value = work(tx.clone()).await.map_err(Failure::Work)?;
             // The work commits as it would without a key, also if no repetition can get its result.
             let result = serde_json::to_string(&value).unwrap_or_default();
-            key.store(database, &tx, &result).await?;
+            call.store(database, &tx, &result)
+                .await
+                .map_err(KeyError::of_claim)
+                .map_err(Failure::<E>::Key)?;
             Ok(value)
         };
-        self.atomic(once).await
+        let failure = match self.atomic::<T, Failure<E>, _, Around<Kind>>(once).await {
+            Ok(value) => return Ok(value),
+            Err(failure) => failure,
+        };
+        let deadline = *worked_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(deadline) = deadline.filter(|_| failure.is_abort()) else {
+            return Err(failure.into_error());
+        };
+        match call.look_again(deadline).await? {
+            Some(result) => Ok(replay(result)?),
+            None => Err(failure.into_error()),
+        }
     }
+}
+
+fn replay<T: DeserializeOwned>(result: String) -> Result<T, KeyError> {
+    let read = exact::from_str::<T>(&result);
+    read.map_err(|error| KeyError::Committed { result, problem: error.to_string() })
 }

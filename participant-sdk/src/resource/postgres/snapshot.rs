@@ -2,16 +2,17 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pactum_core::id::ResourceName;
 
 use super::PostgresResource;
 use super::branch::handle::{connection, shared_connection};
-use super::driver::{Driver, Pooled, Session};
+use super::driver::{Driver, Session};
+use super::rolled_back::RolledBack;
 use crate::error::BoxError;
-use crate::resource::limits::prompt;
-use crate::snapshot::{Databases, SnapshotError, Viewer};
+use crate::snapshot::{AnyView, Databases, Precedence, SnapshotError, Source, Viewer, next_view};
 
 /// The server lists a branch until its rows are visible. The list does not depend on the session's snapshot.
 const LIST: &str = "\
@@ -43,45 +44,7 @@ pub struct PostgresView<D = sqlx::PgPool> {
 
 struct Reading {
     resource: ResourceName,
-    session: Unsettled,
-}
-
-/// A connection that may be in a transaction. Dropping this closes it.
-struct Unsettled(Option<Box<dyn Pooled>>);
-
-const HELD: &str = "it is taken only at the end";
-
-impl Unsettled {
-    fn get(&mut self) -> &mut dyn Pooled {
-        self.0.as_deref_mut().expect(HELD)
-    }
-
-    async fn roll_back(mut self) {
-        if prompt(async { Ok(self.get().roll_back().await?) }).await.is_ok() {
-            self.0 = None;
-        }
-    }
-}
-
-impl Drop for Unsettled {
-    fn drop(&mut self) {
-        if let Some(session) = self.0.take() {
-            session.close();
-        }
-    }
-}
-
-impl Drop for Reading {
-    fn drop(&mut self) {
-        if self.session.get().is_interrupted() {
-            return;
-        }
-        if self.session.get().queue_roll_back() {
-            self.session.0 = None;
-        } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(Unsettled(self.session.0.take()).roll_back());
-        }
-    }
+    transaction: RolledBack,
 }
 
 impl Viewer for Reading {
@@ -90,32 +53,47 @@ impl Viewer for Reading {
     }
 
     fn list(&mut self) -> BoxFuture<'_, Result<Vec<String>, BoxError>> {
-        list_prepared(self.session.get())
+        list_prepared(self.transaction.session())
     }
 
     fn take(&mut self) -> BoxFuture<'_, Result<(), BoxError>> {
-        Box::pin(async { Ok(self.session.get().execute(TAKE).await?) })
+        Box::pin(async { Ok(self.transaction.session().execute(TAKE).await?) })
+    }
+}
+
+impl<D: Driver> Source for PostgresResource<D> {
+    fn address(&self) -> usize {
+        Arc::as_ptr(&self.inner).addr()
+    }
+
+    fn grant(&self, precedence: &Precedence) {
+        self.inner.ages.grant(precedence);
+    }
+
+    fn open(&self) -> BoxFuture<'_, Result<AnyView, SnapshotError>> {
+        let (resource, pool) = (&self.inner.name, &self.inner.pool);
+        Box::pin(async move {
+            let connection = pool.acquire().await.map_err(|error| SnapshotError::of(resource, error))?;
+            let transaction = RolledBack::begin(connection, BEGIN).await.map_err(|error| {
+                // After a restart of the server, the others are dead too.
+                pool.drop_idle();
+                SnapshotError::of(resource, error)
+            })?;
+            let reading = Reading { resource: resource.clone(), transaction };
+            Ok(AnyView(Box::new(PostgresView::<D> { reading, driver: std::marker::PhantomData })))
+        })
     }
 }
 
 impl<D: Driver> Databases for PostgresResource<D> {
     type Views = PostgresView<D>;
 
-    fn open(&self) -> BoxFuture<'_, Result<PostgresView<D>, SnapshotError>> {
-        let (resource, pool) = (&self.inner.name, &self.inner.pool);
-        Box::pin(async {
-            let mut session =
-                Unsettled(Some(pool.acquire().await.map_err(|error| SnapshotError::of(resource, error))?));
-            if let Err(error) = session.get().begin(BEGIN).await {
-                // After a restart of the server, the others are dead too.
-                pool.drop_idle();
-                return Err(SnapshotError::of(resource, error));
-            }
-            Ok(PostgresView {
-                reading: Reading { resource: resource.clone(), session },
-                driver: std::marker::PhantomData,
-            })
-        })
+    fn sources(&self) -> Vec<&dyn Source> {
+        vec![self]
+    }
+
+    fn views(&self, opened: &mut dyn Iterator<Item = AnyView>) -> Self::Views {
+        next_view(opened)
     }
 
     fn viewers(view: &mut PostgresView<D>) -> Vec<&mut dyn Viewer> {
@@ -127,13 +105,13 @@ impl<D: Driver> Deref for PostgresView<D> {
     type Target = <D::Pooled as Deref>::Target;
 
     fn deref(&self) -> &Self::Target {
-        shared_connection::<D>(self.reading.session.0.as_deref().expect(HELD))
+        shared_connection::<D>(self.reading.transaction.session_ref())
     }
 }
 
 impl<D: Driver> DerefMut for PostgresView<D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        connection::<D>(self.reading.session.get())
+        connection::<D>(self.reading.transaction.session())
     }
 }
 

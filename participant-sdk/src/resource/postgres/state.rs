@@ -14,6 +14,8 @@ use super::branch::last::Room;
 use super::branch::settings;
 use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
+#[cfg(feature = "outbox")]
+use super::idempotency::locks::Locks;
 use super::recovery::lookup;
 use super::recovery::lost_commits::Commits;
 use super::sessions::connections::{Connections, Control, Task};
@@ -55,6 +57,8 @@ pub(super) struct Inner {
     /// Pending look-ups of prepared transactions.
     pub(super) look_ups: lookup::LookUps,
     pub(super) backlog: Backlog,
+    #[cfg(feature = "outbox")]
+    pub(super) key_locks: Locks,
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
     /// connection.
     pub(super) begun: Arc<BegunBranches<Finished>>,
@@ -118,6 +122,8 @@ impl Inner {
             commits: Commits::default(),
             look_ups: lookup::LookUps::default(),
             backlog: Backlog::default(),
+            #[cfg(feature = "outbox")]
+            key_locks: Locks::default(),
             begun: Arc::default(),
             early: Early::default(),
             ages: Arc::default(),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::field::Empty;
 use tracing::{Span, debug, error, error_span, warn};
 
-use super::Driver;
+use super::{Driver, second_branch};
 use crate::resource::BranchContext;
 use crate::session::batch::Outgoing;
 use crate::session::hooks::{Due, Hook};
@@ -52,6 +52,7 @@ impl Driver {
                 self.start(id, &branch, None, Hook::Settle);
             }
             Command::RunCommit { id, branch, decided, prepared } => {
+                self.first_branches.forget(id, &branch.resource);
                 self.inquiries.ended(&BranchKey { id, branch: branch.id });
                 self.start(id, &branch, None, Hook::Commit { decided, prepared });
             }
@@ -139,6 +140,10 @@ impl Driver {
         } else if foreign && matches!(hook, Hook::Prepare { .. } | Hook::OnePhase { .. }) {
             // If the operation also ran here, it could be committed twice.
             Some("the branch belongs to another instance of the resource")
+        } else if matches!(hook, Hook::Prepare { operation: Some(_) })
+            && self.refuses_second(id, branch, deadline.unwrap_or(self.now))
+        {
+            Some(second_branch::PROBLEM)
         } else {
             None
         };

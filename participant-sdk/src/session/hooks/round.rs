@@ -131,11 +131,20 @@ impl Runner {
     fn work(self: Arc<Self>, due: Due) -> impl Future<Output = Option<Event>> + Send + 'static {
         let Due { hook, branch, span } = due;
         let work = async move {
-            if let Some(call) = self.calls.take(branch.name.id, branch.name.branch)
-                && matches!(hook, Hook::Prepare { .. } | Hook::OnePhase { .. })
-                && let Some(objection) = Box::pin(call.objection()).await
-            {
+            let call = self.calls.take(branch.name.id, branch.name.branch);
+            let is_vote = matches!(hook, Hook::Prepare { .. } | Hook::OnePhase { .. });
+            let objection = match &call {
+                Some(call) if is_vote => Box::pin(call.context.objection()).await,
+                Some(_) | None => None,
+            };
+            self.calls.owners.close(self.resource.name(), &branch.name).await;
+            if let Some(objection) = objection {
                 return Some(Box::pin(super::refuse(&*self.resource, &hook, &branch, &objection)).await);
+            }
+            if call.is_some_and(|call| call.is_empty)
+                && let Some(event) = super::without_work(&hook, &branch)
+            {
+                return Some(event);
             }
             let _permit = match hook {
                 Hook::Prepare { .. } | Hook::OnePhase { .. } => {

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use pactum::{ContextLayer, WithTransaction as _};
+use pactum::WithTransaction as _;
 use pactum_timers::sdk::TASKS_PATIENCE;
-use tower::{Layer as _, ServiceExt as _};
 
 use super::*;
 

@@ -29,11 +29,6 @@ async fn work_that_would_miss_own_writes_aborts_even_if_the_error_is_ignored() {
         });
         shop.assert_refused(done.await, "is split").await;
     }
-    let done = shop.pactum.atomic(async |tx| {
-        orders.at_commit(&tx, Statement::new(INSERT)).await?;
-        shop.joined(ADD).await
-    });
-    shop.assert_refused(done.await, "given to at_commit").await;
     let twice = shop.pactum.submit().operation("orders", "insert", "").operation("orders", "add", "");
     shop.assert_refused(twice.or_fail().await.map_err(Into::into), "two for one resource").await;
 }
@@ -128,14 +123,9 @@ async fn a_snapshot_that_is_older_than_the_outer_lock_is_refused() {
 }
 
 #[tokio::test]
-async fn at_commit_cannot_stand_for_a_lock_or_inside_a_savepoint() {
+async fn at_commit_cannot_stand_inside_a_savepoint() {
     let shop = Shop::strict().await;
     let orders = &shop.resources[OUTER];
-    let as_lock = shop.pactum.atomic(async |tx| {
-        orders.at_commit(&tx, Statement::new(ADD)).await?;
-        shop.send(INNER, &tx, INSERT).await
-    });
-    shop.assert_refused(as_lock.await, "at_commit after all other work").await;
     let in_savepoint = shop.pactum.atomic(async |tx| {
         let mut order = orders.begin(&tx).await?;
         let savepoint = sqlx::Connection::begin(&mut *order).await?;

@@ -7,7 +7,7 @@ use crate::time::RetryDelay;
 /// The settings of a coordinator's core.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
-    /// More branches than this in one transaction are refused.
+    /// More branches than this in one transaction are refused. Those for calls have [their own limit](crate::id::CALLS_MAX).
     pub branches_max: usize,
     /// The longest time until a deadline. Longer ones are shortened to it.
     pub timeout_max: Duration,
@@ -113,4 +113,13 @@ pub enum Mutant {
     /// Sends a finished commit again for a question (D21).
     #[cfg(pactum_mutants)]
     QuestionCommitsAgain,
+    /// Nests the branches of a resource that needs the oldest first (D20).
+    #[cfg(pactum_mutants)]
+    EarlierWriteWins,
+    /// Gives up the order inside a resource, when an outer branch stops waiting for it (D20).
+    #[cfg(pactum_mutants)]
+    OvertakesOwnResource,
+    /// Leaves out a branch that has voted commit, because its id is one for a call (law 9).
+    #[cfg(pactum_mutants)]
+    CallTakenForEmpty,
 }

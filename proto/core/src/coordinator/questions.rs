@@ -391,14 +391,17 @@ impl Coordinator {
     }
 
     /// Whether an outer branch must hear of the commit from its living owner, which alone knows whose turn it is. The branch
-    /// may be cut off from that owner, so a bounded wait ends here too, a turn later than there.
+    /// may be cut off from that owner, so a bounded wait ends here too, a turn later than there. It never ends
+    /// inside one resource.
     fn leaves_to_owner(&mut self, record: &DecisionRecord, branch: BranchId, now: Timestamp) -> bool {
         let Some(inner) = record.inside(branch).next() else { return false };
         #[cfg(pactum_mutants)]
         if self.config.plays(Mutant::InquirySkipsTurn) {
             return false;
         }
-        if Nesting::of(&record.details).order() == CommitOrder::Unlimited {
+        let is_same_resource =
+            record.branch(branch).is_some_and(|it| it.branch.resource == inner.branch.resource);
+        if is_same_resource || Nesting::of(&record.details).order() == CommitOrder::Unlimited {
             return true;
         }
         let early = &mut self.questions.early;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::command::{Answer, Refusal, TransactionOutcome};
 use super::event::{RequestId, SubmittedBranch, Wait};
 use super::memory::{Ended, Ending};
-use super::transaction::Transaction;
+use super::transaction::{Transaction, are_too_many};
 use super::{Coordinator, Mutant, is_own_register};
 use crate::id::{Branch, TransactionId};
 use crate::outcome::Details;
@@ -96,7 +96,7 @@ impl Coordinator {
         request: RequestId,
         now: Timestamp,
     ) {
-        if branches.len() > self.config.branches_max {
+        if are_too_many(&branches, self.config.branches_max) {
             self.reply(request, Answer::Refused(Refusal::TooManyBranches));
             return;
         }

@@ -15,10 +15,11 @@
 //! [`voting`] (up to the proposal), [`deciding`] (the register's answers), [`finishing`] (phase 2) and
 //! [`instances`] (participants that come and go). [`answers`] has the replies to requests and inquiries.
 //! [`order`] says which branch is asked to vote when, and [`nesting`] which one commits when. [`withdrawal`] deals with
-//! branches that the commit does not name.
+//! branches that the commit does not name, and [`calls`] with the empty ones that stand for calls.
 
 mod answers;
 mod branches;
+mod calls;
 mod deciding;
 mod finishing;
 mod instances;
@@ -44,6 +45,7 @@ use crate::outcome::{DecidedBranch, Details};
 use crate::time::Timestamp;
 use crate::vote::{AbortReason, Evidence};
 use branches::{BranchState, Branches};
+pub(super) use calls::are_too_many;
 pub(super) use finishing::against;
 
 /// What a transition may use: the queue of orders, the settings, and the time.
@@ -172,7 +174,8 @@ pub(super) struct Transaction {
     branches: Branches,
     /// Mostly one.
     waiters: SmallVec<[Waiter; 1]>,
-    inquirers: Vec<Inquirer>,
+    /// Mostly none.
+    inquirers: Box<[Inquirer]>,
     /// Attempts in the present phase, for the retry delay.
     attempts: u32,
     retry_at: Option<Timestamp>,
@@ -205,7 +208,7 @@ impl Transaction {
             state,
             branches: Branches::default(),
             waiters: SmallVec::new(),
-            inquirers: Vec::new(),
+            inquirers: Box::default(),
             attempts: 0,
             retry_at: None,
             answer_by: None,
@@ -345,7 +348,7 @@ impl Transaction {
             self.recorded_undecided = true;
             step.order(Command::RecordUndecided {
                 id: self.id,
-                branches: self.branches.iter().map(|state| state.branch.clone()).collect(),
+                branches: self.branches.work().map(|state| state.branch.clone()).collect(),
                 details: Arc::clone(&self.details),
                 age: step.now.since(self.began),
             });
@@ -358,7 +361,7 @@ impl Transaction {
             self.retry(step);
         }
         if self.overtake_at.is_some_and(|at| at <= step.now) {
-            self.overtake(step);
+            self.end_bounded_wait(step);
         }
         if self.answer_by.is_some_and(|at| at <= step.now) {
             self.answer_by = None;

@@ -1,6 +1,7 @@
 //! The coordinator's transitions: each test builds a state, feeds events, and compares the exact orders. Rows of
 //! docs/failures.md and laws are cited by id.
 
+mod calls;
 mod deciding;
 mod doubt;
 mod finishing;

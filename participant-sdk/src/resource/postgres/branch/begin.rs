@@ -4,14 +4,15 @@
 //! then writes rows that never become visible (seen with sqlx 0.9). A service's handler is dropped whenever
 //! its caller disconnects. So a session is closed unless its BEGIN was answered.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 use pactum_timers::sdk::{ABANDONED_GRACE, CANCEL_PATIENCE, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
 
-use super::guard::{AFTER_ROLLBACK, Guard};
+use super::guard::{AFTER_ROLLBACK, CURSOR, Cursor, Guard};
 use super::manual_end::is_busy_outside;
 use super::settings::{self, Before, Limits, Usual, milliseconds, shorter};
 use crate::context::Context;
@@ -20,25 +21,46 @@ use crate::resource::ages::Age;
 use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
-use crate::resource::options::BeginOptions;
+use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack};
 use crate::resource::postgres::declared::statement::Statement;
-use crate::resource::postgres::driver::{Pooled, ServicePool, Session};
+use crate::resource::postgres::driver::{Pooled, ServicePool, Session, SqlFuture};
 use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::postgres::sessions::lock_waits::cancel_abandoned;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, one_row, run};
 use crate::resource::postgres::state::Inner;
 use crate::resource::waits::{Cancelling, SessionName};
 
+/// Follows the savepoint of a part that only reads. The setting ends with that savepoint.
+const READ_ONLY_PART: &str = "; SET LOCAL transaction_read_only = on";
+
 /// The statements that begin a branch.
-fn statement(options: BeginOptions, guard: Guard, name: &PreparedName, left: Duration, usual: Limits) -> Sql {
+fn statement(
+    options: BeginOptions,
+    guard: Guard,
+    with_cursor: bool,
+    name: &PreparedName,
+    left: Duration,
+    usual: Limits,
+) -> Sql {
     let sql = Sql::default().text("BEGIN");
     let sql = match options.isolation {
         None => sql,
         Some(isolation) => sql.text(" ISOLATION LEVEL ").text(isolation.sql()),
     };
-    let sql = guard.set(sql.text(if options.read_only { " READ ONLY" } else { "" }));
-    name_and_limit(sql, guard.commit, options, name, left, usual)
+    let sql = guard.set(sql.text(if options.may_write() { "" } else { " READ ONLY" }));
+    let sql = if with_cursor { sql.text("; ").text(CURSOR) } else { sql };
+    let sql = name_and_limit(sql, with_cursor, options, name, left, usual);
+    if options.read_only && options.may_write_later {
+        sql.text("; SAVEPOINT pactum_part").text(READ_ONLY_PART)
+    } else {
+        sql
+    }
+}
+
+/// Sends a command without waiting for its answer. If it fails, so does the transaction.
+fn send_ahead(command: SqlFuture<'_, ()>) {
+    tokio::task::unconstrained(command).now_or_never();
 }
 
 /// Gives the transaction the name and the time limits of its branch.
@@ -90,7 +112,7 @@ pub(crate) struct LocalTransaction {
     session: InTransaction<PlainRollback>,
     /// The name of its branch.
     pub(crate) name: PreparedName,
-    /// The options that it began with.
+    /// See [`Local::options`].
     pub(crate) options: BeginOptions,
     /// When the server ends it at the latest.
     pub(crate) deadline: Instant,
@@ -106,6 +128,9 @@ pub(crate) struct LocalTransaction {
     pub(crate) is_placeholder: bool,
     /// Whether the savepoint of a part is set.
     in_part: bool,
+    keeps_snapshot: bool,
+    /// Some drivers run statements through a shared reference.
+    cursor: Mutex<Cursor>,
     user: Option<Context>,
     _age: Age,
 }
@@ -131,10 +156,30 @@ impl LocalTransaction {
         if let Some(reason) = &self.unmet {
             return Err(reason.clone());
         }
+        // Work that has only read stays read-only for its vote.
+        if self.is_read_only() { Ok(()) } else { self.release_part().await }
+    }
+
+    async fn release_part(&mut self) -> Result<(), AbortReason> {
+        self.move_cursor(Cursor::InPart, Cursor::Settled);
         if std::mem::take(&mut self.in_part) {
             self.send(Sql::default().text("RELEASE pactum_part"), "the branch cannot be prepared").await?;
         }
         Ok(())
+    }
+
+    fn cursor(&self) -> MutexGuard<'_, Cursor> {
+        self.cursor.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns false, and changes nothing, if the cursor is in another state than `from`.
+    fn move_cursor(&self, from: Cursor, to: Cursor) -> bool {
+        let mut cursor = self.cursor();
+        let is_there = *cursor == from;
+        if is_there {
+            *cursor = to;
+        }
+        is_there
     }
 
     /// The connection, for the rules.
@@ -150,6 +195,11 @@ impl LocalTransaction {
     /// The session is not used again after the transaction.
     pub(crate) fn spoil_session(&mut self) {
         self.session.how.is_spoiled = true;
+    }
+
+    /// Sets whether the session must be closed after the transaction, and returns what was set before.
+    pub(crate) fn set_spoiled(&mut self, is_spoiled: bool) -> bool {
+        std::mem::replace(&mut self.session.how.is_spoiled, is_spoiled)
     }
 
     async fn send(&mut self, sql: Sql, doing: &str) -> Result<(), AbortReason> {
@@ -198,7 +248,7 @@ impl Local for LocalTransaction {
     }
 
     fn is_shared(&self) -> bool {
-        self.connection_ref().is_shared()
+        self.session.connection_ref().is_shared()
     }
 
     fn user(&mut self) -> &mut Option<Context> {
@@ -224,10 +274,15 @@ impl Local for LocalTransaction {
 
     async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
         self.end_part().await?;
+        self.release_part().await?;
+        self.options.read_only &= options.read_only;
         let left = deadline.saturating_duration_since(Instant::now());
         let sql = time_limits(Sql::default().text("SAVEPOINT pactum_part"), options, left, self.limits);
-        // It ends with the savepoint.
-        let sql = sql.text(if options.read_only { "; SET LOCAL transaction_read_only = on" } else { "" });
+        let mut sql = sql.text(if options.read_only { READ_ONLY_PART } else { "" });
+        let is_last_chance = !self.is_read_only() && !self.session.connection_ref().sends_at_once();
+        if is_last_chance && self.move_cursor(Cursor::Due, Cursor::InPart) {
+            sql = sql.text("; ").text(CURSOR);
+        }
         (self.in_part, self.is_placeholder) = (true, false);
         self.send(sql, "the earlier work cannot be continued").await
     }
@@ -235,19 +290,41 @@ impl Local for LocalTransaction {
     async fn undo_part(&mut self) -> Result<(), AbortReason> {
         self.send(Sql::default().text("ROLLBACK TO pactum_part"), "the work cannot be left").await?;
         self.unmet = None;
+        self.move_cursor(Cursor::InPart, Cursor::Due);
         Ok(())
     }
 
-    fn is_interrupted(&mut self) -> bool {
-        !self.is_read_only() && self.connection().is_interrupted()
+    fn refuses_writes(&self) -> bool {
+        true
+    }
+
+    fn keeps_snapshot(&self) -> bool {
+        self.keeps_snapshot
+    }
+
+    fn has_early_snapshot(&self) -> bool {
+        self.session.how.guard.commit && *self.cursor() != Cursor::Due
     }
 
     fn connection(&mut self) -> &mut Box<dyn Pooled> {
+        if !self.is_read_only() && self.move_cursor(Cursor::Due, Cursor::InPart) {
+            send_ahead(self.session().execute(CURSOR));
+        }
         self.session.connection()
     }
 
     fn connection_ref(&self) -> &Box<dyn Pooled> {
-        self.session.connection_ref()
+        let connection = self.session.connection_ref();
+        // Held until the cursor is sent, so that no statement of another thread comes first.
+        let mut cursor = self.cursor();
+        if !self.is_read_only()
+            && *cursor == Cursor::Due
+            && let Some(command) = connection.execute_shared(CURSOR)
+        {
+            send_ahead(command);
+            *cursor = Cursor::InPart;
+        }
+        connection
     }
 
     async fn roll_back(self) {
@@ -272,12 +349,15 @@ pub(crate) async fn begin_on(
         return Err(BranchError::DeadlinePassed);
     }
     let mut beginning = Doubtful::new(connection);
-    let Before { settings, limits, writes_by_default } = match inner.usual.known() {
+    let Before { settings, limits, keeps_snapshot, writes_by_default } = match inner.usual.known() {
         Some(before) => before,
         None => ask_settings(&inner.usual, &mut **beginning.session(), left).await?,
     };
     let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
-    let statement = statement(options, guard, &name, left, limits);
+    let keeps_snapshot = options.isolation.map_or(keeps_snapshot, |level| level != Isolation::ReadCommitted);
+    let is_cursor_due =
+        guard.commit && keeps_snapshot && (options.read_only || beginning.session().sends_at_once());
+    let statement = statement(options, guard, guard.commit && !is_cursor_due, &name, left, limits);
     let begun = tokio::time::timeout(
         left.saturating_add(ABANDONED_GRACE.get()),
         beginning.session().begin(statement.as_str()),
@@ -305,7 +385,9 @@ pub(crate) async fn begin_on(
                 limits,
                 declared: Vec::new(),
                 is_placeholder: false,
-                in_part: false,
+                keeps_snapshot,
+                in_part: options.read_only && options.may_write_later,
+                cursor: Mutex::new(if is_cursor_due { Cursor::Due } else { Cursor::Settled }),
                 user: None,
                 _age: age,
             });

@@ -4,7 +4,8 @@
 //! * **A COMMIT** fails while a cursor WITH HOLD is open whose query fails. The server runs that query at the commit,
 //!   and rolls back. It also refuses `PREPARE TRANSACTION` then. Declaring the cursor takes the transaction's snapshot,
 //!   and no statement without one can make a COMMIT fail. After that the service's own
-//!   `SET TRANSACTION ISOLATION LEVEL` would fail. So not every branch has the cursor.
+//!   `SET TRANSACTION ISOLATION LEVEL` would fail. So not every branch has the cursor. Above READ COMMITTED that snapshot
+//!   stays, so the cursor is sent as late as possible: when the service first borrows the connection for work that may write.
 //! * **After a rollback**, each statement would commit by itself. So the session is made read-only before the branch,
 //!   and the branch's first statement takes that back. A commit or PREPARE keeps this statement's effect, and a rollback
 //!   undoes it. This takes no snapshot.
@@ -37,6 +38,20 @@ macro_rules! forbid_commit {
 }
 pub(crate) use forbid_commit;
 
+/// Declares the cursor in a branch of a service.
+pub(crate) const CURSOR: &str =
+    forbid_commit!("do not commit here, inside a global transaction; use a savepoint");
+
+/// Whether a local transaction has the cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cursor {
+    /// It has it for good, or needs none.
+    Settled,
+    Due,
+    /// It was declared in the present part, and ends if that is undone.
+    InPart,
+}
+
 /// Asks after a rollback whether the transaction had committed before, by the [`Guard::mark`] in `$2`. Then asks whether the
 /// server takes writes: it may be a standby after a failover, or read-only. Makes the session as it was if `$1`, which is
 /// [`Guard::after_rollback`].
@@ -48,7 +63,7 @@ pub(crate) const AFTER_ROLLBACK: &str = "SELECT (current_setting($2::text, true)
 /// What the server refuses in one branch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Guard {
-    /// A COMMIT. Such a branch takes its snapshot when it begins.
+    /// A COMMIT.
     pub(crate) commit: bool,
     /// Writes after a rollback.
     pub(crate) after_rollback: bool,
@@ -61,7 +76,7 @@ impl Guard {
     pub(crate) fn new(options: BeginOptions, asked: bool, writes_by_default: bool) -> Self {
         // The service has chosen its level, and at this one each statement has a new snapshot.
         let is_harmless = options.isolation == Some(Isolation::ReadCommitted);
-        let writes = !options.read_only;
+        let writes = options.may_write();
         let commit = writes && (asked || is_harmless);
         Self { commit, after_rollback: writes && writes_by_default, may_commit_alone: writes && !commit }
     }
@@ -75,14 +90,11 @@ impl Guard {
         }
     }
 
-    /// The statements that follow BEGIN.
+    /// The statements that follow BEGIN, except for the cursor.
     pub(crate) fn set(self, mut sql: Sql) -> Sql {
         if let Some(mark) = self.mark() {
             // The chained transaction has the options of the BEGIN.
             sql = sql.text("; SET ").text(mark).text(" = on; COMMIT AND CHAIN; RESET ").text(mark);
-        }
-        if self.commit {
-            sql = sql.text("; ").text(forbid_commit!("do not commit here"));
         }
         sql
     }

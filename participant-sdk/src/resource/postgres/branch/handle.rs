@@ -37,9 +37,9 @@ impl<D: Driver> PostgresResource<D> {
     /// [leave](PostgresBranch::leave) it, commit aborts and names this resource.
     ///
     /// If the transaction has worked in this database before, in this process, the new branch continues that work and
-    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. While it is still
-    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate). A warning is
-    /// then logged. In [strict mode](crate#strict-mode) this fails instead.
+    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. In
+    /// [strict mode](crate#strict-mode) this waits for that, and fails if the caller itself holds the branch or names another
+    /// isolation level. Without strict mode the new branch is then [separate](BeginOptions::separate), with a warning.
     ///
     /// # Errors
     /// See [`BranchError`]. No branch was begun.
@@ -67,9 +67,8 @@ impl<D: Driver> PostgresResource<D> {
 /// If you drop a branch without `enlist`, it is rolled back and the whole transaction aborts. The reason names
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
 /// [`read_only`](BeginOptions::read_only) branch can simply be dropped. Inside
-/// [`Pactum::atomic`](crate::Pactum::atomic) dropped branches are enlisted when the closure returns
-/// `Ok`, unless they were dropped in the middle of a statement. Only sqlx shows that: with another driver, return an
-/// error after a timeout.
+/// [`Pactum::atomic`](crate::Pactum::atomic) and [`participate`](crate::Pactum::participate), dropped branches are enlisted.
+/// As in a local transaction, a statement that is still running then is part of the work. So return an error after a timeout.
 ///
 /// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no. After a `ROLLBACK`, writes fail. A `COMMIT`
 /// fails in strict mode, or if the resource is [guarded](PostgresResource::guarded); otherwise what you committed stays, and the outcome is

@@ -61,7 +61,7 @@ pub(crate) struct Work<'a> {
     pub(crate) may_be_last: bool,
     /// Whether it could wait for the outcome after a read-only vote.
     pub(crate) may_stay_open: bool,
-    /// Whether another branch was used between its begin and its first statement.
+    /// Whether another branch may have been used between its snapshot and its first statement.
     pub(crate) was_begun_early: bool,
 }
 
@@ -145,7 +145,7 @@ SELECT EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pi
     AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))::text";
 
 /// The guard against COMMIT takes the snapshot (`guard.rs`).
-const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, a branch takes its snapshot at its begin, so no later lock guards \
+const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, this branch may have taken its snapshot before a lock that should guard \
     it: begin it after the work in other databases and use no table lock, or choose another level";
 
 /// Checks a local transaction whose work is done, and finds its xid. If it cannot be prepared, this fails

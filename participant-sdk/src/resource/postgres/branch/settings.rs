@@ -76,8 +76,14 @@ pub(crate) fn milliseconds(length: Duration) -> u32 {
 }
 
 /// Reads only the columns of [`Before`].
-pub(crate) const ASK: &str =
-    concat!("SELECT ", session_settings!(), ", ", session_limits!(), ", ", writes_by_default!());
+pub(crate) const ASK: &str = concat!(
+    "SELECT ",
+    session_settings!(),
+    ", ",
+    session_limits!(),
+    ", current_setting('default_transaction_isolation'), ",
+    writes_by_default!()
+);
 
 /// A session before its branch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,6 +91,8 @@ pub(crate) struct Before {
     /// The hash of its settings.
     pub(crate) settings: i64,
     pub(crate) limits: Limits,
+    /// Whether its default isolation level is above READ COMMITTED.
+    pub(crate) keeps_snapshot: bool,
     /// See `guard.rs`.
     pub(crate) writes_by_default: bool,
 }
@@ -92,7 +100,12 @@ pub(crate) struct Before {
 impl Before {
     /// Reads the answer to [`ASK`].
     pub(crate) fn read(row: &Row) -> Result<Self, sqlx::Error> {
-        Ok(Self { settings: row.get(0)?, limits: Limits::read(row, 1)?, writes_by_default: row.get(4)? })
+        Ok(Self {
+            settings: row.get(0)?,
+            limits: Limits::read(row, 1)?,
+            keeps_snapshot: row.is(4, "repeatable read") || row.is(4, "serializable"),
+            writes_by_default: row.get(5)?,
+        })
     }
 }
 

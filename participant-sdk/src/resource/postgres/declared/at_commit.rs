@@ -7,10 +7,12 @@ use pactum_core::coordinator::Operation;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
 
-use super::Statements;
+use super::in_transaction::run_declared;
 use super::statement::Statement;
+use super::{Key, Statements};
 use crate::context::Context;
-use crate::participant::EnlistError;
+use crate::participant::owner::Purpose;
+use crate::participant::{EnlistError, Enlister};
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
@@ -41,10 +43,13 @@ impl<D: Driver> PostgresResource<D> {
     ///
     /// If a statement fails, the transaction aborts, and [`TransactionError::sql_error`](crate::TransactionError::sql_error)
     /// has the database's error. If the transaction has also
-    /// [begun](Self::begin) work in this database, the statements run after that work, on its connection. In
-    /// [strict mode](crate#strict-mode), drop that branch before this call, and use no connection after it.
+    /// [begun](Self::begin) work in this database, the statements run after that work, on its connection.
     ///
-    /// The statements of several databases run one database after the other, in the order of the resources' names. So
+    /// In [strict mode](crate#strict-mode), drop a branch of this database before this call. Later work sees the statements' rows
+    /// and has their locks, so they are only faster as the application's last work. They run before the next `begin` or call. In
+    /// a called service, while you hold another branch, and with the hooks described below, they run at once.
+    ///
+    /// At the commit, the statements of several databases run one database after the other, in the order of the resources' names. So
     /// transactions that use only `at_commit` cause no deadlock across databases, in whatever order they call it.
     ///
     /// If the hooks of your pool send statements (`before_acquire`, `after_release`), for example to set a tenant's
@@ -52,7 +57,7 @@ impl<D: Driver> PostgresResource<D> {
     /// it, which takes more round trips. As with `begin`, call the resources in the same order everywhere. So it is with
     /// every resource that was made [with a driver and a URL](Self::with_driver).
     ///
-    /// If you drop the future, the statements are not part of the transaction.
+    /// If you drop the future, the statements are not part of the transaction, or it aborts.
     ///
     /// # Errors
     /// See [`BranchError`]. The statements are not part of the transaction.
@@ -68,56 +73,123 @@ impl<D: Driver> PostgresResource<D> {
 fn declare<'a>(
     inner: &'a Arc<Inner>,
     context: &'a Context,
-    statements: Vec<Statement>,
+    mut statements: Vec<Statement>,
 ) -> BoxFuture<'a, Result<(), BranchError>> {
     Box::pin(async move {
         let enlister = inner.settings().enlister.clone().ok_or(BranchError::NotStarted)?;
         if enlister.is_draining() {
             return Err(BranchError::NotEnlisted(EnlistError::Draining));
         }
-        let branch = inner.declared.branch(context);
-        let enlist = || async {
-            let (declared, name, id) = (&inner.declared, &inner.name, branch.key.1);
-            let connection = if inner.own_is_like_pool {
-                declared
-                    .hooked
-                    .connection(&inner.own, inner.statement_connections_max(), context.deadline())
-                    .await?
-            } else {
-                // Only a connection of the pool has the service's schema and role. The vote moves the statements to it.
-                if !inner.begun.has_writer(context.id()) {
-                    let mut branch = Box::pin(Branch::begin(inner, context, BeginOptions::new())).await?;
-                    // Another task may have begun work meanwhile, which this one continues.
-                    let is_new = !branch.continues();
-                    branch.local().is_placeholder = is_new;
-                    branch.keep();
-                }
-                None
-            };
-            let Some(connection) = connection else {
-                return enlister.declare(context, name, id).await.map_err(BranchError::NotEnlisted);
-            };
-            declared.hold(&branch.key, connection);
-            // The coordinator must know this branch, so that an abort frees the connection before the deadline.
-            let added = enlister.add(context, name, id).await.map_err(BranchError::NotEnlisted)?;
-            context.record_declared(added).then_some(()).ok_or_else(BranchError::ended)
-        };
-        branch.enlisted.get_or_try_init(enlist).await?;
-        if enlister.is_strict() {
-            context.note_statements(&inner.name, inner.begun.has_open_writer(context.id()));
+        if !enlister.is_strict() {
+            let key = enlist(inner, context, &enlister).await?;
+            return inner.declared.add(&key, statements).then_some(()).ok_or_else(BranchError::ended);
         }
-        inner.declared.add(&branch.key, statements).then_some(()).ok_or_else(BranchError::ended)
+        if may_wait(inner, context).await? {
+            let key = enlist(inner, context, &enlister).await?;
+            let resource = Arc::clone(inner);
+            let run = Box::new(move |context| run_waiting(resource, context));
+            let add = || inner.declared.add(&key, std::mem::take(&mut statements));
+            if let Some(is_open) = context.let_statements_wait(&inner.name, run, add) {
+                return is_open.then_some(()).ok_or_else(BranchError::ended);
+            }
+        }
+        Box::pin(run_now(Purpose::Work, inner, context, || statements)).await
     })
+}
+
+/// Whether the statements of a strict program could run at the vote, with the same effect as now.
+async fn may_wait(inner: &Inner, context: &Context) -> Result<bool, BranchError> {
+    let hooked = &inner.declared.hooked;
+    // These need the local transaction of a `begin`.
+    let has_level = inner.begun.has_reader(context.id()) || inner.begun.preferred(context.id()).is_some();
+    if has_level || hooked.is_known() || !context.lets_statements_wait() {
+        return Ok(false);
+    }
+    // Hooks must run in the caller's task.
+    Ok(!inner.own_is_like_pool
+        || hooked
+            .connection(&inner.own, inner.statement_connections_max(), context.deadline())
+            .await?
+            .is_none())
+}
+
+/// Runs the statements that have waited, because other work follows.
+fn run_waiting(inner: Arc<Inner>, context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let take = || inner.declared.take_early(context.id());
+        if let Err(error) = run_now(Purpose::WaitingStatements, &inner, &context, take).await {
+            context.spoil(&format!("the statements for {} could not run: {error}", inner.name));
+        }
+    })
+}
+
+/// Runs statements in the local transaction. If one fails, the vote tells that, as if they had run then.
+async fn run_now(
+    purpose: Purpose,
+    inner: &Arc<Inner>,
+    context: &Context,
+    statements: impl FnOnce() -> Vec<Statement>,
+) -> Result<(), BranchError> {
+    let mut branch = match Branch::begin_for(purpose, inner, context, BeginOptions::new()).await {
+        Err(_) if inner.begun.failure(context.id()).is_some() => return Ok(()),
+        begun => begun?,
+    };
+    branch.local().declared = statements();
+    match run_declared(branch.local()).await {
+        Ok(()) => branch.keep(),
+        Err(reason) => branch.fail(reason).await,
+    }
+    Ok(())
+}
+
+/// Makes the branch of the context's statements a part of the transaction.
+async fn enlist(inner: &Arc<Inner>, context: &Context, enlister: &Enlister) -> Result<Key, BranchError> {
+    let branch = inner.declared.branch(context);
+    let enlist = || async {
+        let (declared, name, id) = (&inner.declared, &inner.name, branch.key.1);
+        let connection = if inner.own_is_like_pool {
+            declared
+                .hooked
+                .connection(&inner.own, inner.statement_connections_max(), context.deadline())
+                .await?
+        } else {
+            // Only a connection of the pool has the service's schema and role. The vote moves the statements to it.
+            if !inner.begun.has_writer(context.id()) {
+                let begin =
+                    Branch::begin_for(Purpose::WaitingStatements, inner, context, BeginOptions::new());
+                let mut branch = Box::pin(begin).await?;
+                // Another task may have begun work meanwhile, which this one continues.
+                let is_new = !branch.continues();
+                branch.local().is_placeholder = is_new;
+                branch.keep();
+            }
+            None
+        };
+        let Some(connection) = connection else {
+            return enlister.declare(context, name, id).await.map_err(BranchError::NotEnlisted);
+        };
+        declared.hold(&branch.key, connection);
+        // The coordinator must know this branch, so that an abort frees the connection before the deadline.
+        let added = enlister.add(context, name, id).await.map_err(BranchError::NotEnlisted)?;
+        context.record_declared(added).then_some(()).ok_or_else(BranchError::ended)
+    };
+    branch.enlisted.get_or_try_init(enlist).await?;
+    Ok(branch.key)
 }
 
 impl Inner {
     /// Takes the statements that a branch runs alone at its vote.
     fn gather(&self, name: &PreparedName) -> Option<Statements> {
         self.declared.gather(name, |take| {
-            self.begun.find_finished(name, |begun| {
-                begun.local.options.is_shared_writer().then(|| {
-                    begun.local.declared.extend(take());
-                    (begun.checked, begun.local.is_placeholder) = (None, false);
+            // A placeholder is the last choice. It may be older than work that was begun at the same time.
+            [false, true].into_iter().find_map(|is_placeholder| {
+                self.begun.find_finished(name, |begun| {
+                    let fits = begun.local.options.is_shared_writer()
+                        && begun.local.is_placeholder == is_placeholder;
+                    fits.then(|| {
+                        begun.local.declared.extend(take());
+                        (begun.checked, begun.local.is_placeholder) = (None, false);
+                    })
                 })
             });
         })

@@ -6,7 +6,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use super::check_values;
 use super::plans::{Message, Plans};
 use super::statement::Statement;
-use crate::resource::database::{Local as _, checked};
+use crate::resource::database::checked;
 use crate::resource::hooks::BranchContext;
 use crate::resource::limits::limited;
 use crate::resource::options::BeginOptions;
@@ -27,7 +27,7 @@ pub(crate) async fn work(
         Some(connection) => begin_on(inner, connection, name.clone(), branch.deadline, options).await,
         None => LocalTransaction::begin(inner, name, branch.deadline, options).await,
     };
-    let mut local = begun.map_err(|error| AbortReason::new(AbortKind::LocalFailure, &error.to_string()))?;
+    let mut local = begun.map_err(|error| error.reason(AbortKind::LocalFailure))?;
     local.declared = statements;
     checked(inner, local).await
 }
@@ -39,8 +39,14 @@ pub(crate) async fn work(
 pub(crate) async fn run_declared(local: &mut LocalTransaction) -> Result<(), AbortReason> {
     let (statements, name) = (std::mem::take(&mut local.declared), local.name.clone());
     check_values(&statements)?;
-    // An earlier check has lifted the time limits.
-    local.begin_part(local.deadline, local.options).await?;
+    if let Some(reason) = &local.unmet {
+        return Err(reason.clone());
+    }
+    // It stays if the future is dropped, with some of the statements run.
+    local.unmet =
+        Some(AbortReason::new(AbortKind::LocalFailure, "at_commit was dropped while its statements ran"));
+    // After a drop or an error, a statement may have stayed prepared.
+    let was_spoiled = local.set_spoiled(true);
     let time_max = local.statement_time_max();
     let work = async {
         // The types are chosen for each branch, since another caller's names may mean other tables.
@@ -55,12 +61,9 @@ pub(crate) async fn run_declared(local: &mut LocalTransaction) -> Result<(), Abo
         let answers = run(local.session(), sql.text("SELECT pg_catalog.pg_current_xact_id()::text")).await?;
         Ok(places.wrong_count(&answers, &statements))
     };
-    match limited(time_max, work).await {
-        Ok(wrong) => wrong.map_or(Ok(()), Err),
-        Err(error) => {
-            // A statement may have stayed prepared.
-            local.spoil_session();
-            Err(abort_reason("the branch failed", &error))
-        }
-    }
+    let done = limited(time_max, work).await;
+    local.unmet = None;
+    let wrong = done.map_err(|error| abort_reason("the branch failed", &error))?;
+    local.set_spoiled(was_spoiled);
+    wrong.map_or(Ok(()), Err)
 }

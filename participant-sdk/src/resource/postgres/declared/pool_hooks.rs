@@ -33,6 +33,11 @@ const LOOKS: usize = 3;
 pub(crate) struct Hooked(OnceCell<Option<PgPool>>);
 
 impl Hooked {
+    /// Whether the pool is known to have such hooks.
+    pub(crate) fn is_known(&self) -> bool {
+        matches!(self.0.get(), Some(Some(_)))
+    }
+
     /// A connection on which the hooks have run in this task. `None` if any session is as good.
     pub(crate) async fn connection(
         &self,

@@ -35,6 +35,10 @@ impl SqlError {
             let crate::TransactionError::Aborted { reason, .. } = error.downcast_ref()? else { return None };
             Self::of(reason)
         });
+        let found = found.or_else(|| {
+            let crate::resource::BranchError::Ended(reason) = error.downcast_ref()? else { return None };
+            Self::of(reason)
+        });
         #[cfg(feature = "tokio-postgres")]
         let found = found.or_else(|| error.downcast_ref().map(super::with_tokio_postgres::refusal));
         #[cfg(feature = "sea-orm")]

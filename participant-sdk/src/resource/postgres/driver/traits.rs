@@ -57,6 +57,18 @@ pub trait Pooled: Session + Any + Sync {
         false
     }
 
+    /// Whether [`execute`](Session::execute) sends its commands when it is first polled, and the connection skips their answer if
+    /// the future is then dropped. The guard against `COMMIT` then takes no snapshot until the service borrows the connection.
+    fn sends_at_once(&self) -> bool {
+        false
+    }
+
+    /// The same as [`execute`](Session::execute). A connection that [sends at once](Self::sends_at_once) must have this if a
+    /// service can run statements through a shared reference.
+    fn execute_shared<'a>(&'a self, _commands: &'a str) -> Option<SqlFuture<'a, ()>> {
+        None
+    }
+
     /// Whether a nested transaction keeps the connection without borrowing it. An abort then waits for the service's closure.
     fn is_shared(&self) -> bool {
         false

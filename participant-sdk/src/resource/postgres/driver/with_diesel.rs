@@ -80,6 +80,14 @@ impl Pooled for Taken {
         drop(Object::take(self.0));
     }
 
+    fn sends_at_once(&self) -> bool {
+        true
+    }
+
+    fn execute_shared<'a>(&'a self, commands: &'a str) -> Option<SqlFuture<'a, ()>> {
+        Some(Box::pin(async { Ok((&*self.0).batch_execute(commands).await?) }))
+    }
+
     fn begin<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
         Box::pin(async { Ok(AnsiTransactionManager::begin_transaction_sql(&mut *self.0, commands).await?) })
     }

@@ -117,6 +117,14 @@ impl Pooled for Taken {
         true
     }
 
+    fn sends_at_once(&self) -> bool {
+        true
+    }
+
+    fn execute_shared<'a>(&'a self, commands: &'a str) -> Option<SqlFuture<'a, ()>> {
+        Some(Box::pin(async { Ok(self.execute_unprepared(commands).await.map(drop)?) }))
+    }
+
     fn queue_roll_back(&mut self) -> bool {
         self.rolls_back = true;
         true

@@ -49,6 +49,10 @@ impl Pooled for PoolConnection<Postgres> {
         })
     }
 
+    fn sends_at_once(&self) -> bool {
+        true
+    }
+
     fn queue_roll_back(&mut self) -> bool {
         let can = is_outermost(self);
         if can {

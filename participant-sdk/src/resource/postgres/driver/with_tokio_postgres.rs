@@ -58,6 +58,14 @@ impl DerefMut for Taken {
 }
 
 impl Pooled for Taken {
+    fn sends_at_once(&self) -> bool {
+        true
+    }
+
+    fn execute_shared<'a>(&'a self, commands: &'a str) -> Option<SqlFuture<'a, ()>> {
+        Some(Box::pin(async { Ok(self.0.batch_execute(commands).await?) }))
+    }
+
     fn close(self: Box<Self>) {
         drop(Client::take(self.0));
     }
@@ -72,11 +80,12 @@ impl Session for Taken {
         Box::pin(async { Ok(self.0.execute_typed(command, &[]).await?) })
     }
 
+    /// The query does not stay prepared, since a pool may run `DISCARD ALL` without clearing its cache of statements.
     fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
         Box::pin(async {
-            let query = self.0.prepare_typed_cached(query, &vec![Type::TEXT; values.len()]).await?;
-            let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|value| value as _).collect();
-            let rows = self.0.query(&query, &values).await?;
+            let values: Vec<(&(dyn ToSql + Sync), Type)> =
+                values.iter().map(|value| (value as _, Type::TEXT)).collect();
+            let rows = self.0.query_typed(query, &values).await?;
             Ok(rows.iter().map(|row| (0..row.len()).map(|at| row.try_get(at).ok()).collect()).collect())
         })
     }

@@ -26,8 +26,8 @@ impl Ticket {
         Self { name, queue: Arc::clone(queue) }
     }
 
-    pub(super) async fn turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.queue.lock().await
+    pub(super) async fn turn(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.queue).lock_owned().await
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use pactum_core::id::PreparedName;
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use pactum_guards::rights::WAL_LEVEL_CURE;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
@@ -219,12 +219,9 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
     let Some(refusal) = error.as_database_error() else {
         return AbortReason::new(kind, &format!("{doing}: {}", describe(error)));
     };
-    let constraint = refusal.constraint().map(|name| format!("{CONSTRAINT}{name}")).unwrap_or_default();
-    let end = format!("{SQLSTATE}{code}{constraint})");
     let separator = if advice.is_empty() { "" } else { "; " };
     let text = format!("{doing}: {}{separator}{advice}", refusal.message());
-    let text = &text[..text.floor_char_boundary(REASON_BYTES_MAX.saturating_sub(end.len()))];
-    AbortReason::new(kind, &format!("{text}{end}"))
+    AbortReason::of_statement(kind, &code, refusal.constraint(), &text)
 }
 
 /// The same for a statement of our own that has a [`guard`], which divides by zero.
@@ -238,24 +235,12 @@ pub(crate) fn ended_by_hand(doing: &str) -> AbortReason {
     AbortReason::new(AbortKind::LocalFailure, &format!("{doing}: {why}"))
 }
 
-/// How the reason of a refused statement ends: ` (SQLSTATE 23505) (constraint orders_pkey)`. Only text reaches the
-/// application, also through older coordinators. At the end, no value in the server's message can be taken for it.
-const SQLSTATE: &str = " (SQLSTATE ";
-const CONSTRAINT: &str = ") (constraint ";
-
-/// Leaves room for the coordinator to name the resource and the branch.
-const REASON_BYTES_MAX: usize = AbortReason::MESSAGE_BYTES_MAX - 100;
-
 impl SqlError {
     /// The error of PostgreSQL that made a branch vote no: of a statement of `at_commit`, of a handler, or of a deferred
     /// constraint. `None` if the reason is another one. It works for the branches of any process that uses this crate.
     pub fn of(reason: &AbortReason) -> Option<Self> {
-        let (_, end) = reason.message.strip_suffix(')')?.rsplit_once(SQLSTATE)?;
-        let (code, constraint) =
-            end.split_once(CONSTRAINT).map_or((end, None), |(code, name)| (code, Some(name)));
-        let is_code = code.len() == 5 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        (is_code && reason.kind != AbortKind::Requested)
-            .then(|| Self::refused(code, &reason.message, None, constraint))
+        let AbortCause::Statement { sqlstate, constraint } = reason.cause()? else { return None };
+        Some(Self::refused(sqlstate, &reason.message, None, constraint))
     }
 }
 
@@ -289,12 +274,12 @@ mod tests {
             for constraint in [None, Some("a (b)")] {
                 let reason =
                     abort_reason("failed", &SqlError::refused("23505", message, None, constraint).into());
-                let named = AbortReason::new(reason.kind, &format!("{}: {reason}", "r".repeat(64)));
+                let named = reason.within(&"r".repeat(64));
                 let found = SqlError::of(&named).unwrap();
                 assert_eq!((found.sqlstate(), found.constraint()), (Some("23505"), constraint));
             }
         }
-        assert!(SqlError::of(&abort_reason("failed", &SqlError::lost("gone").into())).is_none());
+        assert!(SqlError::of(&abort_reason("failed", &SqlError::lost(forged).into())).is_none());
     }
 
     #[test]

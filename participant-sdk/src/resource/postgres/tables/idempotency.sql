@@ -3,7 +3,7 @@ DECLARE
     installed regproc := pg_catalog.to_regproc('pactum_participant.claim_key');
 BEGIN
 -- The functions of version 0.2.0 have no revision. They are replaced, which keeps their rights and waits for no request.
-IF substring(pg_catalog.obj_description(installed, 'pg_proc') FROM '^revision ([0-9]+)$')::int >= 2 THEN RETURN; END IF;
+IF substring(pg_catalog.obj_description(installed, 'pg_proc') FROM '^revision ([0-9]+)$')::int >= 3 THEN RETURN; END IF;
 SET LOCAL lock_timeout = '2s';
 
 -- ALTER TABLE with IF NOT EXISTS would wait for prepared branches, and block all others meanwhile.
@@ -39,6 +39,16 @@ BEGIN
     FOR attempt IN 1..5 LOOP
         -- A branch has a limit already. Without one, repetitions of a stuck request would take all workers of a service.
         PERFORM set_config('lock_timeout', '30s', true) WHERE usual = '0';
+        -- The SDKs claim a key after their work, and have this lock meanwhile. Other callers wait for it here.
+        IF current_setting('pactum.has_turn', true) IS DISTINCT FROM 'on' THEN
+            BEGIN
+                PERFORM pg_catalog.pg_advisory_xact_lock_shared(pg_catalog.hashtextextended('pactum-key:'
+                    || encode(convert_to(scope, 'UTF8'), 'hex') || ':' || encode(convert_to(key, 'UTF8'), 'hex'), 0));
+                -- This frees the lock, so that a transaction can claim any number of keys.
+                RAISE raise_exception;
+            EXCEPTION WHEN raise_exception THEN NULL;
+            END;
+        END IF;
         INSERT INTO pactum_participant.inbox (consumer, id, digest, expires_at)
         VALUES (owner, key, asked, now() + coalesce(keep, '24 hours')) ON CONFLICT DO NOTHING;
         usual := set_config('lock_timeout', usual, true);
@@ -99,7 +109,7 @@ IF installed IS NULL THEN
     CREATE CONSTRAINT TRIGGER demand_result AFTER INSERT ON pactum_participant.inbox DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW WHEN (NEW.digest IS NOT NULL) EXECUTE FUNCTION pactum_participant.demand_result();
 END IF;
-COMMENT ON FUNCTION pactum_participant.claim_key IS 'revision 2';
+COMMENT ON FUNCTION pactum_participant.claim_key IS 'revision 3';
 
 EXCEPTION WHEN insufficient_privilege THEN
     IF installed IS NULL THEN RAISE; END IF;

@@ -10,7 +10,7 @@ use crate::world::Scope;
 
 pub const PAIR: &[&[usize]] = &[&[0, 1]];
 pub const ONE: &[&[usize]] = &[&[0]];
-const THREE: &[&[usize]] = &[&[0, 1, 2]];
+pub const THREE: &[&[usize]] = &[&[0, 1, 2]];
 
 pub const NONE: Trouble = Trouble {
     coordinator_crashes: 0,
@@ -55,6 +55,26 @@ pub fn ordered(scope: &mut Scope) {
 /// Branches commit in order, however long that takes.
 pub fn nested(scope: &mut Scope) {
     scope.commit_order = CommitOrder::Unlimited;
+}
+
+/// The last two participants write to one resource, at which the later write must win.
+pub fn two_writes(scope: &mut Scope) {
+    let home = scope.participants - 2;
+    scope.homes = (0..=home).chain([home]).collect();
+    scope.oldest_first = Some(home);
+}
+
+/// An outer branch stops waiting for those inside it.
+fn bounded(scope: &mut Scope) {
+    scope.commit_order = CommitOrder::Bounded;
+}
+
+/// The second branch stands for a call that has continued the first, and only one branch is allowed.
+pub fn a_call(scope: &mut Scope) {
+    nested(scope);
+    scope.homes = vec![0, 0];
+    scope.calls = Some(1);
+    scope.coordinator.branches_max = 1;
 }
 
 /// A participant that forgets a branch as soon as it has ended.
@@ -388,7 +408,7 @@ fn branches_commit_in_order() {
         .explore("nested branches, two coordinators");
     let late = Trouble { participant_crashes: 1, timeouts: 1, scans: 1, ..NONE };
     Explorer::new(1, PAIR, sized(late, Trouble { coordinator_crashes: 1, ..late }))
-        .with(|scope| scope.commit_order = CommitOrder::Bounded)
+        .with(bounded)
         .sees(&sights)
         .explore("nested branches, a bounded wait");
     let unblocked = Trouble { unblocks: 1, refusals: 1, ..NONE };
@@ -412,4 +432,33 @@ fn a_last_branch_in_the_commit_order() {
         .with(|scope| scope.log_home = Some(1))
         .sees(&[Sight::LastBranchCommitted])
         .explore("the log in the inner database");
+}
+
+/// D20: the later write to a resource wins, with each order, after a takeover, and if an outer branch does not wait.
+#[test]
+fn the_later_write_wins() {
+    let writes = |branches, trouble| {
+        Explorer::new(1, branches, trouble).with(two_writes).sees(&[Sight::BranchCommitted])
+    };
+    let crash = Trouble { coordinator_crashes: 1, ..NONE };
+    let crash = sized(crash, Trouble { timeouts: 1, ..crash });
+    writes(PAIR, crash).explore("two writes, no order");
+    writes(PAIR, crash).with(nested).explore("two writes, nested");
+    writes(PAIR, crash).with(|scope| scope.one_shot = true).explore("two submitted writes");
+    writes(THREE, Trouble { unblocks: 1, ..NONE }).with(nested).explore("two writes, unblocked");
+    writes(if full() { THREE } else { PAIR }, Trouble { timeouts: 1, ..NONE })
+        .with(bounded)
+        .explore("two writes, a bounded wait");
+    writes(&[&[1, 0, 2]], NONE).with(nested).explore("a branch between two writes");
+}
+
+/// Law 9: a branch for a call is beyond the limit. It votes read-only or no, or has work because its id is random.
+#[test]
+fn a_branch_for_a_call() {
+    let trouble = Trouble { read_only: 1, refusals: 1, coordinator_crashes: 1, ..NONE };
+    Explorer::new(1, PAIR, sized(trouble, Trouble { repeats: 1, timeouts: 1, ..trouble }))
+        .with(a_call)
+        .with(marker)
+        .sees(&[Sight::CommittedReported, Sight::AbortedReported])
+        .explore("a branch for a call");
 }

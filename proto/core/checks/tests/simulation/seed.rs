@@ -60,6 +60,8 @@ impl Simulation {
             homes,
             ordered: if seed % 4 == 3 { (0..resources.min(3)).collect() } else { Vec::new() },
             commit_order: CommitOrder::None,
+            oldest_first: None,
+            calls: None,
             talkative: true,
             goes_back: trouble.goes_back > 0,
             log_home: random.chance(250).then_some(0),
@@ -74,6 +76,10 @@ impl Simulation {
         };
         if seed % 4 == 1 && !scope.one_shot {
             scope.commit_order = if seed % 8 == 1 { CommitOrder::Bounded } else { CommitOrder::Unlimited };
+        }
+        // Only a database can hold the log, and there the order of commits does not decide which write wins.
+        if seed % 3 == 1 && scope.log_home.is_none() {
+            scope.oldest_first = Some(0);
         }
         // An operator's resolve is the usual way to close a transaction that the log has forgotten.
         if scope.one_shot && trouble.floor > 0 {

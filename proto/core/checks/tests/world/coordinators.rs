@@ -122,6 +122,7 @@ impl World {
                 let to =
                     self.participants.iter().position(|node| node.instance() == branch.instance && node.up());
                 if let Some(to) = to {
+                    self.tell_kind(place, id, &branch);
                     let execute = operation.is_some();
                     let body = ToParticipant::Prepare { id, branch, execute, one_phase };
                     self.send(Message::ToParticipant { to, from: run, body });

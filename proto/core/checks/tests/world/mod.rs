@@ -173,9 +173,17 @@ impl World {
             let enlisted = participant::Event::Enlisted { branch: branch.clone(), id, deadline };
             self.tell_participant(place, enlisted, now);
             // A real branch begins only when the one before it has enlisted, and this network would reorder them.
-            if self.scope.talkative && self.scope.commit_order == CommitOrder::None {
-                let body = ToCoordinator::Enlist { id, branch: branch.clone() };
-                self.send(Message::ToCoordinator { to: run, from: place, body });
+            let body = ToCoordinator::Enlist { id, branch: branch.clone() };
+            let enlist = Message::ToCoordinator { to: run, from: place, body };
+            if self.scope.oldest_first == Some(home) {
+                self.send(enlist.clone());
+                self.deliver(&enlist, false, now);
+                // Such a resource gives its work up unless the coordinator has answered, which a paused one does not.
+                if !self.coordinators[owner].core.as_ref().is_some_and(|core| core.is_open(id.gid)) {
+                    self.tell_participant(place, participant::Event::EnlistRefused { key }, now);
+                }
+            } else if self.scope.talkative && self.scope.commit_order == CommitOrder::None {
+                self.send(enlist);
             }
             branches.insert(branch);
         }

@@ -1,4 +1,5 @@
 //! A branch commits only after those that were begun after it, unless a coordinator has reported otherwise (D20).
+//! The branches of a resource that applies its writes at the commit always commit oldest first.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use pactum_core_checked::time::Timestamp;
 use super::{Held, World, place_of};
 
 impl World {
-    /// The branches of a transaction, from the outermost on.
-    fn begun(&self, number: usize) -> impl Iterator<Item = &Branch> {
+    /// The branches of a transaction, in the order of their begin.
+    pub(super) fn begun(&self, number: usize) -> impl Iterator<Item = &Branch> {
         let places = &self.scope.transactions[number % self.scope.transactions.len()];
         let branches = &self.transactions[number].branches;
         places.iter().filter_map(|place| branches.iter().find(|branch| place_of(branch.id) == *place))
@@ -24,6 +25,19 @@ impl World {
         let mut details = Details::default();
         Nesting::new(self.scope.commit_order, self.begun(number).map(|branch| branch.id)).store(&mut details);
         Arc::new(details)
+    }
+
+    fn commits_oldest_first(&self, branch: &Branch) -> bool {
+        self.scope.oldest_first == Some(self.scope.home(place_of(branch.id)))
+    }
+
+    /// What the shell does when it hands a Prepare to a participant.
+    pub(super) fn tell_kind(&mut self, place: usize, id: TransactionId, branch: &Branch) {
+        if self.commits_oldest_first(branch)
+            && let Some(core) = self.coordinators[place].core.as_mut()
+        {
+            core.commit_oldest_first(id.gid, branch.id);
+        }
     }
 
     /// An operator unblocks the outermost branch. A coordinator that does not drive the commit first takes it from the log.
@@ -51,11 +65,30 @@ impl World {
     /// The invariant. People, and databases that lose commits, are beyond it.
     pub(super) fn committed_in_order(&self, number: usize) -> Option<String> {
         let id = self.transactions[number].id;
+        let mut writes: Vec<&Branch> =
+            self.begun(number).filter(|it| self.commits_oldest_first(it)).collect();
+        writes.reverse();
+        if self.is_out_of_order(id, &writes) {
+            return Some("D20: a later write has committed before an earlier one".into());
+        }
         if self.scope.commit_order == CommitOrder::None || self.overtaken.contains(&id) {
             return None;
         }
-        let mut from_first_commit = self
-            .begun(number)
+        let mut nested = Vec::new();
+        for branch in self.begun(number) {
+            if self.commits_oldest_first(branch) {
+                nested.append(&mut writes);
+            } else {
+                nested.push(branch);
+            }
+        }
+        self.is_out_of_order(id, &nested).then(|| "D20: a branch has committed before one inside it".into())
+    }
+
+    /// Whether one of these branches has committed while a later one in the list is prepared.
+    fn is_out_of_order(&self, id: TransactionId, nested: &[&Branch]) -> bool {
+        let mut from_first_commit = nested
+            .iter()
             .filter_map(|branch| {
                 let database = &self.participants[self.scope.home(place_of(branch.id))].database;
                 let key = BranchKey { id, branch: branch.id };
@@ -65,8 +98,6 @@ impl World {
                 database.branches.get(&key).filter(|_| !is_excused)
             })
             .skip_while(|held| !matches!(held, Held::Committed(_)));
-        from_first_commit
-            .any(|held| matches!(held, Held::Prepared(_)))
-            .then(|| "D20: a branch has committed before one inside it".into())
+        from_first_commit.any(|held| matches!(held, Held::Prepared(_)))
     }
 }

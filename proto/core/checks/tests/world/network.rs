@@ -80,7 +80,7 @@ impl World {
         if self.scope.one_shot {
             let submitted =
                 |branch| coordinator::SubmittedBranch { branch, operation: participants::operation() };
-            let branches = branches.into_iter().map(submitted).collect();
+            let branches = self.begun(transaction).cloned().map(submitted).collect();
             return coordinator::Event::SubmitRequested { id, branches, details, timeout, wait, request };
         }
         coordinator::Event::CommitRequested { id, branches, details, timeout, wait, request }

@@ -14,6 +14,8 @@ impl World {
         let works_at_vote = self.scope.ordered.contains(&place_of(branch.id)) && !self.scope.one_shot;
         if works_at_vote {
             Branch { id: BranchId::working_at_vote(branch.id.number()), ..branch }
+        } else if self.scope.calls == Some(place_of(branch.id)) {
+            Branch { id: BranchId::for_call(branch.id.number()), ..branch }
         } else {
             branch
         }

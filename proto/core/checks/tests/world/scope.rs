@@ -25,6 +25,10 @@ pub struct Scope {
     /// The participants whose branches work at their vote. None is a second instance.
     pub ordered: Vec<usize>,
     pub commit_order: CommitOrder,
+    /// The participant whose resource applies its writes when they commit, so that the oldest branch must commit first.
+    pub oldest_first: Option<usize>,
+    /// The participant whose branches have ids for calls. Unless they vote read-only, that is by chance.
+    pub calls: Option<usize>,
     /// Whether to send messages that usually change nothing, too: enlistments, since Commit names all
     /// branches, and the answer *wait* to inquiries.
     pub talkative: bool,
@@ -57,6 +61,8 @@ impl Default for Scope {
             homes: Vec::new(),
             ordered: Vec::new(),
             commit_order: CommitOrder::None,
+            oldest_first: None,
+            calls: None,
             talkative: false,
             goes_back: false,
             log_home: None,

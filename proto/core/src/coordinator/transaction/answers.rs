@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Doubt, Inquirer, State, Step, Transaction, Waiter};
+use super::{BranchState, Doubt, Inquirer, State, Step, Transaction, Waiter};
 use crate::coordinator::Mutant;
 use crate::coordinator::command::{
     Answer, BranchView, InquiryAnswer, Phase, TransactionOutcome, TransactionView,
@@ -23,7 +23,7 @@ impl Transaction {
     pub(in crate::coordinator) fn outcome(&self) -> TransactionOutcome {
         let unfinished = || {
             self.branches
-                .iter()
+                .work()
                 .filter(|state| state.outcome.is_none() || state.is_overtaken)
                 .map(|state| state.branch.clone())
                 .collect()
@@ -134,14 +134,16 @@ impl Transaction {
                 // A repeated inquiry replaces the earlier one. Otherwise they would pile up while the log is
                 // unavailable.
                 let again = |asked: &Inquirer| asked.branch == branch.id && asked.evidence == evidence;
-                if let Some(place) = self.inquirers.iter().position(again) {
-                    let earlier = self.inquirers.swap_remove(place);
+                let mut inquirers = std::mem::take(&mut self.inquirers).into_vec();
+                if let Some(place) = inquirers.iter().position(again) {
+                    let earlier = inquirers.swap_remove(place);
                     let wait = InquiryAnswer::Wait { owner: self.id.incarnation };
                     step.reply(earlier.request, Answer::Inquiry(wait));
                 }
                 // The branch is added, so that it is sent the decision and reports how it ended.
                 self.add_voter(branch.clone(), Vote::Commit(evidence.clone()));
-                self.inquirers.push(Inquirer { request, branch: branch.id, evidence });
+                inquirers.push(Inquirer { request, branch: branch.id, evidence });
+                self.inquirers = inquirers.into();
             }
             State::Active
             | State::Preparing
@@ -160,7 +162,7 @@ impl Transaction {
 
     fn inquiry_answer(&self, branch: BranchId, evidence: &Evidence) -> InquiryAnswer {
         let state = self.branches.get(branch);
-        if state.is_some_and(|state| state.is_outside(self.awaited())) {
+        if state.is_some_and(|state| self.is_blocked(state)) {
             return InquiryAnswer::Wait { owner: self.id.incarnation };
         }
         let known = match &self.state {
@@ -212,7 +214,7 @@ impl Transaction {
 
     /// The resource of each branch that has not ended.
     pub(in crate::coordinator) fn unfinished_resources(&self) -> impl Iterator<Item = &ResourceName> {
-        self.branches.iter().filter(|state| state.outcome.is_none()).map(|state| &state.branch.resource)
+        self.branches.work().filter(|state| state.outcome.is_none()).map(|state| &state.branch.resource)
     }
 
     /// The transaction, as operators see it.
@@ -229,6 +231,10 @@ impl Transaction {
             | State::Over(_)
             | State::Dropped => (None, false),
         };
+        // Of the branches for calls, one is shown if the transaction waits for nothing else.
+        let has_work_voted =
+            self.state == State::Preparing && self.branches.work().all(BranchState::has_voted);
+        let awaited_call = self.branches.calls().next().filter(|_| has_work_voted);
         TransactionView {
             id: self.id,
             phase: self.phase(),
@@ -237,13 +243,14 @@ impl Transaction {
             reason,
             branches: self
                 .branches
-                .iter()
+                .work()
+                .chain(awaited_call)
                 .map(|state| BranchView {
                     branch: state.branch.clone(),
                     vote: state.vote().cloned(),
                     outcome: state.outcome.clone(),
                     attempts: state.attempts.into(),
-                    last_error: state.last_error.clone(),
+                    last_error: state.last_error.as_ref().map(|error| error.as_str().into()),
                 })
                 .collect(),
             next_attempt_in: self.retry_at.map(|at| at.since(now)),

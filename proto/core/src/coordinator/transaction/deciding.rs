@@ -6,7 +6,6 @@
 //! If the answer to a write is lost, it is repeated, unless a last branch made it. The log accepts one decision, so the repetition
 //! shows which it holds. If it holds another owner's transaction under this gid, this one can never be decided, and aborts.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{BranchState, Doubt, State, Step, Transaction};
@@ -76,13 +75,6 @@ impl Transaction {
         let mut transaction = Self::new(id, details, Timestamp::ORIGIN, state, step.now);
         transaction.recorded_undecided = true;
         transaction
-    }
-
-    /// Adds the branches that a request named, so that they are sent the decision and need not inquire.
-    pub(in crate::coordinator) fn add_named(&mut self, branches: BTreeSet<Branch>) {
-        for branch in branches {
-            self.branches.add(BranchState::new(branch, None));
-        }
     }
 
     /// Adds a branch that voted although its transaction is not known here (E5), so that it is sent the decision.
@@ -206,13 +198,8 @@ impl Transaction {
 
     fn obey_commit(&mut self, decided: &[DecidedBranch], step: &mut Step<'_>) {
         for DecidedBranch { branch, evidence } in decided {
-            let state = match self.branches.get_mut(branch.id) {
-                Some(state) => {
-                    state.branch = branch.clone();
-                    state
-                }
-                None => self.branches.add(BranchState::new(branch.clone(), None)),
-            };
+            let state = self.branches.add(BranchState::new(branch.clone(), None));
+            state.branch = branch.clone();
             state.votes(Vote::Commit(evidence.clone()));
         }
         // A branch that is not in the record gets no decision: it was read-only, or it is another execution, which

@@ -70,10 +70,15 @@ impl Transaction {
         let (id, attempt) = (self.id, self.attempts);
         let committing = matches!(self.state, State::Committing);
         let awaited = self.awaited();
+        let queued: Vec<_> =
+            self.branches.work().filter(|it| self.is_queued(it)).map(|it| it.branch.id).collect();
+        #[cfg(pactum_mutants)]
+        let queued = if step.config.plays(Mutant::OvertakesOwnResource) { Vec::new() } else { queued };
+        let must_wait = |state: &BranchState| state.is_outside(awaited) || queued.contains(&state.branch.id);
         let unfinished = self
             .branches
             .iter_mut()
-            .filter(|state| state.outcome.is_none() && !state.is_outside(awaited) && is_meant(state));
+            .filter(|state| state.outcome.is_none() && !must_wait(state) && is_meant(state));
         for state in unfinished {
             state.attempts = state.attempts.saturating_add(1);
             let branch = state.branch.clone();
@@ -150,32 +155,34 @@ impl Transaction {
                 outcome: heuristic,
             });
         }
+        let is_aborted = outcome == BranchOutcome::Aborted;
+        let was_overtaken = state.is_overtaken;
         state.outcome = Some(outcome);
         state.last_error = None;
+        if is_aborted {
+            self.branches.drop_call(branch.id);
+        }
         if self.awaited() != awaited {
             self.pass_turn(step);
+        } else if was_overtaken {
+            self.send_decisions_to(BranchState::is_passed_over, step);
         }
         self.check_finished(step);
         Ok(())
     }
 
     /// A branch could not be ended yet. The timer sends the decision again.
-    pub(in crate::coordinator) fn branch_failed(
-        &mut self,
-        branch: &Branch,
-        error: Arc<str>,
-        step: &Step<'_>,
-    ) {
+    pub(in crate::coordinator) fn branch_failed(&mut self, branch: &Branch, error: &str, step: &Step<'_>) {
         let state = self.branches.get_mut(branch.id);
         if let Some(state) = state.filter(|state| state.branch.resource == branch.resource) {
-            state.last_error = Some(error);
+            state.last_error = Some(Arc::new(error.to_owned()));
             self.restore_order(&branch.resource, step);
         }
     }
 
     /// Ends the transaction once every branch has ended.
     pub(super) fn check_finished(&mut self, step: &mut Step<'_>) {
-        let unfinished = self.branches.iter().filter(|state| state.outcome.is_none()).count();
+        let unfinished = self.branches.work().filter(|state| state.outcome.is_none()).count();
         match &self.state {
             State::Committing => {
                 // The answer names the overtaken branches, even if they have ended since.

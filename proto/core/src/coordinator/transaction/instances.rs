@@ -25,7 +25,7 @@ impl Transaction {
             | State::Dropped => return,
         }
         branch.not_attached = true;
-        branch.last_error = Some("no participant that can prepare it is attached".into());
+        branch.last_error = Some("no participant that can prepare it is attached".to_owned().into());
     }
 
     /// An instance attached: sends at once what waits for it.

@@ -31,10 +31,10 @@ impl BranchState {
 impl Transaction {
     /// Orders the resources of branches that work at their vote, and those that are named.
     pub(super) fn order_branches(&mut self, named: &BTreeSet<ResourceName>) {
-        let at_vote = self.branches.iter().filter(|state| state.branch.id.works_at_vote());
+        let at_vote = self.branches.work().filter(|state| state.branch.id.works_at_vote());
         let at_vote: smallvec::SmallVec<[ResourceName; 2]> =
             at_vote.map(|state| state.branch.resource.clone()).collect();
-        for state in self.branches.iter_mut() {
+        for state in self.branches.work_mut() {
             state.is_ordered =
                 at_vote.contains(&state.branch.resource) || named.contains(&state.branch.resource);
         }
@@ -42,6 +42,6 @@ impl Transaction {
 
     /// The first turn in which a vote is missing.
     pub(super) fn turn(&self) -> Option<Turn> {
-        self.branches.iter().filter_map(BranchState::turn).min()
+        self.branches.work().filter_map(BranchState::turn).min()
     }
 }

@@ -17,7 +17,7 @@ use crate::commit_order::Nesting;
 use crate::coordinator::command::{Command, Refusal};
 use crate::coordinator::event::{RequestId, SubmittedBranch, Wait};
 use crate::coordinator::{IllegalEvent, Mutant, is_own_register};
-use crate::id::{Branch, BranchId, ResourceName, TransactionId};
+use crate::id::{Branch, BranchId, CALLS_MAX, ResourceName, TransactionId};
 use crate::outcome::{BranchOutcome, DecidedBranch, Details};
 use crate::vote::{AbortKind, AbortReason, Vote};
 
@@ -44,10 +44,19 @@ impl Transaction {
             };
         }
         match self.state {
-            State::Active if self.branches.len() >= step.config.branches_max => Err(Refusal::TooManyBranches),
+            State::Active if self.branches.is_continued_by(&branch) => {
+                if self.branches.calls().len() >= CALLS_MAX {
+                    return Err(Refusal::TooManyBranches);
+                }
+                self.branches.add_call(branch);
+                Ok(())
+            }
+            State::Active if self.branches.work().len() >= step.config.branches_max => {
+                Err(Refusal::TooManyBranches)
+            }
             State::Active => {
-                let earlier = u8::try_from(self.branches.len()).ok();
-                self.branches.add(BranchState::new(branch, None)).depth = earlier;
+                let earlier = u8::try_from(self.branches.work().len()).ok();
+                self.branches.add(BranchState::new(branch, None)).rank = earlier;
                 Ok(())
             }
             State::Aborting { .. } | State::Over(_) | State::Dropped => Err(Refusal::Ended),
@@ -79,9 +88,7 @@ impl Transaction {
         }
         self.mark_unnamed(&named);
         let differs = self.set_difference(&named);
-        for branch in named {
-            self.branches.add(BranchState::new(branch, None));
-        }
+        self.add_named(named);
         self.enter(State::Preparing);
         self.wait_for_outcome(request, wait, step);
         if let Some(message) = differs {
@@ -117,7 +124,8 @@ impl Transaction {
         step: &mut Step<'_>,
     ) {
         for SubmittedBranch { branch, operation } in branches {
-            self.branches.add(BranchState::new(branch, Some(operation)));
+            let earlier = u8::try_from(self.branches.work().len()).ok();
+            self.branches.add(BranchState::new(branch, Some(operation))).rank = earlier;
         }
         self.enter(State::Preparing);
         self.wait_for_outcome(request, wait, step);
@@ -183,6 +191,7 @@ impl Transaction {
         step: &mut Step<'_>,
     ) -> Result<(), IllegalEvent> {
         let turn = self.turn();
+        let is_call = self.branches.is_call(voter.id);
         let Some(state) = self.branches.get_mut(voter.id) else {
             return self.vote_of_stranger(voter, &vote, step);
         };
@@ -190,6 +199,10 @@ impl Transaction {
             return self.vote_of_stranger(voter, &vote, step);
         }
         match self.state {
+            State::Preparing if is_call => {
+                self.call_votes(voter, vote, step);
+                Ok(())
+            }
             State::Preparing if state.is_unnamed() => {
                 self.unnamed_answers(voter, vote, step);
                 Ok(())
@@ -233,6 +246,7 @@ impl Transaction {
                     }
                     Vote::ReadOnly | Vote::Abort(_) => {
                         state.outcome = Some(BranchOutcome::Aborted);
+                        self.branches.drop_call(voter.id);
                         self.check_finished(step);
                     }
                 }
@@ -286,16 +300,16 @@ impl Transaction {
     }
 
     /// Proposes, or aborts, once the votes allow it.
-    fn count_votes(&mut self, step: &mut Step<'_>) {
+    pub(super) fn count_votes(&mut self, step: &mut Step<'_>) {
         if self.state != State::Preparing {
             return;
         }
-        let refused = self.branches.iter().find_map(|state| match state.vote() {
+        let refused = self.branches.work().find_map(|state| match state.vote() {
             Some(Vote::Abort(reason)) => Some((state.branch.resource.clone(), reason.clone())),
             Some(Vote::Commit(_) | Vote::ReadOnly) | None => None,
         });
         if let Some((resource, reason)) = refused {
-            self.abort(AbortReason::new(reason.kind, &format!("{resource}: {}", reason.message)), step);
+            self.abort(reason.within(resource.as_str()), step);
             return;
         }
         if self.branches.iter().any(|state| !state.has_voted()) {
@@ -319,6 +333,7 @@ impl Transaction {
         if step.config.plays(Mutant::CommitBeforeRecorded) {
             self.order_commits(&branches, step);
         }
+        self.put_oldest_first();
         self.enter(State::Proposing { branches, in_flight: false, maybe_written: false });
         self.propose(step);
     }
@@ -406,11 +421,13 @@ impl Transaction {
         }
         let turn = self.turn();
         let missing = |kept: &dyn Fn(&BranchState) -> bool| {
+            let mut seen = BTreeSet::new();
             let names: Vec<_> = self
                 .branches
                 .iter()
                 .filter(|state| state.is_asked_in(turn.as_ref()) && kept(state))
                 .map(|state| state.branch.resource.as_str())
+                .filter(|name| seen.insert(*name))
                 .collect();
             names.join(", ")
         };

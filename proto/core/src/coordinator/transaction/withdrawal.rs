@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::{BranchState, State, Step, Transaction};
 use crate::id::Branch;
-use crate::vote::{AbortKind, AbortReason, Vote};
+use crate::vote::{AbortCause, AbortKind, AbortReason, Vote};
 
 pub(super) fn not_named(branch: &Branch) -> String {
     format!("branch {} of {} is enlisted but was not named at commit", branch.id, branch.resource)
@@ -28,11 +28,12 @@ impl Transaction {
     }
 
     pub(super) fn has_unnamed(&self) -> bool {
-        self.branches.iter().any(BranchState::is_unnamed)
+        self.branches.work().any(BranchState::is_unnamed)
     }
 
     pub(super) fn unnamed_answers(&mut self, voter: &Branch, vote: Vote, step: &mut Step<'_>) {
-        let is_withdrawn = matches!(&vote, Vote::Abort(reason) if reason.is_withdrawal());
+        let is_withdrawn =
+            matches!(&vote, Vote::Abort(reason) if reason.cause() == Some(AbortCause::Withdrawn));
         #[cfg(pactum_mutants)]
         let is_withdrawn = is_withdrawn || step.config.plays(crate::coordinator::Mutant::AnyVoteWithdraws);
         if is_withdrawn {

@@ -5,7 +5,7 @@ use pactum_core::outcome::{Details, LookUpResult};
 
 use super::*;
 
-fn nested(order: CommitOrder, listed: &[Branch]) -> Arc<Details> {
+pub(super) fn nested(order: CommitOrder, listed: &[Branch]) -> Arc<Details> {
     let mut details = Details::default();
     Nesting::new(order, listed.iter().map(|branch| branch.id)).store(&mut details);
     Arc::new(details)
@@ -23,9 +23,17 @@ fn decide(core: &mut Core, order: CommitOrder, listed: &[Branch]) -> Vec<Command
         request: RequestId(1),
     });
     for branch in listed {
+        if branch.resource.as_str() == "files" {
+            core.0.commit_oldest_first(id.gid, branch.id);
+        }
         core.yes(id, branch);
     }
     core.proposal(id, Decision::Commit, ProposalResult::Won)
+}
+
+/// A branch of a resource that needs the oldest first.
+fn write(number: u64) -> Branch {
+    Branch { resource: ResourceName::new("files").unwrap(), ..branch(number) }
 }
 
 fn tells(orders: &[Command], told: &Branch) -> bool {
@@ -123,4 +131,33 @@ fn a_branch_that_is_cut_off_from_its_owner_waits_only_for_a_while() {
     assert_eq!(inquire(7), wait);
     assert_eq!(inquire(8), [reply(7, Answer::Inquiry(InquiryAnswer::Commit(evidence(1))))]);
     assert_eq!(core.0.poll_overtaken(), Some((id, branch(2))));
+}
+
+#[test]
+fn writes_share_the_place_of_the_first_while_branches_of_a_database_nest() {
+    let separate = Branch { id: BranchId::new(4), ..branch(1) };
+    let mut core = Core::new();
+    let mut orders =
+        decide(&mut core, CommitOrder::Unlimited, &[branch(1), write(3), separate.clone(), write(2)]);
+    for next in [separate, write(3), write(2), branch(1)] {
+        assert_eq!(orders, [send_commit(own(10), &next)]);
+        orders = core.finished(own(10), &next);
+    }
+}
+
+#[test]
+fn a_bounded_wait_frees_the_database_and_keeps_the_order_of_writes() {
+    let mut core = Core::new();
+    decide(&mut core, CommitOrder::Bounded, &[branch(1), write(2), write(3)]);
+    let orders = core.timeout(after(4));
+    assert!(tells(&orders, &branch(1)) && !tells(&orders, &write(3)));
+    core.finished(own(10), &branch(1));
+    assert!(!tells(&core.timeout(after(60)), &write(3)));
+    assert!(tells(&core.finished(own(10), &write(2)), &write(3)));
+}
+
+#[test]
+fn remote_calls_of_one_resource_commit_at_once() {
+    let calls = [1, 2].map(|number| Branch { id: BranchId::remote(number), ..write(number) });
+    assert_eq!(decide(&mut Core::new(), CommitOrder::Unlimited, &calls).len(), 2);
 }

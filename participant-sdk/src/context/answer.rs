@@ -1,0 +1,178 @@
+//! What a called service tells its caller: the branches of the call, or why the transaction must abort.
+
+use std::collections::BTreeMap;
+
+use futures::future::{BoxFuture, join_all};
+use http::header::{HeaderMap, HeaderValue};
+use pactum_core::id::{Branch, BranchId, InstanceId, ResourceName};
+use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
+use uuid::Uuid;
+
+use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
+
+/// Rolls back the work in one database, and tells whether a statement had failed there.
+type PostMortem = Box<dyn FnOnce() -> BoxFuture<'static, bool> + Send>;
+
+/// What a call knows of its own work.
+#[derive(Default)]
+pub(super) struct Answer {
+    post_mortems: BTreeMap<ResourceName, PostMortem>,
+    /// A statement has failed, and the handler's error does not show why.
+    has_hidden_failure: bool,
+}
+
+impl Context {
+    /// The headers for the response of a called service, whose caller passes them to [`Self::record_response`]. Use this if your
+    /// transport does not support [`ContextLayer::server`](super::ContextLayer::server). Call it when the handler has
+    /// returned, also with an error.
+    pub fn response_headers(&self) -> HeaderMap {
+        let mut enlisted = self.lock();
+        enlisted.running.is_answered = !self.is_own();
+        let mut all = HeaderMap::new();
+        let mut append = |name: &'static str, value: Option<String>| {
+            if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
+                all.append(name, value);
+            }
+        };
+        let line = |branches: &[Branch], more, too_many| {
+            headers::format_enlisted(&EnlistedHeader { branches: branches.to_vec(), more, too_many })
+        };
+        if let Some(reason) = enlisted.failure() {
+            append(ENLISTED_HEADER, line(&[], false, true));
+            append(ABORTED_HEADER, Some(headers::format_aborted(&reason)));
+            return all;
+        }
+        append(ENLISTED_HEADER, line(&enlisted.sorted(), enlisted.unanswered > 0, false));
+        all
+    }
+
+    /// Reads the branches from the headers of a response, or the reason why the transaction must abort. Call it once for each
+    /// call that carried [`Self::header_value`], also if the response is an error.
+    pub fn record_response(&self, headers: &HeaderMap) {
+        self.change(|enlisted| {
+            enlisted.unanswered = enlisted.unanswered.saturating_sub(1);
+            for value in headers.get_all(ABORTED_HEADER) {
+                enlisted.take_failure(headers::parse_aborted(value.to_str().unwrap_or_default()));
+            }
+            for value in headers.get_all(ENLISTED_HEADER) {
+                match value.to_str().ok().and_then(|text| headers::parse_enlisted(text).ok()) {
+                    Some(found) => enlisted.take_line(found),
+                    None => {
+                        enlisted.take_failure(incomplete("the list of branches in a response is malformed"));
+                    }
+                }
+            }
+        });
+    }
+
+    /// The branches known to have enlisted, in the order of their ids. A service can send them to its caller, for
+    /// [`Self::record_enlisted`], after its [closures](crate::Pactum::participate) have returned.
+    ///
+    /// If the work must not commit, a service gets a list that makes its caller's commit abort, and the application an empty one.
+    pub fn enlisted(&self) -> Vec<Branch> {
+        let mut enlisted = self.lock();
+        if self.is_own() {
+            return if enlisted.spoilt { Vec::new() } else { enlisted.sorted() };
+        }
+        enlisted.running.is_answered = true;
+        enlisted
+            .failure()
+            .map_or_else(|| enlisted.sorted(), |reason| failure_as_branches(reason.kind).to_vec())
+    }
+
+    /// Adds a branch that has enlisted. Adding it again changes nothing. With more than [`BRANCHES_MAX`](super::BRANCHES_MAX)
+    /// branches the transaction can only abort.
+    pub fn record_enlisted(&self, branch: Branch) {
+        let kinds = [AbortKind::LocalFailure, AbortKind::LockTimeout];
+        let failure = kinds.into_iter().find(|kind| failure_as_branches(*kind).contains(&branch));
+        self.change(|enlisted| {
+            if let Some(kind) = failure {
+                return enlisted
+                    .take_failure(AbortReason::new(kind, "the work of a called service has failed"));
+            }
+            enlisted.statements.note_unseen_call();
+            enlisted.take_branch(branch);
+        });
+    }
+
+    pub(crate) fn add_post_mortem(&self, resource: &ResourceName, look: PostMortem) {
+        self.lock().answer.post_mortems.insert(resource.clone(), look);
+    }
+
+    /// A closure has failed with an error that shows no error of a database. Returns whether a statement had failed all the same.
+    pub(crate) async fn look_for_hidden_failure(&self) -> bool {
+        let post_mortems = std::mem::take(&mut self.lock().answer.post_mortems);
+        let has_failed = join_all(post_mortems.into_values().map(|look| look())).await.contains(&true);
+        self.lock().answer.has_hidden_failure |= has_failed;
+        has_failed
+    }
+
+    /// The handler has returned. `is_server_error`: its status does not blame the request.
+    ///
+    /// PostgreSQL does not tell afterwards why a statement has failed. If the handler neither shows that error nor has an answer
+    /// for it, it may have been a deadlock. Another run does no harm if it was none.
+    pub(super) fn respond(&self, is_server_error: bool) -> HeaderMap {
+        {
+            let mut enlisted = self.lock();
+            if enlisted.running.respond() {
+                enlisted.break_for(incomplete("a part of its work was still running when it answered"));
+            }
+            if is_server_error && enlisted.answer.has_hidden_failure {
+                let why = "a statement has failed, perhaps in a conflict with another transaction";
+                enlisted.break_for(AbortReason::new(AbortKind::LockTimeout, why));
+            }
+        }
+        self.response_headers()
+    }
+}
+
+/// Two branches with one id. A coordinator aborts a commit that names them (law 9), so released callers need not know the form.
+fn failure_as_branches(kind: AbortKind) -> [Branch; 2] {
+    [1, 2].map(|instance| Branch {
+        id: BranchId::new(u64::from(kind == AbortKind::LockTimeout)),
+        resource: ResourceName::new("aborted").expect("it is a valid name"),
+        instance: InstanceId::from_uuid(Uuid::from_u128(instance)),
+        marker: false,
+    })
+}
+
+impl Enlisted {
+    /// Why the work that is done so far must not commit.
+    pub(super) fn failure(&self) -> Option<AbortReason> {
+        self.broken.clone().or_else(|| (self.joined > 0).then(|| incomplete(STILL_JOINED)))
+    }
+
+    fn take_line(&mut self, found: EnlistedHeader) {
+        for branch in found.branches {
+            self.take_branch(branch);
+        }
+        if found.more {
+            // Never counted as answered: the missing branches will not be reported later.
+            self.unanswered += 1;
+        }
+        if found.too_many {
+            self.take_failure(incomplete(
+                "a service could not list all of its branches, or a part of its work failed",
+            ));
+        }
+    }
+
+    fn take_branch(&mut self, branch: Branch) {
+        if self.branches.contains(&branch) {
+            return;
+        }
+        if branch.id.works_at_vote() {
+            self.statements.note_elsewhere(&branch.resource);
+        } else if !branch.id.is_remote() {
+            self.check_call_after_statements(&branch.resource);
+        }
+        self.add(branch);
+    }
+
+    /// The service has not named its branches, so only the coordinator can end them.
+    fn take_failure(&mut self, reason: AbortReason) {
+        self.unanswered += 1;
+        self.break_for(reason);
+    }
+}

@@ -1,0 +1,281 @@
+//! What happens before and after the work of a request.
+//!
+//! The work's transaction gets no statement of the key until the work has ended. So the work chooses the commit order, the
+//! isolation level and the time of each snapshot, as it would without a key.
+//!
+//! 1. The call waits for its *turn*, in this process (`turns.rs`) and among all (`locks.rs`). It keeps that until its transaction
+//!    has ended.
+//! 2. It looks the key up, by a claim that it rolls back. Unlike a query, that waits for a claim that is open or prepared.
+//! 3. After the work, one statement claims the key and stores the result. It fails if the key has a result by then. This alone
+//!    makes the work commit at most once.
+//!
+//! A key in an inner database is visible before the outer rows are, and a turn ends early if its process dies. So such a key has a
+//! *note* with the name of its branch, and a repetition waits until that transaction has finished.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use pactum_core::id::PreparedName;
+use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::{ABANDONED_GRACE, IDLE_ANSWER_TIME_MAX};
+use tokio::time::{sleep, timeout, timeout_at};
+
+use super::error::KeyError;
+use super::key::Key;
+use super::locks;
+use super::turns::Ticket;
+use crate::application::Pactum;
+use crate::context::Context;
+use crate::participant::owner::Purpose;
+use crate::resource::branch::Branch;
+use crate::resource::errors::{BranchError, describe};
+use crate::resource::limits::limited;
+use crate::resource::options::BeginOptions;
+use crate::resource::pool;
+use crate::resource::postgres::PostgresResource;
+use crate::resource::postgres::branch::required::ask;
+use crate::resource::postgres::branch::settings::milliseconds;
+use crate::resource::postgres::declared::statement::Statement;
+use crate::resource::postgres::driver::Driver;
+use crate::resource::postgres::rolled_back::RolledBack;
+use crate::resource::postgres::sessions::sql::{abort_reason, leads_astray};
+use crate::resource::postgres::state::Inner;
+
+const CLAIM: &str = "SELECT pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval)";
+
+/// A statement of its own, so that it sees the note of a transaction that the claim has waited for.
+const READ_NOTE: &str = "SELECT result FROM pactum_participant.inbox WHERE consumer = 'request-branch:' || $1::text AND id = $2::text";
+
+/// Returns one row, unless the transaction is read-only.
+const STORE: &str = "\
+SELECT FROM (
+    SELECT pg_catalog.set_config('pactum.result_follows', 'on', true), pg_catalog.set_config('pactum.has_turn', 'on', true),
+           pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval),
+           pactum_participant.store_result($1::text, $2::text, $5::text)
+    WHERE NOT pg_catalog.current_setting('transaction_read_only')::bool) AS stored";
+
+const WRITE_NOTE: &str = "\
+INSERT INTO pactum_participant.inbox (consumer, id, result, expires_at)
+VALUES ('request-branch:' || $1::text, $2::text, $3::text, pg_catalog.clock_timestamp() + coalesce($4::text::interval, '24 hours'))
+ON CONFLICT (consumer, id) DO UPDATE SET result = excluded.result, expires_at = excluded.expires_at";
+
+const NOT_CLAIMED: &str = "the idempotency key was not claimed";
+
+/// The stored result, if the key has committed.
+type Found = Result<Option<String>, KeyError>;
+
+/// One call with a key.
+#[derive(Clone, Copy)]
+pub(super) struct Call<'a> {
+    pub(super) pactum: &'a Pactum,
+    pub(super) inner: &'a Arc<Inner>,
+    pub(super) key: &'a Key,
+}
+
+impl<'a> Call<'a> {
+    /// Steps 1 and 2.
+    pub(super) fn enter(self, tx: &'a Context) -> BoxFuture<'a, Found> {
+        Box::pin(async move {
+            self.take_turn(tx).await?;
+            self.inner.begun.prefer(tx, self.key.options);
+            self.look_up(tx.deadline()).await
+        })
+    }
+
+    async fn take_turn(self, tx: &Context) -> Result<(), KeyError> {
+        let Key { scope, name, .. } = self.key;
+        let ticket = Ticket::new((Arc::as_ptr(self.inner).addr(), scope.clone(), name.clone()));
+        let turn = timeout(tx.time_left(), ticket.turn()).await.map_err(|_elapsed| KeyError::InUse(None))?;
+        let name = locks::name(scope, name);
+        let wait = self.wait(tx.deadline());
+        loop {
+            if let Some(lock) = self.inner.key_locks.try_take(self.inner.looking(), &name, tx).await {
+                tx.at_end(move || drop((lock, turn, ticket)));
+                return Ok(());
+            }
+            wait.pause("another process has the idempotency key").await?;
+        }
+    }
+
+    /// Step 2, on a connection of the service's pool, since only that has the role with the rights for keys.
+    fn look_up(self, deadline: Instant) -> BoxFuture<'a, Found> {
+        Box::pin(async move {
+            let mut trial = self.begin_trial(deadline).await?;
+            let Key { scope, name, request, .. } = self.key;
+            let keep = self.key.interval();
+            let values = [Some(scope.as_str()), Some(name.as_str()), Some(request.as_str()), keep.as_deref()];
+            let Some(result) = self.text(&mut trial, CLAIM, &values, deadline).await? else {
+                return Ok(None);
+            };
+            let note = self.text(&mut trial, READ_NOTE, &values[..2], deadline).await?;
+            drop(trial);
+            if let Some(branch) = note.and_then(|note| note.parse::<PreparedName>().ok()) {
+                self.await_outer_branches(&branch, deadline).await?;
+            }
+            Ok(Some(result))
+        })
+    }
+
+    /// After an abort: another call may have committed meanwhile without the turn, which may be why this one has failed.
+    pub(super) async fn look_again(self, deadline: Instant) -> Found {
+        // The caller should not wait long for its error if the database is down.
+        let deadline = deadline.min(Instant::now() + IDLE_ANSWER_TIME_MAX.get());
+        match timeout_at(deadline.into(), self.look_up(deadline)).await {
+            Ok(found @ (Ok(_) | Err(KeyError::Reused))) => found,
+            Ok(Err(_)) | Err(_) => Ok(None),
+        }
+    }
+
+    async fn begin_trial(self, deadline: Instant) -> Result<RolledBack, BranchError> {
+        let mut is_first = true;
+        loop {
+            let connection = pool::connection(&*self.inner.pool, deadline).await?;
+            let wait = self.wait(deadline).longest;
+            let silence = silence_max(deadline);
+            let begin = format!(
+                "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_catalog.set_config('pactum.has_turn', 'on', true), \
+                 pg_catalog.set_config('lock_timeout', '{}', true), \
+                 pg_catalog.set_config('idle_in_transaction_session_timeout', '{}', true)",
+                milliseconds(wait),
+                milliseconds(silence),
+            );
+            let limit = if is_first { IDLE_ANSWER_TIME_MAX.get() } else { silence };
+            match limited(limit, async { Ok(RolledBack::begin(connection, &begin).await?) }).await {
+                Ok(trial) => return Ok(trial),
+                // Not every pool tests its idle connections.
+                Err(_) if is_first => self.inner.pool.drop_idle(),
+                Err(error) => return Err(BranchError::NotBegun { message: describe(&error).into() }),
+            }
+            is_first = false;
+        }
+    }
+
+    /// Runs a query that returns at most one text.
+    async fn text(
+        self,
+        trial: &mut RolledBack,
+        query: &str,
+        values: &[Option<&str>],
+        deadline: Instant,
+    ) -> Found {
+        let asking = async {
+            let rows = trial.session().query(query, values).await?;
+            rows.first().map_or(Ok(None), |row| row.optional::<String>(0))
+        };
+        let error = match limited(silence_max(deadline), asking).await {
+            Ok(text) => return Ok(text),
+            Err(error) => error,
+        };
+        if leads_astray(&error) {
+            // After a failover, new connections go to the new primary.
+            trial.spoil();
+            self.inner.pool.drop_idle();
+        }
+        Err(KeyError::of_claim(BranchError::Ended(abort_reason(NOT_CLAIMED, &error))))
+    }
+
+    async fn await_outer_branches(self, branch: &PreparedName, deadline: Instant) -> Result<(), KeyError> {
+        if self.pactum.cluster().is_some_and(|cluster| cluster != branch.cluster) {
+            return Ok(());
+        }
+        let ids = BTreeSet::from([branch.id]);
+        let wait = self.wait(deadline);
+        while !self.pactum.unfinished(&ids).await.is_ok_and(|unfinished| unfinished.is_empty()) {
+            wait.pause("the transaction of the idempotency key has not finished in all of its resources")
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn wait(self, deadline: Instant) -> Wait {
+        let began = Instant::now();
+        Wait { began, longest: self.key.options.lock_time_max(deadline.saturating_duration_since(began)) }
+    }
+
+    /// Step 3.
+    pub(super) async fn store<D: Driver>(
+        self,
+        database: &PostgresResource<D>,
+        tx: &'a Context,
+        result: &str,
+    ) -> Result<(), BranchError> {
+        let resource = &self.inner.name;
+        let was_used = tx.has_used(resource);
+        let store = self.statement(STORE, &self.key.request).bind(result);
+        let has_begun = || self.inner.begun.has_begun(tx.id());
+        // Statements of `at_commit` get the key's isolation level only from a begin.
+        if has_begun() || was_used && self.key.options.isolation.is_some() {
+            return self.store_on_connection(tx, store).await;
+        }
+        database.at_commit(tx, store.rows(1)).await?;
+        // With some pools that call has begun a branch, which has its place in the order already.
+        if !was_used && !has_begun() {
+            tx.commit_last(resource);
+        }
+        let Some(note) = self.note(tx, false) else { return Ok(()) };
+        database.at_commit(tx, note).await
+    }
+
+    fn store_on_connection(
+        self,
+        tx: &'a Context,
+        store: Statement,
+    ) -> BoxFuture<'a, Result<(), BranchError>> {
+        Box::pin(async move {
+            // Statements for other databases go on waiting for their votes.
+            let continued = (Purpose::WaitingStatements, BeginOptions::new());
+            // This is for work that has sent SET TRANSACTION READ ONLY, which cannot be taken back.
+            let separate = (Purpose::SeparateWork, BeginOptions::new().separate());
+            for (purpose, options) in [continued, separate] {
+                let mut branch = Branch::begin_for(purpose, self.inner, tx, options).await?;
+                if ask(branch.local(), store.clone(), NOT_CLAIMED).await? {
+                    if let Some(note) = self.note(tx, options.separate) {
+                        ask(branch.local(), note, NOT_CLAIMED).await?;
+                    }
+                    return Ok(());
+                }
+            }
+            let problem = "the idempotency key cannot be stored, because its database is read-only";
+            Err(BranchError::Ended(AbortReason::new(AbortKind::LocalFailure, problem)))
+        })
+    }
+
+    /// The statement that writes the note, if the key needs one.
+    fn note(self, tx: &Context, is_separate: bool) -> Option<Statement> {
+        if !is_separate && tx.is_outermost(&self.inner.name) {
+            return None;
+        }
+        let branch = tx.enlisted().into_iter().find(|branch| branch.resource == self.inner.name)?;
+        let name = PreparedName { cluster: self.pactum.cluster()?, id: tx.id(), branch: branch.id };
+        Some(self.statement(WRITE_NOTE, &name.to_string()))
+    }
+
+    fn statement(self, sql: &'static str, text: &str) -> Statement {
+        Statement::new(sql).bind(&*self.key.scope).bind(&*self.key.name).bind(text).bind(self.key.interval())
+    }
+}
+
+/// After this time without a message, the other side of a connection is taken for dead.
+fn silence_max(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
+}
+
+/// A wait for another call, which ends like a wait for a lock.
+struct Wait {
+    began: Instant,
+    longest: Duration,
+}
+
+impl Wait {
+    /// The longer the wait has lasted, the less often it looks.
+    async fn pause(&self, why: &str) -> Result<(), KeyError> {
+        let pause = (self.began.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(100));
+        sleep(pause).await;
+        if self.began.elapsed() < self.longest {
+            return Ok(());
+        }
+        Err(KeyError::InUse(Some(BranchError::Ended(AbortReason::new(AbortKind::LockTimeout, why)))))
+    }
+}

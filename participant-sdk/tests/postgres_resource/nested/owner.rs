@@ -1,0 +1,169 @@
+//! All work in a database has one local transaction, and runs in the order of the program.
+
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use futures::future::try_join_all;
+use pactum::Statement;
+use pactum::resource::BeginOptions;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn helpers_and_calls_at_once_take_turns() {
+    let shop = Shop::strict().await;
+    shop.banks[OUTER].run(INSERT).await;
+    let done = shop.pactum.atomic(async |tx| -> Done {
+        tokio::try_join!(shop.called(OUTER, ADD), shop.called(OUTER, ADD))?;
+        tokio::try_join!(shop.helper(OUTER, &tx, ADD), shop.helper(OUTER, &tx, ADD), shop.joined(ADD))?;
+        // More than a transaction can have branches.
+        try_join_all((0..70).map(|_| shop.called(OUTER, ADD))).await?;
+        Ok(())
+    });
+    Box::pin(done).await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [75]);
+}
+
+#[tokio::test]
+async fn a_helper_that_waits_for_its_caller_is_refused_before_the_deadline() {
+    let shop = Shop::strict().await;
+    let begin = || shop.pactum.begin().timeout(Duration::from_hours(1));
+    let work = async |tx: Context| {
+        let _held = shop.resources[OUTER].begin(&tx).await?;
+        shop.pactum.participate(async |tx| shop.helper(OUTER, &tx, INSERT).await).await
+    };
+    shop.assert_refused(begin().atomic(work).await, "still in use").await;
+    let in_handler = begin().atomic(async |_| {
+        shop.call(500, shop.pactum.participate(work)).await.unwrap_err();
+        Ok(())
+    });
+    shop.assert_refused(in_handler.await, "in a called service, the work in orders is split").await;
+    let tx = begin().await.unwrap();
+    let _held = shop.resources[OUTER].begin(tx.context()).await.unwrap();
+    shop.assert_refused(shop.helper(OUTER, tx.context(), INSERT).await, "still in use").await;
+}
+
+#[tokio::test]
+async fn a_write_continues_the_transaction_that_has_read() {
+    let shop = Shop::strict().await;
+    let orders = &shop.resources[OUTER];
+    shop.banks[OUTER].run(INSERT).await;
+    for is_declared in [false, true] {
+        let tx = shop.pactum.begin().await.unwrap();
+        let reader = orders.begin_with(tx.context(), BeginOptions::new().serializable().read_only());
+        reader.await.unwrap().execute("TABLE ledger").await.unwrap();
+        shop.banks[OUTER].run(ADD).await;
+        if is_declared {
+            orders.at_commit(tx.context(), Statement::new(ADD)).await.unwrap();
+            assert_eq!(
+                tx.commit().or_fail().await.unwrap_err().sql_error().unwrap().sqlstate(),
+                Some("40001")
+            );
+        } else {
+            assert!(shop.send(OUTER, tx.context(), ADD).await.unwrap_err().to_string().contains("serialize"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reader_cannot_write_and_can_be_dropped_after_its_error() {
+    let shop = Shop::strict().await;
+    for place in [OUTER, INNER] {
+        let tx = shop.pactum.begin().await.unwrap();
+        let reader = shop.resources[OUTER].begin_with(tx.context(), BeginOptions::new().read_only());
+        reader.await.unwrap().execute("DELETE FROM ledger").await.unwrap_err();
+        shop.send(place, tx.context(), INSERT).await.unwrap();
+        tx.commit().or_fail().await.unwrap();
+        assert_eq!(shop.amounts(place).await, [0]);
+    }
+}
+
+#[tokio::test]
+async fn statements_run_before_later_work() {
+    let shop = Shop::strict().await;
+    let insert = async |tx: &Context| -> Done {
+        Ok(shop.resources[OUTER].at_commit(tx, Statement::new(INSERT)).await?)
+    };
+    for (first_is_called, second_is_called) in [(false, false), (false, true), (true, false), (true, true)] {
+        let done = shop.pactum.atomic(async |tx| {
+            if first_is_called {
+                shop.call(500, shop.pactum.participate(async |tx| insert(&tx).await)).await?;
+            } else {
+                insert(&tx).await?;
+            }
+            if second_is_called { shop.called(OUTER, ADD).await } else { shop.helper(OUTER, &tx, ADD).await }
+        });
+        done.await.unwrap();
+        assert_eq!(shop.amounts(OUTER).await, [1]);
+        shop.banks[OUTER].run("DELETE FROM ledger").await;
+    }
+}
+
+#[tokio::test]
+async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked() {
+    let shop = Shop::strict().await;
+    let run = async |has_connection: bool| {
+        let done = shop.pactum.atomic(async |tx| -> Done {
+            shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
+            let call = Context::parse(&tx.header_value())?;
+            if has_connection {
+                shop.send(INNER, &call, INSERT).await?;
+            }
+            tx.record_response(&call.response_headers());
+            Ok(())
+        });
+        done.await
+    };
+    shop.assert_refused(run(true).await, "at_commit after all other work").await;
+    run(false).await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [0]);
+}
+
+#[tokio::test]
+async fn a_stream_of_rows_can_be_left_early() {
+    let shop = Shop::strict().await;
+    let done = shop.pactum.atomic(async |tx| -> Done {
+        let mut order = shop.resources[OUTER].begin(&tx).await?;
+        order.execute(INSERT).await?;
+        let slow = "SELECT repeat('x', 20000), pg_sleep(0.02) FROM generate_series(1, 5)";
+        order.fetch(slow).try_next().await?;
+        Ok(())
+    });
+    done.await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [0]);
+}
+
+#[tokio::test]
+async fn work_after_a_failed_statement_gets_its_error() {
+    let shop = Shop::strict().await;
+    let done = shop.pactum.atomic(async |tx| -> Done {
+        shop.resources[OUTER].at_commit(&tx, Statement::new("SELECT 1/0")).await?;
+        shop.helper(OUTER, &tx, ADD).await?;
+        Err("the row of the statement is missing".into())
+    });
+    assert_eq!(pactum::SqlError::find(&*done.await.unwrap_err()).unwrap().sqlstate(), Some("22012"));
+}
+
+#[tokio::test]
+async fn a_write_at_another_level_is_refused_if_the_reads_would_have_protected_it() {
+    let shop = Shop::strict().await;
+    let run = |reader: BeginOptions| {
+        let orders = &shop.resources[OUTER];
+        shop.pactum.atomic(async move |tx| -> Done {
+            orders.begin_with(&tx, reader.read_only()).await?.execute("TABLE ledger").await?;
+            orders.begin_with(&tx, BeginOptions::new().serializable()).await?.execute(INSERT).await?;
+            Ok(())
+        })
+    };
+    shop.assert_refused(run(BeginOptions::new().repeatable_read()).await, "another isolation level").await;
+    run(BeginOptions::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_wait_that_ends_at_the_deadline_names_its_cause() {
+    let shop = Shop::strict().await;
+    let tx = shop.pactum.begin().await.unwrap();
+    let _held = shop.resources[OUTER].begin(tx.context()).await.unwrap();
+    let callback = Context::new(tx.id(), Duration::from_millis(200));
+    shop.assert_refused(shop.helper(OUTER, &callback, INSERT).await, "has held its branch of orders").await;
+}
