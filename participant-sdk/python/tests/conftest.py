@@ -52,3 +52,10 @@ def shop(coordinator: Coordinator, orders: Database, stock: Database) -> Iterato
     shop = Shop(coordinator, orders, stock)
     yield shop
     shop.pactum.close()
+
+
+@pytest.fixture
+def strict(coordinator: Coordinator, orders: Database) -> Iterator[pactum.Postgres]:
+    database = pactum.Postgres("orders", orders.url)
+    with pactum.connect(coordinator.url, databases=[database], strict=True):
+        yield database

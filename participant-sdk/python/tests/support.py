@@ -283,7 +283,12 @@ def call(tx: pactum.Context, *, answered: bool = True) -> Iterator[pactum.Contex
     called = pactum.Context.parse(tx.header())
     yield called
     if answered:
-        tx.record(filter(None, [called.enlisted_header()]))
+        record(tx, called.response_headers())
+
+
+def record(tx: pactum.Context, headers: list[tuple[str, str]]) -> None:
+    enlisted = [value for name, value in headers if name == "pactum-enlisted"]
+    tx.record(enlisted, [value for name, value in headers if name == "pactum-aborted"])
 
 
 def eventually(holds: Callable[[], bool]) -> None:

@@ -1,12 +1,16 @@
 """The short form for idempotency keys. The tests of the relay's crate have the rules."""
 
 import asyncio
+import os
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context
 from pathlib import Path
 
 import pytest
-from support import add
+from psycopg_pool import ConnectionPool
+from support import add, eventually
 
 import pactum
 
@@ -65,15 +69,117 @@ def test_repetitions_of_one_process_wait_without_a_connection(shop, orders, monk
 
     def work():
         with monkeypatch.context() as patch, ThreadPoolExecutor(1) as threads, pytest.raises(pactum.KeyInUse):
-            patch.setattr(shop.orders, "begin", None)
+            patch.setattr(shop.orders, "own", None)
             threads.submit(pactum.idempotent, shop.orders, list, key="thread", timeout=0.1, **arguments).result()
 
     async def work_async():
         with monkeypatch.context() as patch, pytest.raises(pactum.KeyInUse):
-            patch.setattr(shop.orders, "begin", None)
+            patch.setattr(shop.orders, "own", None)
             repetition = pactum.idempotent_async(shop.orders, list, key="task", timeout=0.1, **arguments)
             await Context().run(asyncio.create_task, repetition)
 
     orders.run(INSTALL)
     pactum.idempotent(shop.orders, work, key="thread", **arguments)
     asyncio.run(pactum.idempotent_async(shop.orders, work_async, key="task", **arguments))
+
+
+def once(database, key, work=list, **options):
+    """Also from inside the work of another call."""
+    return Context().run(pactum.idempotent, database, work, scope=7, key=key, request=None, **options)
+
+
+def test_a_lock_in_the_outer_database_guards_the_database_of_the_keys(shop, orders):
+    def work():
+        with shop.stock.begin() as shelf, shop.orders.begin() as order:
+            add(shelf, "lock")
+            order.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+            (seen,) = order.execute("select balance from accounts").fetchone()
+            order.execute("update accounts set balance = %s", [seen + 1])
+        return seen
+
+    orders.run(INSTALL)
+    with ThreadPoolExecutor(4) as threads:
+        assert sorted(threads.map(lambda n: once(shop.orders, f"count {n}", work), range(8))) == [*range(1000, 1008)]
+    # This one stands for a transaction whose process has died between the commits of its branches.
+    with pactum.transaction() as tx, shop.stock.begin() as shelf:
+        (name,) = shelf.execute("show pactum.branch").fetchone()
+        tx.header()  # The coordinator knows the transaction from here on.
+        tx.record([])
+        note = "consumer = 'request-branch:7' and id = 'count 0'"
+        assert orders.run(f"update pactum_participant.inbox set result = '{name}' where {note} returning 1")
+        with pytest.raises(pactum.KeyInUse):
+            once(shop.orders, "count 0", timeout=0.3)
+    assert once(shop.orders, "count 0") >= 1000
+
+
+def test_the_key_needs_no_further_connection_of_the_pool(coordinator, orders):
+    def reads():
+        with database.begin() as connection:
+            connection.execute("SET TRANSACTION READ ONLY")
+        return "read"
+
+    orders.run(INSTALL)
+    with ConnectionPool(orders.url, min_size=1) as pool:
+        database = pactum.Postgres("orders", orders.url, pool=pool)
+        with pactum.connect(coordinator.url, databases=[database], strict=True):
+            assert once(database, "reads", reads) == once(database, "reads") == "read"
+            taken = []
+            once(database, "full", lambda: taken.append(pool.getconn()))
+            pool.putconn(*taken)
+            assert once(database, "full") is None
+
+
+def test_other_processes_and_clients_of_sql_wait_for_the_work(shop, orders):
+    other = pactum.Postgres("orders", orders.url)
+    claims = []
+
+    def work():
+        with pytest.raises(pactum.KeyInUse):
+            once(other, "ü", timeout=0.3)
+        claims.append(threads.submit(orders.run, "select pactum_participant.claim_key('7', 'ü', 'null')"))
+        eventually(lambda: orders.run("select 1 from pg_stat_activity where wait_event = 'advisory'"))
+        return 1
+
+    orders.run(INSTALL)
+    with ThreadPoolExecutor(1) as threads:
+        assert once(shop.orders, "ü", work) == once(other, "ü") == 1
+    assert claims[0].result() == [("1",)]
+
+
+@pytest.mark.parametrize("has_turn", ["on", "off"])
+def test_work_that_is_overtaken_is_rolled_back(shop, orders, stock, has_turn):
+    """One client ignores the turn. The other waits for it, and gets it at the deadline of the work."""
+
+    def work():
+        orders.run(
+            f"set pactum.has_turn = {has_turn}; select pactum_participant.claim_key('7', '{has_turn}', 'null'), "
+            f"pactum_participant.store_result('7', '{has_turn}', '2')"
+        )
+        with shop.stock.begin() as shelf:
+            add(shelf, "twice")
+
+    orders.run(INSTALL)
+    if has_turn == "off":
+        with pytest.raises(pactum.Aborted):
+            once(shop.orders, has_turn, work, timeout=2)
+    assert once(shop.orders, has_turn, work) == 2
+    assert stock.keys() == []
+
+
+PAUSED = """
+import os, signal, sys, pactum
+pactum._key_locks._GRACE = 0.1
+orders = pactum.Postgres("orders", sys.argv[2])
+pactum.connect(sys.argv[1], databases=[orders])
+pactum.idempotent(orders, lambda: os.kill(os.getpid(), signal.SIGSTOP), scope=7, key="paused", request=None, timeout=3)
+"""
+
+
+def test_the_server_ends_the_turn_of_a_paused_process(shop, coordinator, orders):
+    orders.run(INSTALL)
+    with subprocess.Popen([sys.executable, "-c", PAUSED, coordinator.url, orders.url]) as paused:
+        try:
+            assert os.WIFSTOPPED(os.waitpid(paused.pid, os.WUNTRACED)[1])
+            assert once(shop.orders, "paused") == []
+        finally:
+            paused.kill()

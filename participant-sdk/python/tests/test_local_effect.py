@@ -86,7 +86,7 @@ def test_a_pool_for_asyncio_is_not_continued_in_a_thread(coordinator: Coordinato
 def test_blocks_that_wait_for_each_other_get_an_error(
     shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pactum._branch.TURN_WAIT", 0.1)
+    monkeypatch.setattr("pactum._branch._BEFORE_DEADLINE", 30)
     with pytest.raises(pactum.PactumError, match="pass its connection on"), pactum.transaction() as tx:
         with shop.orders.begin() as order, ThreadPoolExecutor() as threads:
             add(order, "a")
@@ -225,6 +225,9 @@ ENDS: dict[str, Callable[[psycopg.Connection[Any]], object]] = {
     "script": lambda connection: connection.execute(sql.SQL("select {}; -- done\n/* now */ End; begin").format(1)),
     "many": lambda connection: connection.cursor().executemany("commit", [()]),
     "stream": lambda connection: list(connection.cursor().stream("commit")),
+    "copy": lambda connection: connection.cursor().copy("commit").__enter__(),
+    "after close": lambda connection: connection.execute("close all; commit"),
+    "prepare": lambda connection: connection.execute("prepare transaction 'own'"),
     "rollback statement": lambda connection: connection.execute("rollback"),
 }
 

@@ -122,6 +122,50 @@ def test_it_frees_one_pool_while_another_is_busy(
         assert read() == 2000
 
 
+def test_waiting_readers_keep_one_connection_from_the_writers(shop: Shop, orders: Database, stock: Database) -> None:
+    with ConnectionPool(orders.url, min_size=4) as one, ConnectionPool(stock.url, min_size=1) as other:
+        both = pactum.Postgres("orders", orders.url, pool=one), pactum.Postgres("stock", stock.url, pool=other)
+
+        def read(_: int) -> int:
+            with pactum.snapshot(*both) as views:
+                return sum(map(balance, views))
+
+        with ThreadPoolExecutor(4) as threads, other.connection():
+            sums = threads.map(read, range(4))
+            eventually(lambda: other.get_stats()["requests_num"] > 2)
+            assert one.get_stats()["requests_num"] == 1
+        assert list(sums) == [2000] * 4
+
+
+@pytest.mark.parametrize("size", [1, 4] if IS_FULL else [4])
+def test_many_readers_and_writers_share_small_pools(
+    coordinator: Coordinator, orders: Database, stock: Database, size: int
+) -> None:
+    stop = threading.Event()
+
+    def write() -> None:
+        while not stop.is_set():
+            with pactum.transaction(), both[0].begin() as order, both[1].begin() as shelf:
+                add(order, "moved", 0)
+                add(shelf, "moved", 0)
+
+    def read(reader: int) -> int:
+        with pactum.snapshot(both[reader % 2], both[1 - reader % 2]) as views:
+            return sum(map(balance, views))
+
+    with ConnectionPool(orders.url, min_size=size) as one, ConnectionPool(stock.url, min_size=size) as other:
+        both = pactum.Postgres("orders", orders.url, pool=one), pactum.Postgres("stock", stock.url, pool=other)
+        with pactum.connect(coordinator.url, databases=both), ThreadPoolExecutor(24) as threads:
+            writers = [threads.submit(write) for _ in range(12)]
+            try:
+                eventually(lambda: bool(orders.keys()))
+                assert list(threads.map(read, range(12))) == [2000] * 12
+            finally:
+                stop.set()
+            for writer in writers:
+                writer.result()
+
+
 @pytest.mark.parametrize("in_block", [False, True])
 def test_a_cancelled_task_returns_its_connection(coordinator: Coordinator, orders: Database, in_block: bool) -> None:
     waits = threading.Event()

@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import Shop
-from support import IS_FULL, Coordinator, Database, add
+from support import IS_FULL, Database, add
 
 import pactum
-
-
-@pytest.fixture
-def strict(coordinator: Coordinator, orders: Database) -> Iterator[pactum.Postgres]:
-    database = pactum.Postgres("orders", orders.url)
-    with pactum.connect(coordinator.url, databases=[database], strict=True):
-        yield database
 
 
 def test_a_lock_in_the_outer_database_guards_the_inner_one(shop: Shop, stock: Database) -> None:

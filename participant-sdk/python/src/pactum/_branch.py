@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING, Any, cast
 
 import psycopg
 
-from ._context import Context, Failure
-from ._local import Turn
-from ._session import AsyncPool, LoopSession, Pool, ThreadSession
+from ._context import Context
+from ._session import LoopSession, ThreadSession
 from ._threads import complete, result_of
-from .errors import PactumError
+from ._turn import Turn
+from .errors import Aborted, PactumError
 
 if TYPE_CHECKING:
     from ._participant import Participant
     from ._postgres import Postgres
 
-#: How long a block waits for another one that runs no statement. That one may be waiting for this one.
-TURN_WAIT = 5.0
+#: A wait for another block ends so long before the deadline, so that its error comes before the abort.
+_BEFORE_DEADLINE = 0.1
 #: How long the first connection of a pool may be silent before another one is tried, and each further one.
 _FIRST_WAIT, _FURTHER_WAIT = 2.0, 0.5
 
@@ -49,14 +49,14 @@ class BranchWork:
         return self._work.name
 
     def __enter__(self) -> psycopg.Connection[Any]:
-        turn, work = self._ask(), self._work
+        turn = self._ask(blocks=True)
+        work = self._work
         try:
             for come in self._waiting(turn):
-                wait([come], TURN_WAIT)
+                wait([come], self._patience())
             self._enlist()
-            pool = cast("Pool | None", self.database._pool)
             for patience in self._attempts():
-                connection = pool.getconn() if pool else psycopg.connect(self.database.own.conninfo())
+                connection, pool = complete(self._connect(in_loop=False))
                 complete(work.begin(ThreadSession(connection, pool), patience))
             assert work.session is not None
             if work.session.loop is not None:
@@ -69,23 +69,29 @@ class BranchWork:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        try:
+            if error is None:
+                complete(self._work.close_streams())
+        except BaseException as failure:
+            self._end(failure)
+            raise
         self._end(error, is_intact=error is None and self._work.is_intact())
 
     async def __aenter__(self) -> psycopg.AsyncConnection[Any]:
-        turn, work = self._ask(), self._work
+        turn = self._ask(blocks=False)
+        work = self._work
         try:
             if self.context._blocks:
                 # Its commit would block the event loop, which has to prepare this branch.
                 raise PactumError("use `async with pactum.transaction()` for a branch with `async with`")
             for come in self._waiting(turn):
                 # Not in a thread: the block that has the turn needs one to end.
-                await asyncio.wait([asyncio.wrap_future(come)], timeout=TURN_WAIT)
+                await asyncio.wait([asyncio.wrap_future(come)], timeout=self._patience())
             if not self._enlist(may_block=False):
                 await self._in_thread(self._enlist)
-            pool = cast("AsyncPool | None", self.database._pool)
             for patience in self._attempts():
-                connecting = pool.getconn() if pool else psycopg.AsyncConnection.connect(self.database.own.conninfo())
-                await work.begin(LoopSession(await connecting, pool), patience)
+                connection, pool = await self._connect(in_loop=True)
+                await work.begin(LoopSession(connection, pool), patience)
             assert work.session is not None
             if work.session.loop is not asyncio.get_running_loop():
                 work.replace(LoopSession(psycopg.AsyncConnection(work.session.connection.pgconn), None))
@@ -102,6 +108,13 @@ class BranchWork:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        try:
+            if error is None:
+                await self._work.close_streams()
+        except BaseException as failure:
+            self._fail(failure)
+            self._participant.threads.submit(self._end, failure)
+            raise
         if error is not None:
             self._fail(error)
         elif self._work.is_intact():
@@ -118,7 +131,7 @@ class BranchWork:
         self._step = self._participant.threads.submit(step, *args)
         await result_of(self._step)
 
-    def _ask(self) -> Turn:
+    def _ask(self, *, blocks: bool) -> Turn:
         """Joins the queue for the connection."""
         if self._turn is not None:
             error = PactumError("this branch was begun before: call begin() for each block")
@@ -126,22 +139,24 @@ class BranchWork:
             raise error
         self.context._enter(self, self._work)
         around = frozenset(turn for turn in _around.get() if not turn.is_over)
-        self._turn = Turn(around)
+        self._turn = Turn(around, self._work, self.context, blocks=blocks)
         _around.set(around | {self._turn})
         self._work.ask(self._turn, self.context)
         return self._turn
 
     def _waiting(self, turn: Turn) -> Iterator[Future[None]]:
-        """Yields for each wait that is needed."""
-        seen: object = None
-        while turn.come is not None and not turn.come.done():
-            before, seen = seen, self._work.progress()
-            if before == seen and not turn.come.done():
-                raise PactumError(
-                    f"another block of this transaction has kept the connection of {self.database.name} for "
-                    f"{TURN_WAIT:.0f} s, and may be waiting for this one: end it first, or pass its connection on"
-                )
-            yield turn.come
+        """Yields what to wait for until the deadline, if another block has the connection."""
+        if turn.come is None:
+            return
+        held = f"another block of this transaction has the connection of {self.database.name}"
+        if why := turn.waits_for_itself():
+            raise Aborted(f"{held}, and {why}")
+        yield turn.come
+        if not turn.come.done():
+            raise Aborted(f"{held} at the deadline. If it waits for this one, end it first, or pass its connection on")
+
+    def _patience(self) -> float:
+        return max(0.0, self._work.time_left - _BEFORE_DEADLINE)
 
     def _enlist(self, *, may_block: bool = True) -> bool:
         """Returns false if it would have to block."""
@@ -156,6 +171,13 @@ class BranchWork:
                 yield _FURTHER_WAIT if attempt else _FIRST_WAIT
         if self._work.session is None:
             yield None
+
+    async def _connect(self, *, in_loop: bool) -> tuple[Any, Any]:
+        """Returns a connection, and its pool if it has one. For threads it blocks."""
+        pool = self.database._pool
+        kind = psycopg.AsyncConnection if in_loop else psycopg.Connection
+        coming: Any = pool.getconn() if pool else kind.connect(self.database.own.conninfo())
+        return await coming if in_loop else coming, pool
 
     def _connection(self) -> object:
         work = self._work
@@ -181,10 +203,11 @@ class BranchWork:
         """Makes the whole transaction abort. Does not block."""
         if self.failure is not None:
             return
-        self.failure, earlier = error, self._work.failure
-        if earlier is not None and isinstance(error, psycopg.Error) and hasattr(error, "add_note"):
-            error.add_note(f"{self.database.name}: {earlier.problem}")  # psycopg only says that it was cancelled.
+        self.failure = error
         self._work.fail(error)
         failure = self._work.failure
         assert failure is not None
-        self.context._fail(Failure(f"{self.database.name}: {failure.problem}", failure.is_conflict))
+        if isinstance(error, psycopg.Error) and failure.details != str(error) and hasattr(error, "add_note"):
+            # psycopg only says that the statement was cancelled, or that an earlier one has failed.
+            error.add_note(failure.within(self.database.name).problem)
+        self.context._fail(failure.within(self.database.name))

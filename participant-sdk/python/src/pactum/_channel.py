@@ -11,9 +11,16 @@ from typing import Any, Protocol, TypeVar, cast
 from urllib.parse import SplitResult, urlsplit
 
 import grpc
+from google.protobuf.empty_pb2 import Empty
 
+from ._log import log
 from .errors import Refused
 from .v1.snapshots_pb2 import TakeSnapshotRequest, TakeSnapshotResponse
+from .v1.transactions_pb2 import Welcome
+from .v1.types_pb2 import CAPABILITY_COMMIT_ORDER
+
+#: How long a coordinator may take to show its age.
+_AGE_WAIT = 2.0
 
 _OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
@@ -40,6 +47,14 @@ class CallFailed(Exception):
     def __init__(self, problem: str, *, final: bool = False) -> None:
         super().__init__(problem)
         self.final = final
+
+
+def describe(error: grpc.RpcError) -> str:
+    """The error of a call, in words."""
+    problem = f"{error.code().name}: {error.details()}"
+    if error.code() == grpc.StatusCode.UNIMPLEMENTED:
+        problem += " (this may be the operators' port: services use the address of `listen`, by default port 7600)"
+    return problem
 
 
 def short(text: object) -> str:
@@ -110,6 +125,8 @@ class Target:
         self._tls, self._token_file = tls, token_file
         #: The channel for calls, and its rpcs that were used.
         self._open: tuple[grpc.Channel, dict[str, Any]] | None = None
+        #: The run of the coordinator whose age is known.
+        self._examined = b""
         # gRPC would ask the proxy for this machine, too.
         proxy = parts.hostname not in ("localhost", "127.0.0.1", "::1")
         self._options = [*_OPTIONS, ("grpc.enable_http_proxy", int(proxy))]
@@ -138,12 +155,14 @@ class Target:
             return ()
         return (("authorization", f"Bearer {_read(self._token_file).decode().strip()}"),)
 
-    def call(self, rpc: str, request: Message, answer: type[A], timeout: float) -> A:
-        """Calls an rpc of the TransactionsService. Raises `CallFailed`."""
+    def call(
+        self, rpc: str, request: Message, answer: type[A], timeout: float, service: str = "TransactionsService"
+    ) -> A:
+        """Calls a unary rpc. Raises `CallFailed`."""
         try:
             channel, methods = self._open = self._open or (self.connect(), {})
             if rpc not in methods:
-                path, read = f"/pactum.v1.TransactionsService/{rpc}", cast(Any, answer).FromString
+                path, read = f"/pactum.v1.{service}/{rpc}", cast(Any, answer).FromString
                 methods[rpc] = channel.unary_unary(path, type(request).SerializeToString, read)
             return cast(A, methods[rpc](request, timeout=timeout, metadata=self._metadata()))
         except grpc.RpcError as error:
@@ -157,7 +176,28 @@ class Target:
         if code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED):
             # The next call connects anew, with the files as they are then.
             self._open = None
-        return CallFailed(f"{self.address}: {code.name}: {error.details()}", final=code in _FINAL)
+        return CallFailed(f"{self.address}: {describe(error)}", final=code in _FINAL)
+
+    def warn_if_old(self, welcome: Welcome) -> None:
+        """Warns once of a coordinator that has no commit order."""
+        if int(CAPABILITY_COMMIT_ORDER) in welcome.features or welcome.incarnation == self._examined:
+            return
+        # Version 0.2.0 has the order without saying so. It is the first with this call, and refuses the empty request.
+        try:
+            with contextlib.suppress(CallFailed), self.connect() as channel:
+                path = "/pactum.v1.ReportsService/Report"
+                report = channel.unary_unary(path, Empty.SerializeToString, Empty.FromString)
+                report(Empty(), timeout=_AGE_WAIT, metadata=self._metadata())
+        except grpc.RpcError as error:
+            if error.code() not in _FINAL:
+                return
+            if error.code() == grpc.StatusCode.UNIMPLEMENTED:
+                log.warning(
+                    "%s: the coordinator is older than 0.2.0 and has no commit order, so updates can be lost: upgrade "
+                    "it, or the gateway or service that it runs in",
+                    self.address,
+                )
+        self._examined = welcome.incarnation
 
     def take_snapshot(self, requests: Iterator[TakeSnapshotRequest], timeout: float) -> Any:
         """Opens the stream of the SnapshotsService, without waiting."""

@@ -8,7 +8,7 @@ import contextlib
 import os
 import time
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextvars import Token
 from pathlib import Path
 from types import TracebackType
@@ -16,13 +16,15 @@ from typing import Literal, get_args
 from weakref import WeakSet
 
 from ._channel import CallFailed, Target, Tls, jitter, short
-from ._context import BRANCHES_MAX, Context, Failure, active
+from ._context import BRANCHES_MAX, Context, active
 from ._coordinators import Coordinators
+from ._failure import Failure
 from ._log import log
 from ._participant import Participant
 from ._postgres import Postgres
 from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
 from ._snapshot import Snapshot
+from ._spelling import ORDER_LABEL, is_about_labels, is_lone_commit
 from ._threads import Threads, result_of
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
@@ -39,10 +41,6 @@ _CLOSE_WAIT = 10.0
 #: How long a branch waits for those that were begun after it, before it commits.
 CommitOrder = Literal["bounded", "unlimited", "none"]
 _DEFAULT_ORDER: CommitOrder = "unlimited"
-_ORDER_LABEL = "pactum.order"
-
-#: How a service in Rust ends its no vote if its code has sent COMMIT.
-_LONE_COMMIT = "committed alone: the local transaction was ended by its user, with COMMIT"
 
 
 def _checked(order: CommitOrder) -> CommitOrder:
@@ -179,12 +177,29 @@ class Transaction:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        try:
+            if error is None:
+                await self._wait_for_tasks()
+        except asyncio.CancelledError as cancelled:
+            await self._end_in_thread(cancelled)
+            raise
+        await self._end_in_thread(error)
+
+    async def _wait_for_tasks(self) -> None:
+        context = self._context
+        if context is not None and context._is_strict:
+            context._tasks.note_owner()
+            for pause in context._tasks.pauses():
+                await asyncio.sleep(pause)
+
+    async def _end_in_thread(self, error: BaseException | None) -> None:
         if (context := self._leave(error)) is None:
             return
+        must_abort = context._objection() is not None
         try:
             await result_of(self._pactum._threads.submit(self._end, context, error))
         except asyncio.CancelledError as cancelled:
-            if error is not None:
+            if error is not None or must_abort:
                 raise
             unknown = OutcomeUnknown(context.id, "its task was cancelled during the commit")
             log.error("%s", unknown)
@@ -224,6 +239,7 @@ class Transaction:
         return self._joined
 
     def _enter(self, context: Context) -> Context:
+        context._tasks.note_owner()
         self._context, self._token = context, active.set(context)
         return context
 
@@ -241,6 +257,7 @@ class Transaction:
         with contextlib.suppress(ValueError):
             # It was entered in another thread or task, as by a dependency of FastAPI.
             active.reset(self._token)
+        context._tasks.note_owner()
         context._close()
         self._context = None
         return context
@@ -251,26 +268,36 @@ class Transaction:
         use_grpc(self._pactum)
         self._owner, id = self._pactum._coordinators.begin(self._request, min(self._timeout, _ANSWER_WAIT))
         context = Context(id, self._timeout)
-        context._is_origin, context._refuses_split = True, self._pactum._is_strict
+        context._is_origin = True
+        if self._pactum._is_strict:
+            context._make_strict()
         return context
 
     def _end(self, context: Context, error: BaseException | None) -> None:
-        if error is not None:
-            return self._abort(context, error)
-        branches, may_miss, broken = context._branch_set()
-        failure = context._failure or context._cut_short
-        if broken:
-            failure = failure or Failure("the work of a called service failed, or there are more than 64 branches")
+        branches, may_miss, _ = context._branch_set()
+        failure = context._objection()
         if may_miss and not branches:
             failure = failure or Failure("a call to a service was not answered")
+        if error is not None:
+            self._abort(context, error)
+            context._can_retry = failure is not None and failure.is_conflict
+            if context._broken is not None and hasattr(error, "add_note"):
+                # The error of an HTTP client names only a status.
+                with contextlib.suppress(AttributeError):  # The exception is frozen.
+                    error.add_note(context._broken.problem)
+            return
         if failure is not None:
             aborted = Aborted(f"the transaction was aborted: {failure.problem}", can_retry=failure.is_conflict)
             for work in list(context._work):
                 work.fail(failure)
             self._abort(context, aborted)
+            context._can_retry = aborted.can_retry
             raise aborted
         try:
             self._ask_to_commit(context, branches)
+        except Aborted as refusal:
+            context._can_retry = refusal.can_retry
+            raise
         except PactumError:
             raise
         except Exception as error:  # Raised by a signal handler, as Celery's time limit.
@@ -281,27 +308,22 @@ class Transaction:
 
     def _ask_to_commit(self, context: Context, branches: Sequence[types.Branch]) -> None:
         request = t.CommitRequest(id=context._id, branches=branches, details=self._request.details)
-        request.details.labels[_ORDER_LABEL] = self._order
+        request.details.labels[ORDER_LABEL] = self._order
         request.timeout.FromMilliseconds(int(context.time_left * 1000))
-        targets = [self._owner, *(target for target in self._pactum.targets() if target is not self._owner)]
-        until, pause, turn, problem = time.monotonic() + context.time_left + _GRACE, 0.02, 0, "its deadline has passed"
-        while time.monotonic() < until:
-            # Repeating is safe: a transaction starts once, and every coordinator answers with its outcome.
-            target = targets[turn % len(targets)]
-            turn += 1
+        refusing: set[Target] = set()
+        pause = 0.02
+        problem = ""
+        # Repeating is safe: a transaction starts once, and every coordinator answers with its outcome.
+        for turn, target in enumerate(self._to_ask(context, refusing)):
             try:
-                outcome = target.call("Commit", request, t.CommitResponse, timeout=_ANSWER_WAIT).outcome
+                outcome = _commit_at(target, request)
             except CallFailed as error:
                 problem = str(error)
+                if error.final and turn == 0:
+                    self._abort(context, error)
+                    raise Refused(f"the commit was refused: {problem}") from None
                 if error.final:
-                    if "details.labels" in problem and _ORDER_LABEL in request.details.labels:
-                        del request.details.labels[_ORDER_LABEL]
-                        turn -= 1  # A coordinator that does not know this label counts it among the 16.
-                        continue
-                    if turn == 1:
-                        self._abort(context, error)
-                        raise Refused(f"the commit was refused: {problem}") from None
-                    break
+                    refusing.add(target)
             else:
                 if settle(outcome):
                     context._unfinished = tuple(branch.resource for branch in outcome.unfinished)
@@ -322,10 +344,21 @@ class Transaction:
             pause = min(0.5, pause * 2)
         raise OutcomeUnknown(context.id, problem)
 
+    def _to_ask(self, context: Context, refusing: set[Target]) -> Iterator[Target]:
+        """The coordinators, round after round. The last round is completed, since any of them may know the outcome."""
+        until = time.monotonic() + context.time_left + _GRACE
+        while True:
+            known = dict.fromkeys([self._owner, *self._pactum.targets()])
+            targets = [target for target in known if target not in refusing]
+            yield from targets
+            if not targets or time.monotonic() > until:
+                return
+
     def _abort(self, context: Context, error: BaseException) -> None:
         """Tells the owner. If that fails, the transaction aborts at its deadline."""
-        branches = context._branch_set()[0][:BRANCHES_MAX]
-        request = t.AbortRequest(id=context._id, branches=branches, message=short(f"{type(error).__name__}: {error}"))
+        branches = context._branch_set()[0]
+        message = short(f"{type(error).__name__}: {error}")
+        request = t.AbortRequest(id=context._id, branches=branches[:BRANCHES_MAX], message=message)
         outcome = types.Outcome()
         try:
             outcome = self._owner.call("Abort", request, t.AbortResponse, timeout=_ABORT_WAIT).outcome
@@ -337,9 +370,19 @@ class Transaction:
         _refuse_heuristic(outcome)
 
 
+def _commit_at(target: Target, request: t.CommitRequest) -> types.Outcome:
+    try:
+        return target.call("Commit", request, t.CommitResponse, timeout=_ANSWER_WAIT).outcome
+    except CallFailed as error:
+        if not (error.final and is_about_labels(str(error)) and ORDER_LABEL in request.details.labels):
+            raise
+    del request.details.labels[ORDER_LABEL]
+    return _commit_at(target, request)
+
+
 def _refuse_heuristic(outcome: types.Outcome) -> None:
     """Raises if a branch has ended against the decision."""
-    if outcome.reason.message.endswith(_LONE_COMMIT) and outcome.reason.kind == types.ABORT_KIND_LOCAL_FAILURE:
+    if is_lone_commit(outcome.reason):
         raise HeuristicOutcome(outcome.reason.message)
     if outcome.heuristic != types.BRANCH_OUTCOME_UNSPECIFIED:
         how = types.BranchOutcome.Name(outcome.heuristic)
@@ -381,8 +424,8 @@ def connect(
     service that take part. ``token_file`` has a token, and is read again for each call.
 
     New programs pass ``strict=True``. It refuses what would differ from nested local transactions: work in one database
-    that is split between two processes, ``join=True`` without a transaction, and a transaction inside another one
-    without ``join``. ``commit_order`` is the default for :func:`transaction`.
+    that is split between two processes, ``join=True`` without a transaction, a transaction inside another one
+    without ``join``, and half of a task's work. ``commit_order`` is the default for :func:`transaction`.
     """
     global _default
     _default = Pactum(

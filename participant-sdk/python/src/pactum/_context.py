@@ -1,35 +1,33 @@
-"""The transaction that a piece of work belongs to, and the two headers that carry it: see docs/protocol.md."""
+"""The transaction that a piece of work belongs to, and the headers that carry it: see docs/protocol.md."""
 
 from __future__ import annotations
 
-import re
 import threading
 import time
 from collections.abc import Iterable
 from contextvars import ContextVar
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from . import _spelling as spelling
+from ._failure import Failure
 from ._log import log
+from ._spelling import BranchKind
+from ._tasks import Tasks
+from ._threads import complete
+from ._turn import current_runner
 from .errors import PactumError
 from .v1.types_pb2 import Branch, TransactionId
 
 if TYPE_CHECKING:
     from ._branch import BranchWork
     from ._local import LocalWork
+    from ._stream import LateEnlistment
 
 
-CONTEXT_HEADER = "pactum-context"
-ENLISTED_HEADER = "pactum-enlisted"
+#: The limits of coordinators: for branches with work, and for calls that continue such work.
 BRANCHES_MAX = 64
-TIME_LEFT_MAX = 3600.0
-
-_CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.ASCII)
-_BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
-_NIL = bytes(16)
-#: How the id of a branch begins that stands for a remote call, and has no local transaction.
-_REMOTE = 0x7E407ECA11
+CALLS_MAX = 4096
 
 #: The resources of whose split work this process has warned, and how many there may be: responses can name any.
 _warned: set[str] = set()
@@ -37,30 +35,6 @@ _WARNED_MAX = 1000
 
 #: The current context, for each thread and each asyncio task.
 active: ContextVar[Context | None] = ContextVar("pactum", default=None)
-
-
-@dataclass(frozen=True)
-class Failure:
-    """Why work cannot be committed."""
-
-    problem: str
-    #: Whether a repetition can avoid it.
-    is_conflict: bool = False
-
-    @classmethod
-    def of(cls, what: str, error: BaseException) -> Failure:
-        return cls(f"{what} failed with {type(error).__name__}: {error}", is_conflict(error))
-
-
-def is_conflict(error: object, depth: int = 8) -> bool:
-    """Whether a repetition can avoid this error, or one that it wraps."""
-    if getattr(error, "sqlstate", None) in ("55P03", "40P01", "40001") or getattr(error, "can_retry", False):
-        return True
-    if depth == 0 or not isinstance(error, BaseException):
-        return False
-    members = getattr(error, "exceptions", ())  # Those of an ExceptionGroup.
-    wrapped = (error.__cause__ or error.__context__, *(members if isinstance(members, tuple) else ()))
-    return any(is_conflict(inner, depth - 1) for inner in wrapped)
 
 
 class Context:
@@ -72,11 +46,24 @@ class Context:
 
     def __init__(self, id: TransactionId, time_left: float) -> None:
         self._id = id
-        self._deadline = time.monotonic() + min(time_left, TIME_LEFT_MAX)
+        self._deadline = time.monotonic() + min(time_left, spelling.TIME_LEFT_MAX)
         self._lock = threading.Lock()
         self._branches: dict[int, Branch] = {}
+        #: Those that do not merely stand for a call.
+        self._with_work: list[Branch] = []
         self._unanswered = 0
-        self._broken = False
+        #: For each unanswered call, the task or thread that waits for it. `None` if that is not known.
+        self._callers: list[object] = []
+        #: Why the branches must not be named.
+        self._broken: Failure | None = None
+        #: The branches of this process that the coordinator may not know yet.
+        self._late: list[LateEnlistment] = []
+        #: A resource in which a called service has left statements for the vote, and one that was used after that.
+        self._deferred = ""
+        self._overtaking = ""
+        self._tasks = Tasks()
+        self._is_strict = False
+        self._can_retry = False
         #: Whether it is committed through this object, so that the commit names all its branches.
         self._is_origin = False
         #: Whether it was begun by `with`, so that its commit blocks this thread.
@@ -108,12 +95,7 @@ class Context:
         Raises ``ValueError`` if it is malformed. Refuse the request then: its caller expects the work to be part of
         the transaction.
         """
-        match = _CONTEXT.fullmatch(header)
-        if match:
-            incarnation, gid, left = bytes.fromhex(match[1]), bytes.fromhex(match[2]), int(match[3])
-            if incarnation != _NIL and gid != _NIL and left <= TIME_LEFT_MAX * 1000:
-                return cls(TransactionId(incarnation=incarnation, gid=gid), left / 1000)
-        raise ValueError(f"header {CONTEXT_HEADER} is malformed: <incarnation>-<gid>-<milliseconds left> is needed")
+        return cls(*spelling.read_context(header))
 
     @property
     def id(self) -> str:
@@ -133,6 +115,14 @@ class Context:
         """
         return self._unfinished
 
+    @property
+    def can_retry(self) -> bool:
+        """After the block: whether the transaction has aborted, and the same work may succeed if it is run again.
+
+        It also tells of a conflict in a called service, for which the block has raised an error of its HTTP client.
+        """
+        return self._can_retry
+
     def refuse_split_work(self) -> None:
         """Makes the transaction abort if two processes work in one database, earlier or later.
 
@@ -151,44 +141,121 @@ class Context:
     def header(self) -> str:
         """The value of ``pactum-context`` for a call that starts now. Pass its response to :meth:`record`.
 
-        :func:`pactum.carry` does both for requests and httpx.
+        :func:`pactum.carry` does both for requests and httpx. After the first ``begin`` of a database, this method
+        waits for one answer of the coordinator.
         """
-        with self._lock:
-            self._unanswered += 1
-        return f"{self._id.incarnation.hex()}-{self._id.gid.hex()}-{int(self.time_left * 1000)}"
+        return complete(self._header(None, in_loop=False))
 
-    def record(self, enlisted: Iterable[str]) -> None:
-        """Reads the ``pactum-enlisted`` headers of a response, also of one with an error status."""
+    def record(self, enlisted: Iterable[str], aborted: Iterable[str] = ()) -> None:
+        """Reads ``pactum-enlisted`` and ``pactum-aborted`` of a response, also of an error."""
+        entries = [entry.strip(" \t") for line in enlisted for entry in line.split(",")]
         with self._lock:
-            self._unanswered -= 1
-            for entry in (entry.strip(" \t") for line in enlisted for entry in line.split(",")):
-                match = _BRANCH.fullmatch(entry)
-                if match:
-                    number, instance = int(match[1], 16), bytes.fromhex(match[3])
-                    self._add(Branch(id=number, resource=match[2], instance=instance, marker=match[4] == "1"))
-                elif entry == "more":
+            self._unanswered = max(0, self._unanswered - 1)
+            self._forget_caller()
+            for line in aborted:
+                self._break(spelling.read_aborted(line))
+            may_overtake = bool(self._deferred)
+            for entry in entries:
+                if (branch := spelling.read_branch(entry)) is not None:
+                    self._add_called(branch, may_overtake)
+                elif entry == spelling.MORE:
                     # A call of that service was not answered, and never will be.
                     self._unanswered += 1
+                elif entry == spelling.MUST_ABORT:
+                    self._break(Failure("the work of a called service failed, or it has too many branches"))
                 else:
-                    self._broken = True
+                    self._break(Failure("the list of branches in a response is malformed"))
+        if entries:
+            self._note_task()
         self._judge_split()
+        self._judge_overtaking()
+
+    def response_headers(self) -> list[tuple[str, str]]:
+        """The headers for the response to the call that brought this context. Send them with an error too."""
+        self._tasks.note_owner()
+        with self._lock:
+            failure = self._objection_without_vote()
+            if failure is not None:
+                entries = [spelling.MUST_ABORT]
+            else:
+                entries = [spelling.write_branch(branch) for branch in self._branches.values()]
+                entries += [spelling.MORE] * (self._unanswered > 0)
+            if self._failure is not None and self._failure.is_conflict:
+                # The vote would say it too, but a caller that gets an error asks for no vote.
+                failure = self._failure
+        headers = [(spelling.ENLISTED_HEADER, line) for line in spelling.write_lines(entries)]
+        if failure is not None:
+            headers.append((spelling.ABORTED_HEADER, spelling.write_aborted(failure)))
+        return headers
 
     def enlisted_header(self) -> str | None:
-        """The value of ``pactum-enlisted`` for the response to the call that brought this context, if it needs one."""
-        with self._lock:
-            # Without a branch here that votes no, only this makes every caller abort.
-            has_failed = self._failure is not None and not any(work.is_enlisted for work in self._work)
-            # A branch here would vote no if the joined block is still open then.
-            is_half_done = self._joined and (self._branches or self._unanswered) and not self._enlisted_work
-            if self._broken or has_failed or is_half_done:
-                return "too-many"
-            entries = [
-                f"{branch.id:016x}:{branch.resource}:{branch.instance.hex()}:{int(branch.marker)}"
-                for branch in self._branches.values()
-            ]
-            return ",".join(entries + ["more"] * (self._unanswered > 0)) or None
+        """Only ``pactum-enlisted`` of :meth:`response_headers`, in one line. It reports a failure without a reason."""
+        return ",".join(value for name, value in self.response_headers() if name == spelling.ENLISTED_HEADER) or None
 
     # ---- for this package ----------------------------------------------------------------------
+
+    async def _header(self, caller: object, *, in_loop: bool) -> str:
+        # The order of the enlistments is the commit order, so the called service must not enlist before this process.
+        for late in list(self._late):
+            if not await late.settle(in_loop=in_loop):
+                self._fail(Failure("the transaction's coordinator did not answer", is_conflict=True))
+                break
+        if self._answered or self._ended:
+            self._stop_late_task()
+        with self._lock:
+            self._unanswered += 1
+            self._callers.append(caller)
+        return spelling.write_context(self._id, self.time_left)
+
+    def _forget_caller(self) -> None:
+        for caller in (current_runner(), None):
+            if caller in self._callers:
+                return self._callers.remove(caller)
+
+    def _objection_without_vote(self) -> Failure | None:
+        """Why the caller must abort, if no branch of this process would say so in its vote."""
+        if self._broken is not None:
+            return self._broken
+        if self._failure is not None and not any(work.is_enlisted for work in self._work):
+            return self._failure
+        if self._enlisted_work:
+            return None
+        if self._open or (self._joined and (self._branches or self._unanswered)):
+            return Failure("the service has answered before its work was done")
+        return self._tasks.objection() if self._is_strict else None
+
+    def _objection(self) -> Failure | None:
+        """Why the application must not ask for the commit. A conflict comes first, since it can cause the others."""
+        failures = [failure for failure in (self._failure, self._cut_short, self._broken) if failure is not None]
+        return max(failures, key=lambda failure: failure.is_conflict, default=None)
+
+    def _make_strict(self) -> None:
+        self._is_strict = True
+        self.refuse_split_work()
+
+    def _note_task(self) -> None:
+        # A task that is handed the context may be a worker that serves one transaction after the other.
+        if active.get() is self:
+            self._tasks.note_work()
+
+    def _stop_late_task(self) -> None:
+        """The rest of the task's work comes too late, so its first part must not commit."""
+        if self._is_strict and self._tasks.has_current():
+            self._join_failed(Failure("a task has gone on with its work after the response: await it"))
+
+    def _note_statement(self, database: str) -> None:
+        if self._deferred:
+            self._overtaking = database
+            self._judge_overtaking()
+
+    def _judge_overtaking(self) -> None:
+        if self._overtaking and self._is_strict:
+            problem = (
+                f"work in {self._overtaking} would run before the statements that a called service has left for the "
+                f"commit in {self._deferred}, without their rows and locks: call that service last, or upgrade it and "
+                "make it strict"
+            )
+            self._fail(Failure(problem))
 
     def _enter(self, block: BranchWork, work: LocalWork) -> None:
         """Notes that a block of `begin()` starts. Raises if the transaction cannot have its work."""
@@ -201,7 +268,9 @@ class Context:
             why = "the response has started" if self._answered else "the transaction has ended"
             error = PactumError(f"{why}, and more work cannot be part of it: do it before")
             self._fail(Failure.of(work.database.name, error))
+            self._stop_late_task()
             raise error
+        self._note_task()
         if failure is not None:
             work.fail(failure)
 
@@ -214,6 +283,8 @@ class Context:
             elif blocks := list(self._open):
                 names = ", ".join(sorted({block.database.name for block in blocks}))
                 self._cut_short = Failure(f"{names}: commit was requested before its work was done")
+            elif self._is_strict:
+                self._cut_short = self._tasks.objection()
 
     def _fail(self, failure: Failure) -> None:
         """Makes the transaction abort, and rolls back its work in this process. Does not block."""
@@ -254,16 +325,36 @@ class Context:
             if self._refuses_split:
                 self._fail(Failure(problem))
 
+    def _break(self, failure: Failure) -> None:
+        self._broken = self._broken or failure
+
+    def _add_called(self, branch: Branch, may_overtake: bool) -> None:
+        kind = BranchKind.of(branch.id)
+        if kind is BranchKind.AT_VOTE:
+            self._deferred = branch.resource
+        elif may_overtake and kind is not BranchKind.REMOTE and branch.id not in self._branches:
+            self._overtaking = branch.resource
+        self._add(branch)
+
     def _add(self, branch: Branch) -> None:
-        if branch.id >> 24 != _REMOTE and any(
-            known.resource == branch.resource and known.instance != branch.instance for known in self._branches.values()
-        ):
+        if (same := self._branches.get(branch.id)) is not None:
+            if (same.resource, same.instance) != (branch.resource, branch.instance):
+                self._break(spelling.read_double(branch))
+            return
+        kind = BranchKind.of(branch.id)
+        instances = {known.instance for known in self._with_work if known.resource == branch.resource}
+        if kind is not BranchKind.REMOTE and instances - {branch.instance}:
             self._split.append(branch.resource)
         self._branches[branch.id] = branch
-        self._broken |= len(self._branches) > BRANCHES_MAX
+        if kind is not BranchKind.CALL:
+            self._with_work.append(branch)
+        if len(self._with_work) > BRANCHES_MAX:
+            self._break(Failure(f"there are more than {BRANCHES_MAX} branches"))
+        if len(self._branches) - len(self._with_work) > CALLS_MAX:
+            self._break(Failure(f"more than {CALLS_MAX} calls have continued earlier work"))
 
-    def _branch_set(self) -> tuple[list[Branch], bool, bool]:
-        """The known branches, whether others may have enlisted, and whether they can never be named completely."""
+    def _branch_set(self) -> tuple[list[Branch], bool, Failure | None]:
+        """The known branches, whether others may have enlisted, and why they can never be committed."""
         with self._lock:
             return list(self._branches.values()), self._unanswered > 0, self._broken
 

@@ -1,43 +1,42 @@
 """Refuses to end a branch's local transaction while the service has its connection.
 
-The connection's `commit`, `rollback` and `close` raise. A COMMIT in the text of a statement is refused by the server:
-before a statement that may have one, a cursor WITH HOLD is declared whose query fails. The server runs that query at
-the commit, and rolls back. The cursor is not declared at the begin, because it takes a snapshot, and the service's
-`SET TRANSACTION` would then fail.
+The connection's `commit`, `rollback` and `close` raise, and so does a statement that would commit. The guard sends
+nothing to the server. So the service's own first query takes the snapshot, as in a local transaction.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
-import re
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Any, NoReturn, cast
+from weakref import WeakSet
 
 import psycopg
 from psycopg import sql
 from psycopg.pq import TransactionStatus
 
+from ._statements import ending
+from ._threads import uninterrupted
 from .errors import PactumError
 
 if TYPE_CHECKING:
     from ._local import LocalWork
     from ._session import Connection
 
-#: These words at the start of a text, or after a semicolon or a comment. A match inside a string does no harm.
-_MAY_COMMIT = re.compile(r"(?:^|;|\*/|--[^\n\r]*[\n\r])\s*(?:commit|end|prepare)\b", re.IGNORECASE)
-
-#: A ROLLBACK of the whole transaction, after which the same text goes on. The rest would commit by itself.
-_GOES_ON = re.compile(
-    r"(?:^|;|\*/|--[^\n\r]*[\n\r])\s*(?:rollback|abort)(?:\s+(?:work|transaction|and|no|chain))*\s*;\s*\S",
-    re.IGNORECASE,
-)
-
-_CURSOR = "DECLARE pactum_guard_%d NO SCROLL CURSOR WITH HOLD FOR SELECT current_setting('pactum: do not commit here')"
-
 _METHODS = ("commit", "rollback", "close")
 
 ADVICE = "do not call commit(), rollback() or close(), and do not use `with` on the connection or an ORM's session"
+
+
+def sure_cancellation(connection: Connection) -> dict[str, Any]:
+    """Attributes for a connection, with which the statement of a cancelled task ends at the server.
+
+    If a task is cancelled twice, as anyio does it, psycopg would give up before it has told the server.
+    """
+    if isinstance(connection, psycopg.AsyncConnection):
+        return {"cancel_safe": functools.partial(uninterrupted, connection.cancel_safe)}
+    return {}
 
 
 class Guard:
@@ -45,11 +44,14 @@ class Guard:
 
     def __init__(self, connection: Connection, work: LocalWork) -> None:
         self._connection, self._work = connection, work
-        #: How many cursors were declared. Each gets a new name, since a rollback to a savepoint may have dropped one.
-        self._cursors = 0
+        #: The error that has made the local transaction fail. The service may have caught it.
+        self.error: psycopg.Error | None = None
+        #: The generators that `stream` has returned. One that is left early keeps the connection until it is closed.
+        self.streams: WeakSet[Any] = WeakSet()
         added = {name: functools.partial(self._refuse, f"{name}()") for name in _METHODS} | {
             "cursor_factory": _guarded(cast(Any, connection.cursor_factory)),
             "_pactum_guard": self,
+            **sure_cancellation(connection),
         }
         self._added = list(added)
         self._replaced = {name: value for name, value in vars(connection).items() if name in added}
@@ -70,26 +72,37 @@ class Guard:
         self._work.fail(error)
         raise error
 
-    def before(self, query: Any) -> bytes | None:
-        """Call this before a statement of the service. Returns what must be run first."""
-        self._work.ensure_open()
-        self._work.steps += 1
-        if not isinstance(query, str):
-            if isinstance(query, sql.Composable):
-                query = query.as_bytes(self._connection)
-            # Otherwise it is a template string.
-            query = query.decode("latin-1") if isinstance(query, bytes) else "".join(getattr(query, "strings", ()))
-        if self._work.database._is_strict and _GOES_ON.search(query):
-            self._refuse("a statement that ends the transaction")
-        if _MAY_COMMIT.search(query) is None:
-            return None
-        self._cursors += 1
-        return (_CURSOR % self._cursors).encode()
+    def before(self, query: Any) -> None:
+        """Call this before a statement of the service."""
+        self._work.note_statement()
+        if isinstance(query, sql.Composable):
+            query = query.as_bytes(self._connection)
+        if isinstance(query, bytes):
+            query = query.decode(self._connection.info.encoding, errors="replace")
+        # Otherwise it is a template string.
+        text = query if isinstance(query, str) else " ".join(getattr(query, "strings", ()))
+        is_standard = self._connection.pgconn.parameter_status(b"standard_conforming_strings") != b"off"
+        if what := ending(text, has_standard_strings=is_standard, is_strict=self._work.database._is_strict):
+            self._refuse(what)
+
+    @property
+    def may_commit(self) -> bool:
+        return self._work.failure is None
+
+    async def close_streams(self) -> None:
+        """For threads it blocks, and `complete` runs it."""
+        for rows in list(self.streams):
+            if isinstance(self._connection, psycopg.Connection):
+                rows.close()
+            elif not rows.ag_running:
+                await rows.aclose()
 
     def __enter__(self) -> None:
         """Surrounds a statement of the service."""
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if not isinstance(error, psycopg.errors.InFailedSqlTransaction | GeneratorExit):
+            self.error = error if isinstance(error, psycopg.Error) else None
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:
             self._connection.pgconn.finish()  # Further statements could commit by themselves.
             self._refuse("a statement that ends the transaction")
@@ -99,18 +112,12 @@ class Guard:
 def _guarded(base: Any) -> type:
     """A class of cursors like this one, which ask the guard of their connection."""
 
-    def guarded(cursor: Any, query: Any) -> contextlib.AbstractContextManager[None]:
-        guard: Guard | None = vars(cursor.connection).get("_pactum_guard")
-        if guard and (first := guard.before(query)):
-            with guard:
-                psycopg.Cursor(cursor.connection).execute(first, prepare=False)
-        return guard or contextlib.nullcontext()
+    def guard_of(cursor: Any) -> Guard | None:
+        return cast("Guard | None", vars(cursor.connection).get("_pactum_guard"))
 
-    async def guarded_async(cursor: Any, query: Any) -> contextlib.AbstractContextManager[None]:
-        guard: Guard | None = vars(cursor.connection).get("_pactum_guard")
-        if guard and (first := guard.before(query)):
-            with guard:
-                await psycopg.AsyncCursor(cursor.connection).execute(first, prepare=False)
+    def guarded(cursor: Any, query: Any) -> contextlib.AbstractContextManager[None]:
+        if guard := guard_of(cursor):
+            guard.before(query)
         return guard or contextlib.nullcontext()
 
     def call(method: Any) -> Any:
@@ -119,21 +126,61 @@ def _guarded(base: Any) -> type:
                 return method(self, query, *args, **options)
 
         async def run_async(self: Any, query: Any, *args: Any, **options: Any) -> Any:
-            with await guarded_async(self, query):
+            with guarded(self, query):
                 return await method(self, query, *args, **options)
 
         return run_async if is_async else run
 
-    def stream(self: Any, query: Any, *args: Any, **options: Any) -> Iterator[Any]:
-        with guarded(self, query):
-            yield from base.stream(self, query, *args, **options)
+    @contextlib.contextmanager
+    def copy(self: Any, statement: Any, *args: Any, **options: Any) -> Iterator[Any]:
+        with guarded(self, statement), base.copy(self, statement, *args, **options) as copying:
+            yield copying
 
-    async def stream_async(self: Any, query: Any, *args: Any, **options: Any) -> AsyncIterator[Any]:
-        with await guarded_async(self, query):
-            async with contextlib.aclosing(base.stream(self, query, *args, **options)) as rows:
-                async for row in rows:
-                    yield row
+    @contextlib.asynccontextmanager
+    async def copy_async(self: Any, statement: Any, *args: Any, **options: Any) -> AsyncIterator[Any]:
+        with guarded(self, statement):
+            async with base.copy(self, statement, *args, **options) as copying:
+                yield copying
+
+    def stream(self: Any, query: Any, *args: Any, **options: Any) -> Any:
+        rows = base.stream(self, query, *args, **options)
+        if guard := guard_of(self):
+            rows = (_read_async if is_async else _read)(guard, query, rows)
+            guard.streams.add(rows)
+        return rows
 
     is_async = issubclass(base, psycopg.AsyncCursor)
-    methods = {"execute": call(base.execute), "executemany": call(base.executemany)}
-    return type(base.__name__, (base,), methods | {"stream": stream_async if is_async else stream})
+    methods = {"execute": call(base.execute), "executemany": call(base.executemany), "stream": stream}
+    return type(base.__name__, (base,), methods | {"copy": copy_async if is_async else copy})
+
+
+def _read(guard: Guard, query: Any, rows: Any) -> Iterator[Any]:
+    """Reads a stream to its end, also if the service leaves it early.
+
+    psycopg would cancel the statement. That makes the transaction fail, unless the server happens to be done already.
+    """
+    guard.before(query)
+    with guard, contextlib.closing(rows):
+        try:
+            for row in rows:  # noqa: UP028 (`yield from` would close the stream)
+                yield row
+        except GeneratorExit:
+            with contextlib.suppress(psycopg.Error, StopIteration), guard:
+                while guard.may_commit:
+                    next(rows)
+            raise
+
+
+async def _read_async(guard: Guard, query: Any, rows: Any) -> AsyncIterator[Any]:
+    """The same with asyncio."""
+    guard.before(query)
+    with guard:
+        async with contextlib.aclosing(rows):
+            try:
+                async for row in rows:
+                    yield row
+            except GeneratorExit:
+                with contextlib.suppress(psycopg.Error, StopAsyncIteration), guard:
+                    while guard.may_commit:
+                        await anext(rows)
+                raise

@@ -7,12 +7,19 @@ import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping
 from typing import Any, TypeVar
 
-from ._context import CONTEXT_HEADER, ENLISTED_HEADER, Context, Failure, active
+from ._context import Context, active
+from ._failure import Failure
+from ._spelling import ABORTED_HEADER, CONTEXT_HEADER, ENLISTED_HEADER
+from ._threads import complete
+from ._turn import current_runner
 
 C = TypeVar("C")
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
+
+#: The arguments of `Context.record`.
+_RECORDED = (ENLISTED_HEADER, ABORTED_HEADER)
 
 
 def carry(client: C) -> C:
@@ -41,10 +48,9 @@ class _Adapter:
         context = active.get()
         if context is None:
             return self._inner.send(request, **options)
-        request.headers[CONTEXT_HEADER] = context.header()
+        request.headers[CONTEXT_HEADER] = complete(context._header(current_runner(), in_loop=False))
         response = self._inner.send(request, **options)
-        value = response.headers.get(ENLISTED_HEADER)
-        context.record([] if value is None else [value])
+        context.record(*([response.headers[name]] if name in response.headers else [] for name in _RECORDED))
         return response
 
     def close(self) -> None:
@@ -52,19 +58,19 @@ class _Adapter:
 
 
 def _carry_httpx(client: Any) -> None:
-    def before(request: Any) -> None:
+    async def before_async(request: Any) -> None:
         context = active.get()
         if context is not None:
-            request.headers[CONTEXT_HEADER] = context.header()
+            request.headers[CONTEXT_HEADER] = await context._header(current_runner(), in_loop=is_async)
             request.extensions = {**request.extensions, "pactum": context}
 
     def after(response: Any) -> None:
         context = response.request.extensions.get("pactum")
         if context is not None:
-            context.record(response.headers.get_list(ENLISTED_HEADER))
+            context.record(*map(response.headers.get_list, _RECORDED))
 
-    async def before_async(request: Any) -> None:
-        before(request)
+    def before(request: Any) -> None:
+        complete(before_async(request))
 
     async def after_async(response: Any) -> None:
         after(response)
@@ -96,6 +102,7 @@ class AsgiMiddleware:
             context = Context.parse(",".join(values))
         except ValueError as error:
             return await _plain(400, str(error), send)
+        context._tasks.note_owner()
         response, token = _Response(context, send), active.set(context)
         try:
             await self._app(scope, receive, response.send)
@@ -139,6 +146,7 @@ class _Response:
     async def send(self, message: MutableMapping[str, Any]) -> None:
         if message["type"] == "http.response.start":
             _note_status(self._context, message["status"])
+            self._context._tasks.note_owner()
             self._context._answered = True
         if message.get("body") and any(held.get("body") for held in self._held):
             await self.flush()
@@ -151,9 +159,8 @@ class _Response:
             message = self._held.pop(0)
             if message["type"] == "http.response.start":
                 self._started = True
-                if enlisted := self._context.enlisted_header():
-                    header = (ENLISTED_HEADER.encode(), enlisted.encode())
-                    message = {**message, "headers": [*message.get("headers", []), header]}
+                added = [(name.encode(), value.encode()) for name, value in self._context.response_headers()]
+                message = {**message, "headers": [*message.get("headers", []), *added]}
             elif self._started and not message.get("more_body"):
                 # What fails from now on, such as a background task, is no part of the request.
                 self._context._ended = True
@@ -189,8 +196,7 @@ class WsgiMiddleware:
 
         def start(status: str, headers: list[tuple[str, str]], *rest: Any) -> Any:
             _note_status(context, int(status[:3]))
-            enlisted = context.enlisted_header()
-            return start_response(status, [*headers, (ENLISTED_HEADER, enlisted)] if enlisted else headers, *rest)
+            return start_response(status, [*headers, *context.response_headers()], *rest)
 
         token = active.set(context)
         try:

@@ -1,44 +1,136 @@
-"""A transaction that takes effect once for a key. The rules are in two SQL functions: see docs/idempotency.md."""
+"""A transaction that takes effect once for a key. The rules are in two SQL functions: see docs/idempotency.md.
+
+A call waits for its turn, looks the key up outside of its transaction, and claims it only after the work. So the work
+chooses the commit order, the isolation level and the time of each snapshot, as it would without a key.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import threading
+import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from typing import Any
-from weakref import WeakValueDictionary
 
-from psycopg import errors
-from psycopg.rows import scalar_row
+import psycopg
 
-from ._client import transaction
-from ._context import current, required
-from ._postgres import Postgres
-from .errors import KeyCommitted, KeyInUse, KeyReused, Refused
+from ._channel import CallFailed
+from ._client import _connected, transaction
+from ._context import Context, current
+from ._key_locks import KeyLock, lock_name
+from ._key_rows import RUNS, KeyWork, Trial, Values
+from ._lines import line_for
+from ._postgres import Postgres, branch_of
+from ._threads import complete, is_done_within, result_of
+from .errors import Aborted, KeyCommitted, KeyInUse, KeyReused, PactumError, Refused
+from .v1.relays_pb2 import GetUnfinishedRequest, GetUnfinishedResponse
 
-CLAIM = "SELECT pactum_participant.claim_key(%s::text, %s::text, %s, %s)"
-CLAIM += " FROM set_config('pactum.result_follows', 'on', true)"
-STORE = "SELECT pactum_participant.store_result(%s::text, %s::text, %s)"
-RUNS = "a request with this idempotency key still runs"
-
-_turns: WeakValueDictionary[object, Any] = WeakValueDictionary()
-_turns_lock = threading.Lock()
-
-
-def _turn(new: object, *name: object) -> Any:
-    """The lock of a key. If repetitions waited in the database, they would take the connections of the first call."""
-    with _turns_lock:
-        return _turns.setdefault(name, new)
+#: How long to wait for an answer without which the call can go on.
+_ANSWER_WAIT = 2.0
 
 
-def _claim(scope: object, key: str, request: object, keep: float | None) -> list[object]:
+class _Call:
+    """What happens before and after the work. For threads its coroutines block."""
+
+    def __init__(self, database: Postgres, values: Values, *, in_loop: bool) -> None:
+        self._database = database
+        self._values = values
+        self._in_loop = in_loop
+        #: Gives the turn to the next call, after the transaction has ended.
+        self.turn = ExitStack()
+        #: The transaction, once its work has begun.
+        self._working: Context | None = None
+
+    async def enter(self, context: Context) -> str | None:
+        """Waits for the turn. Returns the stored result, if the key has committed."""
+        await self._take_turn(context)
+        stored = await self._look_up(context._deadline)
+        if stored is None:
+            self._working = context
+        return stored
+
+    def blocks(self, context: Context) -> Iterator[KeyWork]:
+        """Where to try to store the key. The second is for work that has made its local transaction read-only."""
+        yield KeyWork(self._database, context, is_separate=False)
+        yield KeyWork(self._database, context, is_separate=True)
+        raise Refused(f"the idempotency key cannot be stored, because {self._database.name} is read-only")
+
+    async def look_again(self, error: Exception) -> str | None:
+        """After an abort: another call may have committed without the turn, which may be why this one has failed."""
+        if self._working is None or (isinstance(error, PactumError) and not isinstance(error, Aborted)):
+            return None
+        try:
+            return await self._look_up(min(self._working._deadline, time.monotonic() + _ANSWER_WAIT))
+        except KeyReused:
+            raise
+        except (PactumError, psycopg.Error):
+            return None
+
+    async def _take_turn(self, context: Context) -> None:
+        name = lock_name(self._values["scope"], self._values["key"])
+        line = line_for((self._database, name), in_loop=self._in_loop)
+        if not await line.enter(context.time_left):
+            raise KeyInUse(RUNS, can_retry=True)
+        self.turn.callback(line.leave)
+        began = time.monotonic()
+        while not await self._try_lock(name, context):
+            await self._pause(began, context._deadline)
+
+    async def _try_lock(self, name: str, context: Context) -> bool:
+        lock = KeyLock(self._database.own, name, context._deadline)
+        with ExitStack() as attempt:
+            attempt.callback(lock.free)
+            patience = min(_ANSWER_WAIT, context.time_left / 2)
+            if await is_done_within(lock.is_busy, patience, in_loop=self._in_loop) and lock.is_busy.result():
+                return False
+            self.turn.push(attempt.pop_all())
+        return True
+
+    async def _look_up(self, deadline: float) -> str | None:
+        began = time.monotonic()
+        if deadline <= began:
+            raise KeyInUse(RUNS, can_retry=True)
+        stored, branch = await Trial(self._database, deadline - began, in_loop=self._in_loop).look_up(self._values)
+        # A key in an inner database is visible before the outer rows are, and a turn ends early if its process dies.
+        while branch is not None and not await self._has_finished(branch):
+            await self._pause(began, deadline)
+        return stored
+
+    async def _has_finished(self, branch: str) -> bool:
+        participant = self._database._participant
+        if participant is not None and participant.cluster and not branch.startswith(participant._prefix()):
+            return True  # No coordinator here knows the transactions of another cluster.
+        if self._in_loop:
+            return bool(await result_of(_connected()._threads.submit(_ask_if_finished, branch)))
+        return _ask_if_finished(branch)
+
+    async def _pause(self, began: float, deadline: float) -> None:
+        """The longer a wait has lasted, the less often it looks. Like one for a lock, it ends before the deadline."""
+        seconds = min(0.1, 0.002 + (time.monotonic() - began) / 4)
+        if self._in_loop:
+            await asyncio.sleep(seconds)
+        else:
+            time.sleep(seconds)
+        if time.monotonic() - began >= (deadline - began) * 0.9:
+            raise KeyInUse(RUNS, can_retry=True)
+
+
+def _ask_if_finished(branch: str) -> bool:
+    request = GetUnfinishedRequest(ids=[branch_of(branch)[0]])
+    for target in _connected().targets():
+        with suppress(CallFailed):
+            answer = target.call("GetUnfinished", request, GetUnfinishedResponse, _ANSWER_WAIT, service="RelaysService")
+            return not answer.ids
+    return False
+
+
+def _values(scope: object, key: str, request: object, keep: float | None) -> Values:
     if current():
         raise Refused("an idempotency key is for a whole transaction, and cannot be used inside another one")
     text = json.dumps(request, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
-    return [scope, key, text, None if keep is None else timedelta(seconds=keep)]
+    return {"scope": scope, "key": key, "request": text, "keep": None if keep is None else timedelta(seconds=keep)}
 
 
 def _write(result: object) -> str:
@@ -54,20 +146,6 @@ def _read(stored: str) -> Any:
         return json.loads(stored)
     except ValueError as error:
         raise KeyCommitted("the request with this idempotency key has committed, but its result is no JSON") from error
-
-
-@contextmanager
-def _refusals() -> Iterator[None]:
-    try:
-        yield
-    except errors.UniqueViolation as error:
-        raise KeyReused(error.diag.message_primary) from error
-    except (errors.LockNotAvailable, errors.QueryCanceled, asyncio.TimeoutError) as error:
-        raise KeyInUse(RUNS, can_retry=True) from error
-    except errors.DataError as error:
-        raise Refused(error.diag.message_primary or str(error)) from error
-    except (errors.InvalidSchemaName, errors.UndefinedFunction) as error:
-        raise Refused("the database has no idempotency keys: run `pactum outbox install --keys`") from error
 
 
 def idempotent(
@@ -87,20 +165,22 @@ def idempotent(
 
     After each error, also :class:`OutcomeUnknown`, the call may be repeated.
     """
-    claim = _claim(scope, key, request, keep)
-    turn = _turn(threading.Lock(), database, str(scope), key)
-    with transaction(**options), ExitStack() as held:
-        if not turn.acquire(timeout=required(None).time_left):
-            raise KeyInUse(RUNS, can_retry=True)
-        held.callback(turn.release)
-        with database.begin() as connection, _refusals():
-            stored = connection.cursor(row_factory=scalar_row).execute(CLAIM, claim).fetchone()
-        if stored is not None:
+    values = _values(scope, key, request, keep)
+    call = _Call(database, values, in_loop=False)
+    with call.turn:
+        try:
+            with transaction(**options) as context:
+                if (stored := complete(call.enter(context))) is not None:
+                    return _read(stored)
+                result = work()
+                for block in call.blocks(context):
+                    with block as connection:
+                        if complete(block.store(connection, values, _write(result))):
+                            return result
+        except Exception as error:
+            if (stored := complete(call.look_again(error))) is None:
+                raise
             return _read(stored)
-        result = work()
-        with database.begin() as connection:
-            connection.execute(STORE, [scope, key, _write(result)])
-        return result
 
 
 async def idempotent_async(
@@ -114,17 +194,19 @@ async def idempotent_async(
     **options: Any,
 ) -> Any:
     """:func:`idempotent` for asyncio."""
-    claim = _claim(scope, key, request, keep)
-    turn = _turn(asyncio.Lock(), database, str(scope), key, asyncio.get_running_loop())
-    async with transaction(**options), AsyncExitStack() as held:
-        with _refusals():
-            await asyncio.wait_for(held.enter_async_context(turn), required(None).time_left)
-        async with database.begin() as connection:
-            with _refusals():
-                stored = await (await connection.cursor(row_factory=scalar_row).execute(CLAIM, claim)).fetchone()
-        if stored is not None:
+    values = _values(scope, key, request, keep)
+    call = _Call(database, values, in_loop=True)
+    with call.turn:
+        try:
+            async with transaction(**options) as context:
+                if (stored := await call.enter(context)) is not None:
+                    return _read(stored)
+                result = await work()
+                for block in call.blocks(context):
+                    async with block as connection:
+                        if await block.store(connection, values, _write(result)):
+                            return result
+        except Exception as error:
+            if (stored := await call.look_again(error)) is None:
+                raise
             return _read(stored)
-        result = await work()
-        async with database.begin() as connection:
-            await connection.execute(STORE, [scope, key, _write(result)])
-        return result

@@ -8,18 +8,22 @@ from __future__ import annotations
 import threading
 import time
 from concurrent.futures import Future
+from dataclasses import replace
 from typing import TYPE_CHECKING
 from weakref import ref
 
 import psycopg
 from psycopg.pq import TransactionStatus
 
-from ._context import Context, Failure
+from ._context import Context
 from ._exchange import literal, row_of
+from ._failure import Failure, is_conflict
 from ._guard import ADVICE, Guard
 from ._log import log
 from ._session import Session
+from ._tasks import Tasks
 from ._threads import Threads, result_of
+from ._turn import Turn
 from .errors import Aborted, PactumError
 
 if TYPE_CHECKING:
@@ -40,17 +44,6 @@ def _milliseconds(*seconds: float) -> list[int]:
     return [max(1, round(length * 1000)) for length in seconds]  # 0 means no limit.
 
 
-class Turn:
-    """A block's place in the queue for the connection."""
-
-    def __init__(self, around: frozenset[Turn]) -> None:
-        #: The blocks inside which this one was begun. They wait for it, so it does not wait for them.
-        self.around = around
-        #: Done when the block may go on. `None` if it did not have to wait.
-        self.come: Future[None] | None = None
-        self.is_over = False
-
-
 class LocalWork:
     """The methods that use the connection block."""
 
@@ -61,8 +54,8 @@ class LocalWork:
         self._rolling_back = threading.Lock()
         self._inside: set[Turn] = set()
         self._waiting: list[Turn] = []
-        #: Counts the blocks that have ended, and their statements.
-        self.steps = 0
+        #: The tasks of the requests that have worked here in strict mode. They may outlast their requests.
+        self._tasks: set[Tasks] = set()
         #: Whether a statement was cancelled. The cancellation may still be on its way.
         self._cancelled = False
         #: The contexts whose blocks have had the connection.
@@ -95,7 +88,10 @@ class LocalWork:
         """Adds a block to the queue. It must call `leave` later."""
         with self._lock:
             self._users.add(ref(context))
-            self._waiting.append(turn)
+            if context._is_strict and not context._is_origin:
+                self._tasks.add(context._tasks)
+            # A block that stops its event loop goes first, since those ahead of it may need that loop.
+            self._waiting.insert(0 if turn.stops_loop else len(self._waiting), turn)
             self._admit()
             if turn in self._waiting:
                 turn.come = Future()
@@ -114,12 +110,22 @@ class LocalWork:
             if turn.come is not None:
                 turn.come.set_result(None)
 
-    def progress(self) -> object:
-        """A value that changes while the blocks get on."""
+    def ahead_of(self, turn: Turn) -> set[Turn]:
+        """The blocks that have the connection for which this one waits."""
         with self._lock:
-            session = self.session
-            is_busy = session is None or session.connection.pgconn.transaction_status == TransactionStatus.ACTIVE
-            return object() if is_busy and self.time_left else self.steps
+            return self._inside - turn.around if turn in self._waiting else set()
+
+    def note_statement(self) -> None:
+        """Raises if the service must not run a statement now."""
+        for turn in list(self._inside):
+            if (context := turn.context) is not None:
+                context._note_statement(self.database.name)
+        self.ensure_open()
+
+    async def close_streams(self) -> None:
+        """Ends the row streams that the outermost block has left open."""
+        if len(self._inside) == 1 and self.session is not None and self.session.guard is not None:
+            await self.session.guard.close_streams()
 
     def ensure_open(self) -> None:
         """Raises if the work can no longer be committed."""
@@ -207,7 +213,8 @@ class LocalWork:
         assert self.session is not None
         # Otherwise the outer block does it.
         if len(self._inside) == 1:
-            (result,) = self.session.run("SELECT current_setting('pactum.branch', true)", self.answer_wait)
+            # A query would take the snapshot.
+            (result,) = self.session.run("SHOW pactum.branch", self.answer_wait)
             if row_of(result) != [self.name]:
                 raise PactumError(
                     f"the local transaction in {self.database.name} was ended inside the block, and what was committed "
@@ -218,8 +225,7 @@ class LocalWork:
     def leave(self, turn: Turn) -> None:
         """A block has ended, or waits no longer."""
         with self._lock:
-            turn.is_over = True
-            self.steps += turn in self._inside
+            turn.end()
             self._inside.discard(turn)
             if turn in self._waiting:
                 self._waiting.remove(turn)
@@ -228,9 +234,17 @@ class LocalWork:
 
     def fail(self, cause: BaseException | Failure) -> None:
         """Makes sure that the work never commits. Does not block."""
-        self._mark(cause if isinstance(cause, Failure) else Failure.of("its work", cause))
+        self._mark(cause if isinstance(cause, Failure) else self._explain(cause))
         if not self._inside:
             self._threads.submit(self._release)
+
+    def _explain(self, error: BaseException) -> Failure:
+        """If the service has caught the error of a statement, that is the real cause."""
+        session = self.session
+        first = session.guard.error if session and session.guard else None
+        if session and first and session.connection.pgconn.transaction_status == TransactionStatus.INERROR:
+            return replace(Failure.of("its work", first), is_conflict=is_conflict(first) or is_conflict(error))
+        return Failure.of("its work", error)
 
     def _mark(self, failure: Failure) -> Failure:
         with self._lock:
@@ -275,6 +289,11 @@ class LocalWork:
 
     def take(self) -> Session | Failure:
         """Takes the connection, to prepare the work. If it cannot be prepared, returns why. It then never commits."""
+        for tasks in list(self._tasks):
+            for pause in tasks.pauses():
+                time.sleep(pause)
+            if objection := tasks.objection():
+                return self.stop(objection.problem)
         with self._lock:
             is_done = not self._inside and not any(user._joined for user in self._living_users())
             if self.failure is None and is_done and self.session is not None:

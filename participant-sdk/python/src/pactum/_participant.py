@@ -14,18 +14,21 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from typing import cast
 from weakref import WeakValueDictionary
 
 import psycopg
 
 from ._channel import Target, short
-from ._context import Context, Failure, is_conflict
+from ._context import Context
 from ._control import HookError
 from ._examine import examine
+from ._failure import Failure, is_conflict
 from ._local import LocalWork
 from ._log import log
 from ._postgres import Postgres, branch_name, branch_of
 from ._process import ensure_real_threads
+from ._spelling import BranchKind
 from ._stream import ENLIST_WAIT, Stream
 from ._threads import Threads, keep_running
 from .errors import Aborted, PactumError, Refused
@@ -191,6 +194,7 @@ class Participant:
             known = {stream.incarnation for stream in self.streams}
             known_addresses = {stream.target.host for stream in self.streams}
             self.changed.notify_all()
+        self.threads.submit(stream.target.warn_if_old, welcome)
         if stream.problem:
             log.info("%s: attached to the coordinator again", stream.target.address)
             stream.problem = ""
@@ -237,7 +241,8 @@ class Participant:
                     raise Aborted(f"the transaction's coordinator is not connected{why}", can_retry=True)
         if self.draining:
             raise Refused("an operator has told this service to take no new work")
-        wire = types.Branch(id=secrets.randbits(64), resource=work.database.name, instance=self.instance)
+        kind = BranchKind.CALL if work.name else BranchKind.PLAIN
+        wire = types.Branch(id=kind.draw(), resource=work.database.name, instance=self.instance)
         key = (id.gid, wire.id, wire.resource)
         # Known before the coordinator hears of it, because Prepare may follow at once.
         with self._lock:
@@ -249,7 +254,7 @@ class Participant:
         work.name = work.name or self._name(id, wire.id)
         try:
             if context._is_origin:
-                stream.enlist_later(id, wire, work)
+                context._late.append(stream.enlist_later(id, wire, work))
             else:
                 stream.enlist(id, wire, context.time_left)
         except BaseException:
@@ -593,5 +598,7 @@ def kind_of(conflict: bool, otherwise: types.AbortKind) -> types.AbortKind:
 
 def no(asked: p.Prepare, problem: str, kind: types.AbortKind = types.ABORT_KIND_LOCAL_FAILURE) -> p.Vote:
     """A no. Said only in answer to Prepare."""
-    reason = types.AbortReason(kind=kind, message=short(problem))
+    # The message may quote the service's own text, which must not be read as a fact.
+    only_text = cast("types.AbortKind", types.ABORT_CAUSE_NONE)
+    reason = types.AbortReason(kind=kind, message=short(problem), exact_kind=only_text)
     return p.Vote(id=asked.id, branch=asked.branch, abort=reason)

@@ -16,9 +16,10 @@ import psycopg
 from psycopg import sql
 
 from ._branch import BranchWork
-from ._context import Context, Failure, current, required
+from ._context import Context, current, required
 from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, ask, refuse_withheld
 from ._exchange import exchange, literal, row_of
+from ._failure import Failure
 from ._log import log
 from ._lost import COMMITS_MAX, Commits
 from ._session import AsyncPool, Pool, Session
@@ -61,7 +62,7 @@ _NOT_THE_BRANCH = "pactum: this is not the branch"
 
 #: The wait of PREPARE for a synchronous standby must not be cancelled: it would then succeed with a warning.
 _PREPARE = (
-    # A cursor of the guard could not be prepared.
+    # A cursor WITH HOLD could not be prepared.
     "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; SET LOCAL ROLE {role}; SELECT pg_current_xact_id(), "
     "current_setting(CASE WHEN current_setting('pactum.branch', true) = {name} AND current_user = {owner} "
     f"THEN 'pactum.branch' ELSE '{_NOT_THE_BRANCH}' END), set_config('statement_timeout', '0', true), "
@@ -220,7 +221,7 @@ class Postgres:
             raise error
         context = required(transaction)
         if self._is_strict:
-            context.refuse_split_work()
+            context._make_strict()
         return BranchWork(self, participant, context)
 
     # ---- for the participant: these block ------------------------------------------------------

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Iterable, Sequence
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any
@@ -13,6 +14,7 @@ import psycopg
 
 from ._channel import CallFailed, Target
 from ._context import BRANCHES_MAX, active
+from ._lines import Line, line_for
 from ._postgres import Postgres
 from ._process import use_grpc
 from ._threads import Threads, complete, is_done_within
@@ -25,7 +27,9 @@ if TYPE_CHECKING:
 
 #: How long each attempt waits for a pool while it has a connection of another. Between two it returns those that it
 #: has: writers may need them before they can free the others.
-_POOL_WAITS = (0.1, 0.25, 0.25, 0.5, 0.5, 1.0, 1.0, 2.0)
+_POOL_WAITS = (0.05, 0.05, 0.1, 0.1, 0.25, 0.25, 0.5, 1.0, 2.0, 5.0)
+#: A snapshot fails if none before it in its line has got its connections for this long, as pools do.
+_STANDSTILL_MAX = 30.0
 #: How long a coordinator may take to accept the call, and for all of it. It ends the call sooner.
 _ACCEPT_WAIT, _CALL_WAIT = 5.0, 20.0
 
@@ -84,11 +88,24 @@ class Snapshot:
             if view.pool is None:
                 await view.open(None)
         pooled = [view for view in self._views if view.pool is not None]
+        # Only the first snapshot in the line asks these pools. Otherwise all together would keep them from the writers.
+        line = line_for(frozenset(id(view.pool) for view in pooled), in_loop=self._in_loop)
+        began = time.monotonic()
+        while (left := max(began, line.moved) + _STANDSTILL_MAX - time.monotonic()) > 0:
+            if await line.enter(left):
+                try:
+                    return await self._gather(pooled, line)
+                finally:
+                    line.leave()
+        raise NoSnapshot("a database cannot be reached, or its pool has no free connection", can_retry=True)
+
+    async def _gather(self, pooled: list[View], line: Line) -> None:
         for seconds in _POOL_WAITS:
             for view in pooled:
                 if not await view.open(None if view is pooled[0] else seconds):
                     break
             else:
+                line.moved = time.monotonic()
                 return
             await self._close(pooled)
             # The busy pool comes first, and may then take as long as its own timeout allows.

@@ -17,9 +17,10 @@ from weakref import ref
 import grpc
 import psycopg
 
-from ._channel import Target, jitter
+from ._channel import Target, describe, jitter
 from ._log import log
 from ._postgres import Postgres
+from ._threads import is_done_within
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
 from .v1 import types_pb2 as types
@@ -45,6 +46,51 @@ _EARLY, _PAUSE_EARLY = 5.0, 0.25
 _LOST = "the connection to the transaction's coordinator was lost"
 
 
+class LateEnlistment:
+    """A branch that the commit is sure to name, which enlists it too.
+
+    It is enlisted earlier if it stays open for long, so that operators see it and an abort reaches it. It is also
+    enlisted before a call, so that it keeps its place in the commit order.
+    """
+
+    def __init__(self, stream: Stream, id: types.TransactionId, branch: types.Branch, work: LocalWork) -> None:
+        self.due = time.monotonic() + HOLD
+        self._stream = stream
+        self._ask = partial(stream._ask_to_enlist, id, branch)
+        self._work = ref(work)
+        self._lock = threading.Lock()
+        self._was_started = False
+        self._answer: Future[None] | None = None
+
+    def start(self) -> None:
+        """Only the first call sends it."""
+        with self._lock:
+            work = self._work()
+            if self._was_started or work is None or work.failure is not None:
+                return
+            self._was_started = True
+            # Without a stream it is left to the commit, which finds out whether the coordinator still runs.
+            with contextlib.suppress(Aborted):
+                self._answer = self._ask(work.time_left)
+                self._answer.add_done_callback(self._answered)
+
+    async def settle(self, *, in_loop: bool) -> bool:
+        """Enlists it now. Returns false if the message may still be on its way."""
+        self.start()
+        answer = self._answer
+        if answer is None:
+            return True
+        if not answer.done() and not await is_done_within(answer, ENLIST_WAIT, in_loop=in_loop):
+            return False
+        error = answer.exception()
+        return not (isinstance(error, Aborted) and error.can_retry)
+
+    def _answered(self, answer: Future[None]) -> None:
+        work = self._work()
+        if work is not None and isinstance(error := answer.exception(), Aborted) and not error.can_retry:
+            self._stream.participant.threads.submit(work.stop, str(error))
+
+
 class Stream:
     """Keeps a stream open to one coordinator."""
 
@@ -63,7 +109,7 @@ class Stream:
         #: True to send what is in the outbox, and false to end the stream after that.
         self._orders: queue.SimpleQueue[bool] = queue.SimpleQueue()
         #: The branches that are enlisted if they are still open at a time.
-        self._later: deque[tuple[float, types.TransactionId, types.Branch, ref[LocalWork]]] = deque()
+        self._later: deque[LateEnlistment] = deque()
         self._calls: dict[int, Future[None]] = {}
         self._last_call = 0
         self._lock = threading.Lock()
@@ -93,25 +139,15 @@ class Stream:
         except FutureTimeout:
             raise Aborted("the transaction's coordinator did not answer", can_retry=True) from None
 
-    def enlist_later(self, id: types.TransactionId, branch: types.Branch, work: LocalWork) -> None:
-        """For a branch that the commit is sure to name, which enlists it too.
-
-        If it stays open for longer, it is enlisted here. So operators see it, and an abort reaches it.
-        """
-        self._later.append((time.monotonic() + HOLD, id, branch, ref(work)))
+    def enlist_later(self, id: types.TransactionId, branch: types.Branch, work: LocalWork) -> LateEnlistment:
+        """For a branch of the process that has begun the transaction."""
+        late = LateEnlistment(self, id, branch, work)
+        self._later.append(late)
+        return late
 
     def _enlist_due(self) -> None:
-        while self._later and self._later[0][0] <= time.monotonic():
-            _, id, branch, weak = self._later.popleft()
-            if (work := weak()) is not None and work.failure is None:
-                try:
-                    self._ask_to_enlist(id, branch, work.time_left).add_done_callback(partial(self._enlisted, work))
-                except Aborted:
-                    pass  # Its commit finds out whether the coordinator still runs.
-
-    def _enlisted(self, work: LocalWork, answer: Future[None]) -> None:
-        if isinstance(error := answer.exception(), Aborted) and not error.can_retry:
-            self.participant.threads.submit(work.stop, str(error))
+        while self._later and self._later[0].due <= time.monotonic():
+            self._later.popleft().start()
 
     def _ask_to_enlist(self, id: types.TransactionId, branch: types.Branch, time_left: float) -> Future[None]:
         answer: Future[None] = Future()
@@ -155,7 +191,7 @@ class Stream:
                 self._serve()
                 problem = "the stream ended"
             except grpc.RpcError as error:
-                problem = f"{error.code().name}: {error.details()}"
+                problem = describe(error)
                 superseded = error.code() == grpc.StatusCode.ALREADY_EXISTS
             except Exception as error:
                 problem = str(error) or repr(error)

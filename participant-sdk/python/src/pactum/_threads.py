@@ -66,6 +66,20 @@ async def is_done_within(work: Future[Any], seconds: float | None, *, in_loop: b
     return work.done()
 
 
+async def uninterrupted(step: Callable[..., Coroutine[Any, Any, T]], /, **options: Any) -> T:
+    """Runs a short step to its end. If the task is cancelled meanwhile, that is raised afterwards."""
+    running = asyncio.ensure_future(step(**options))
+    cancelled = None
+    while not running.done():
+        try:
+            await asyncio.wait([running])
+        except asyncio.CancelledError as error:
+            cancelled = error
+    if cancelled is not None:
+        raise cancelled from running.exception()
+    return running.result()
+
+
 def complete(work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that blocks instead of waiting. So threads and event loops can share its code."""
     try:

@@ -15,6 +15,7 @@ from psycopg.pq import PipelineStatus, TransactionStatus
 
 from ._control import ANSWER_WAIT, PLACE
 from ._exchange import Results, exchange, exchange_async, row_of
+from ._guard import sure_cancellation
 from ._log import log
 from ._postgres import Postgres
 from ._session import _closed
@@ -162,7 +163,7 @@ class View:
             return result
 
         refused = {name: partial(self._refuse, name) for name in ("commit", "rollback", "close")}
-        vars(lent).update(refused, wait=wait_async if self._in_loop else wait)
+        vars(lent).update(refused | sure_cancellation(lent), wait=wait_async if self._in_loop else wait)
         return lent
 
     def _refuse(self, method: str) -> NoReturn:

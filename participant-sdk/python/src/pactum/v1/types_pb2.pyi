@@ -13,6 +13,20 @@ class Feature(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     FEATURE_REFUSED: _ClassVar[Feature]
     FEATURE_LOCK_WAITS: _ClassVar[Feature]
 
+class Capability(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CAPABILITY_UNSPECIFIED: _ClassVar[Capability]
+    CAPABILITY_COMMIT_ORDER: _ClassVar[Capability]
+    CAPABILITY_OLDEST_FIRST: _ClassVar[Capability]
+
+class AbortCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ABORT_CAUSE_UNSPECIFIED: _ClassVar[AbortCause]
+    ABORT_CAUSE_NONE: _ClassVar[AbortCause]
+    ABORT_CAUSE_WITHDRAWN: _ClassVar[AbortCause]
+    ABORT_CAUSE_LONE_COMMIT: _ClassVar[AbortCause]
+    ABORT_CAUSE_SUSPECTED_LONE_COMMIT: _ClassVar[AbortCause]
+
 class AbortKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     ABORT_KIND_UNSPECIFIED: _ClassVar[AbortKind]
@@ -56,6 +70,14 @@ class Wait(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 FEATURE_UNSPECIFIED: Feature
 FEATURE_REFUSED: Feature
 FEATURE_LOCK_WAITS: Feature
+CAPABILITY_UNSPECIFIED: Capability
+CAPABILITY_COMMIT_ORDER: Capability
+CAPABILITY_OLDEST_FIRST: Capability
+ABORT_CAUSE_UNSPECIFIED: AbortCause
+ABORT_CAUSE_NONE: AbortCause
+ABORT_CAUSE_WITHDRAWN: AbortCause
+ABORT_CAUSE_LONE_COMMIT: AbortCause
+ABORT_CAUSE_SUSPECTED_LONE_COMMIT: AbortCause
 ABORT_KIND_UNSPECIFIED: AbortKind
 ABORT_KIND_REQUESTED: AbortKind
 ABORT_KIND_VOTED_NO: AbortKind

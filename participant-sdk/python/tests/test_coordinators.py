@@ -1,0 +1,85 @@
+"""Addresses that lead to an old coordinator, or to none."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import grpc
+import pytest
+from support import Coordinator, Database, add
+
+import pactum
+from pactum._channel import CallFailed, Target
+from pactum._client import settle
+from pactum.v1 import transactions_pb2 as t
+from pactum.v1 import types_pb2 as types
+
+
+@contextlib.contextmanager
+def server(**answers: Any) -> Iterator[str]:
+    """The address of a server that knows only these calls."""
+
+    class Calls(grpc.GenericRpcHandler):
+        def service(self, details: Any) -> Any:
+            answer = answers.get(details.method.rpartition("/")[2])
+            return answer and grpc.unary_unary_rpc_method_handler(lambda *_: answer.SerializeToString())
+
+    with ThreadPoolExecutor(2) as threads:
+        running = grpc.server(threads, [Calls()])
+        port = running.add_insecure_port("127.0.0.1:0")
+        running.start()
+        try:
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            running.stop(None).wait()
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_coordinator_without_the_order_is_named(is_old: bool, caplog: pytest.LogCaptureFixture) -> None:
+    answers = {
+        "Begin": t.BeginResponse(),
+        "Pipeline": t.PipelineResponse(welcome=t.Welcome(incarnation=b"1")),
+        "Commit": t.CommitResponse(outcome=types.Outcome(state=types.OUTCOME_STATE_COMMITTED)),
+        "Report": None if is_old else t.BeginResponse(),
+    }
+    with server(**answers) as address, pactum.connect(address), pactum.transaction():
+        pass
+    assert caplog.text.count(f"{address}: the coordinator is older") == is_old
+
+
+def test_the_port_for_operators_is_suspected() -> None:
+    with server() as address, pactum.connect(address), pytest.raises(pactum.Refused, match="operators' port"):
+        pactum.transaction().__enter__()
+
+
+def test_one_refusal_does_not_make_the_outcome_unknown(
+    coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = Target.call
+
+    def lose_the_answer(*arguments: Any, **options: Any) -> None:
+        monkeypatch.undo()
+        call(*arguments, **options)
+        raise CallFailed("the answer was lost")
+
+    database = pactum.Postgres("orders", orders.url)
+    with server() as wrong, pactum.connect(coordinator.url, wrong, databases=[database]):
+        with pactum.transaction(), database.begin() as order:
+            add(order, "a")
+            monkeypatch.setattr(Target, "call", lose_the_answer)
+    assert orders.keys() == ["a"]
+
+
+def test_a_cause_wins_over_the_words() -> None:
+    words = "committed alone: the local transaction was ended by its user, with COMMIT"
+    for cause, message, error in [
+        (types.ABORT_CAUSE_UNSPECIFIED, words, pactum.HeuristicOutcome),
+        (types.ABORT_CAUSE_NONE, words, pactum.Aborted),
+        (types.ABORT_CAUSE_LONE_COMMIT, "other words", pactum.HeuristicOutcome),
+    ]:
+        reason = types.AbortReason(kind=types.ABORT_KIND_LOCAL_FAILURE, message=message, exact_kind=cause)
+        with pytest.raises(error):
+            settle(types.Outcome(state=types.OUTCOME_STATE_ABORTED, reason=reason))

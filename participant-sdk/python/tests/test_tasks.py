@@ -1,0 +1,144 @@
+"""Tasks that wait for each other, are not awaited, or are cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Any
+
+import httpx
+import pytest
+from conftest import Shop
+from starlette.middleware.base import BaseHTTPMiddleware
+from starlette.responses import Response
+from support import PATIENCE, Database, agree, eventually
+
+import pactum
+
+
+async def write(database: pactum.Postgres, key: str) -> None:
+    async with database.begin() as connection:
+        await connection.execute("insert into ledger values (%s, '0', 0)", [key])
+
+
+async def post(app: Any) -> None:
+    async with pactum.carry(httpx.AsyncClient(transport=httpx.ASGITransport(app))) as client:
+        await client.post("http://service/")
+
+
+@pytest.mark.parametrize("in_a_service", [False, True])
+@pytest.mark.parametrize("then", ["goes on", "hangs", "raises", "is cancelled"])
+def test_no_half_of_a_task_commits(
+    then: str, in_a_service: bool, strict: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pactum._tasks.PATIENCE", 0 if then == "hangs" else PATIENCE)
+    half_done = asyncio.Event()
+    go_on = asyncio.Event()
+    tasks = []
+
+    async def work() -> None:
+        await write(strict, "a")
+        half_done.set()
+        await go_on.wait()
+        if then == "raises":
+            raise KeyError
+        with contextlib.suppress(pactum.PactumError):
+            await write(strict, "b")
+
+    async def start(*request: Any) -> None:
+        tasks.append(asyncio.create_task(work()))
+        await half_done.wait()
+        if request:
+            await Response()(*request)
+
+    async def run() -> None:
+        async with pactum.transaction():
+            await (post(pactum.AsgiMiddleware(start)) if in_a_service else start())
+            if then == "is cancelled":
+                tasks[0].cancel()
+            elif then != "hangs":
+                go_on.set()
+
+    commits = then == "goes on" and not in_a_service
+    with contextlib.nullcontext() if commits else pytest.raises(pactum.Aborted, match="a task"):
+        asyncio.run(run())
+    assert tasks[0].cancelled() or isinstance(tasks[0].exception(), KeyError | None)
+    agree(orders, orders, ["a", "b"] * commits)
+
+
+def test_an_awaited_task_may_fail_like_a_helper(strict: pactum.Postgres, orders: Database) -> None:
+    async def work() -> None:
+        await write(strict, "a")
+        raise KeyError
+
+    async def run() -> None:
+        async with pactum.transaction():
+            await asyncio.gather(work(), return_exceptions=True)
+
+    asyncio.run(run())
+    assert orders.keys() == ["a"]
+
+
+def test_a_middleware_of_starlette_may_have_the_transaction(strict: pactum.Postgres, orders: Database) -> None:
+    async def handler(*request: Any) -> None:
+        await write(strict, "a")
+        await Response("done")(*request)
+
+    async def middleware(request: Any, call_next: Any) -> Any:
+        async with pactum.transaction():
+            return await call_next(request)
+
+    asyncio.run(post(BaseHTTPMiddleware(handler, middleware)))
+    assert orders.keys() == ["a"]
+
+
+def test_opposite_nestings_are_refused(shop: Shop) -> None:
+    async def nest(outer: pactum.Postgres, inner: pactum.Postgres) -> None:
+        async with outer.begin():
+            await write(inner, "a")
+
+    async def run() -> None:
+        async with pactum.transaction():
+            await asyncio.gather(nest(shop.orders, shop.stock), nest(shop.stock, shop.orders), return_exceptions=True)
+
+    with pytest.raises(pactum.Aborted, match="in the same order"):
+        asyncio.run(run())
+
+
+def test_a_block_does_not_stop_the_loop_that_it_waits_for(strict: pactum.Postgres) -> None:
+    async def block() -> None:
+        with strict.begin():
+            pass
+
+    async def run() -> None:
+        async with pactum.transaction():
+            await asyncio.gather(write(strict, "a"), block(), return_exceptions=True)
+
+    with pytest.raises(pactum.Aborted, match="needs the event loop"):
+        asyncio.run(run())
+
+
+@pytest.mark.parametrize("in_a_snapshot", [False, True])
+def test_repeated_cancellation_ends_a_statement(in_a_snapshot: bool, strict: pactum.Postgres, orders: Database) -> None:
+    sleepers = "from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
+
+    async def sleep() -> None:
+        if in_a_snapshot:
+            async with pactum.snapshot(strict) as (order,):
+                await order.execute("select pg_sleep(600)")
+        else:
+            async with pactum.transaction(timeout=600), strict.begin() as order:
+                await order.execute("select pg_sleep(600)")
+
+    async def run() -> None:
+        task = asyncio.create_task(sleep())
+        await asyncio.to_thread(eventually, lambda: bool(orders.run(f"select pid {sleepers}")))
+        while task.cancel():
+            await asyncio.sleep(0)
+        assert task.cancelled()
+        await asyncio.to_thread(eventually, lambda: not orders.run(f"select pid {sleepers}"))
+
+    try:
+        asyncio.run(run())
+    finally:
+        orders.run(f"select pg_terminate_backend(pid) {sleepers}")
