@@ -19,7 +19,8 @@ from shop.models import names, write
 from shop.urls import hooks
 from support import IS_FULL, No, rows
 
-from pactum_django import Aborted, atomic, call
+from pactum_django import Aborted, atomic, call, gateway
+from pactum_django.backend import current
 
 OURS = {"Authorization": "ours"}
 
@@ -124,6 +125,30 @@ def test_a_service_that_ignores_the_context_aborts_its_caller(service):
     assert rows() == set()
 
 
+def aborting(kind):
+    answer = {"pactum-enlisted": "too-many", "pactum-aborted": f"{kind}; its reason"}
+    return lambda headers: httpx.Response(500, headers=answer)
+
+
+def test_only_a_conflict_in_a_service_is_repeated():
+    kinds = ["conflict", "failed", "not reached"]
+
+    @atomic(retries=3)
+    def order():
+        write("one")
+        call(aborting(kinds.pop(0)))
+
+    with pytest.raises(Aborted, match="failed; its reason"):
+        order()
+    assert rows() == set()
+
+
+def test_the_reason_of_a_service_is_passed_on(service, monkeypatch):
+    monkeypatch.setattr("shop.urls.write", lambda *_: call(aborting("conflict")))
+    with pytest.raises(Aborted, match="conflict; its reason"), atomic():
+        call(requests.post, f"{service}/view/one/200", headers=OURS)
+
+
 def test_a_context_is_joined_or_refused(service):
     with atomic():
         assert call(requests.post, f"{service}/view/stranger/200").status_code == 403
@@ -132,3 +157,12 @@ def test_a_context_is_joined_or_refused(service):
     for context in ("", "nonsense", "'); COMMIT; --", "é", "a" * 5000):
         assert requests.post(f"{service}/view/x/200", headers={**OURS, "pactum-context": context}).status_code == 400
     assert rows() == set()
+
+
+def test_the_gateway_takes_the_branches_of_many_calls():
+    calls = ", ".join(f"ca11ed{number:010x}:stock:{1:032x}:0" for number in range(2000))
+    with suppress(No), atomic():
+        call(lambda headers: httpx.Response(200, headers={"pactum-enlisted": calls}))
+        branches = current().branches
+        assert ":stock:" in gateway.include(branches.root, branches.enlisted)
+        raise No

@@ -238,7 +238,7 @@ class Branches:
             self.context = None
         elif self.context:
             # Only now, so that no rollback to a savepoint follows.
-            receipt = gateway.call(self.root, "include", self.enlisted) if self.enlisted else self.context
+            receipt = gateway.include(self.root, self.enlisted) if self.enlisted else self.context
             for member in reversed(self._joined):
                 member.commit()
             self._decide(self.root, receipt)

@@ -13,6 +13,18 @@ class Aborted(OperationalError):
     """The transaction cannot commit, in any database."""
 
 
+class AbortedByService(Aborted):
+    """A called service has answered with the header `pactum-aborted`."""
+
+    def __init__(self, header: str) -> None:
+        super().__init__(header)
+        self.header = header
+        self.is_conflict = header.partition(";")[0].strip() == "conflict"
+
+    def __str__(self) -> str:
+        return f"A called service has aborted the transaction: {self.header}"
+
+
 class OutcomeUnknown(DatabaseError):
     """The transaction may have committed. This is no `OperationalError`, since programs often repeat after those."""
 
@@ -38,6 +50,8 @@ def sqlstate(error: BaseException) -> str:
 
 def may_pass(error: BaseException | None) -> bool:
     """Whether the same work may succeed in a new transaction."""
+    if isinstance(error, AbortedByService):
+        return error.is_conflict
     if isinstance(error, OperationalError | InterfaceError) and not isinstance(error, Aborted):
         return error.__cause__ is not None and sqlstate(error) in {"", *PASSING}
     return isinstance(error, DatabaseError) and may_pass(error.__cause__)

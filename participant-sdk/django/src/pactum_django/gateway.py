@@ -12,6 +12,8 @@ from .errors import as_database_errors, sqlstate
 
 #: The longest timeout of a transaction, in seconds.
 TIMEOUT_MAX = 3600
+#: How many branches every gateway takes in one statement.
+_INCLUDE_MAX = 64
 
 #: Lets the root commit together with the decision, if its database has the log. It is then not prepared.
 WITHOUT_ORDER = "SET LOCAL pactum.commit_order = 'none'"
@@ -70,6 +72,14 @@ def call(database: BaseDatabaseWrapper, function: str, argument: object = None) 
                 f"The GATEWAY of database {database.alias!r} is no `pactum gateway`, or is too old for {function}."
             ) from error
         raise
+
+
+def include(database: BaseDatabaseWrapper, enlisted: str) -> str:
+    """Returns the receipt. A long list is sent in parts, because the gateway does not look into long statements."""
+    entries = enlisted.split(",")
+    for start in range(0, len(entries), _INCLUDE_MAX):
+        receipt = call(database, "include", ",".join(entries[start : start + _INCLUDE_MAX]))
+    return receipt
 
 
 def check_version(database: BaseDatabaseWrapper) -> None:

@@ -12,7 +12,8 @@ from django.http import HttpRequest, HttpResponseBase
 from django.utils.module_loading import import_string
 
 from .blocks import block, member
-from .services import CONTEXT, ENLISTED, USED
+from .errors import AbortedByService
+from .services import ABORTED, CONTEXT, ENLISTED, MUST_ABORT, USED
 from .shared import SharedTransaction
 from .waiting import program
 
@@ -54,6 +55,7 @@ class View:
         self.stack = ExitStack()
         self.shared: SharedTransaction | None = None
         self.enlisted = ""
+        self.aborted = ""
         self.has_caller = False
 
     def begin(self, without: set[str], caller: str | None) -> None:
@@ -69,6 +71,9 @@ class View:
         if not shared:
             return
         branches = shared.branches
+        if branches.has_caller and isinstance(branches.failure, AbortedByService):
+            self.enlisted = MUST_ABORT
+            self.aborted = branches.failure.header
         with self.stack:
             # Django REST framework turns exceptions into responses, and marks these.
             has_failed = getattr(response, "exception", None) is True
@@ -96,6 +101,8 @@ class AtomicRequests:
             view.end(response)
         if view.enlisted:
             response[ENLISTED] = view.enlisted
+        if view.aborted:
+            response[ABORTED] = view.aborted
         if view.has_caller:
             response[USED] = program.for_service()
         return response

@@ -7,10 +7,13 @@ from typing import Any, TypeVar
 from django.db.transaction import TransactionManagementError
 
 from .backend import current
-from .errors import Aborted
+from .errors import Aborted, AbortedByService
 from .waiting import program
 
 CONTEXT, ENLISTED = "pactum-context", "pactum-enlisted"
+#: Why the transaction must abort, and the value of `ENLISTED` that makes every caller abort.
+ABORTED = "pactum-aborted"
+MUST_ABORT = "too-many"
 #: In both directions: the databases whose transactions the other side may have seen.
 USED = "pactum-used"
 
@@ -38,6 +41,8 @@ def call(send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
         response: Any = result
         for each in (*response.history, response):
             program.hear_of_service(each.headers.get(USED, ""))
+            if ABORTED in each.headers:
+                raise AbortedByService(each.headers[ABORTED])
         enlisted = [each.headers[ENLISTED] for each in (*response.history, response) if each.headers.get(ENLISTED)]
         if not enlisted and response.status_code < 400:
             raise Aborted(f"The response has no header {ENLISTED}: the service has rolled back, or committed alone.")
