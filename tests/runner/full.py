@@ -58,6 +58,7 @@ LAYERS = {
     "cuts": Layer("every cut on every way", f"{SEEDED} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
     "repetitions": Layer("the variants, rounds and seeds that tests/run leaves out", "tests/checks/repetitions"),
     "ways_mutant": Layer("the suite finds faults that are put in", "tests/checks/ways_mutant"),
+    "combined_mutant": Layer("its random programs find faults between features", "tests/checks/combined_mutant"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} --seed $SEED -o json"),
     "last_branch_gauntlet": Layer(
         "the same with the log in a bank's database", f"{GAUNTLET} last-branch --seed $SEED -o json"

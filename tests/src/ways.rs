@@ -12,7 +12,10 @@
 //! * [`side_by_side`]: so they are if programs run at once, and a lock in one database guards the others.
 //! * [`through_outages`]: and if a database is slow or absent at its commit.
 //! * [`cuts`]: each message of a transaction is lost or held, or its process is killed at it.
+//!
+//! [`combined_programs`] mix the features that only the Rust SDK has, in two services and beside a rival.
 
+mod combined;
 mod cuts;
 mod databases;
 pub mod driver;
@@ -34,6 +37,7 @@ mod world;
 
 use std::io::Write as _;
 
+pub use self::combined::combined_programs;
 pub use self::cuts::cuts;
 pub use self::outages::through_outages;
 pub use self::random::random_programs;

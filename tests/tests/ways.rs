@@ -59,6 +59,12 @@ async fn all_through_outages() {
     Box::pin(ways::through_outages()).await;
 }
 
+/// With one thread, two calls at once always overlap.
+#[tokio::test]
+async fn combined_programs() {
+    Box::pin(ways::combined_programs()).await;
+}
+
 #[test]
 fn the_manual_has_the_table_of_ways_and_situations() {
     let manual =

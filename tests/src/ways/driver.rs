@@ -7,6 +7,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use pactum::resource::BeginOptions;
 use pactum::resource::postgres::driver::Driver;
 use pactum::{
     Certainty, Context, Lease, Pactum, PostgresResource, Statement, TransactionError, WithTransaction as _,
@@ -217,14 +218,14 @@ impl Service {
     async fn work_by_code(&'static self, tx: &Context, part: &Part, end: End) -> anyhow::Result<()> {
         let owned = part.clone();
         let helper =
-            Box::pin(self.pactum.join_once(move |tx| async move { self.work(&tx, &owned, end).await }))
+            Box::pin(self.pactum.participate(move |tx| async move { self.work(&tx, &owned, end).await }))
                 .with(tx);
         match part.runs_in {
             Code::Program => self.work(tx, part, end).await,
             Code::Helper => helper.await,
             Code::Task => tokio::spawn(helper).await?,
             Code::HelperBesideBranch => {
-                let _open = self.databases[part.database].open(tx).await?;
+                let _open = self.databases[part.database].begin(tx, BeginOptions::new()).await?;
                 helper.await
             }
         }

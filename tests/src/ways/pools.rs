@@ -2,18 +2,22 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use anyhow::bail;
 use deadpool_postgres::{ConfigConnectImpl, Connect, Manager};
 use diesel_async::pooled_connection::{AsyncDieselConnectionManager, ManagerConfig};
 use diesel_async::{AsyncConnection as _, AsyncPgConnection};
 use futures::future::BoxFuture;
-use pactum::resource::MysqlResource;
-use pactum::{Context, Pactum, PostgresResource};
+use pactum::application::Begin;
+use pactum::idempotency::Key;
+use pactum::resource::{BeginOptions, MysqlBranch, MysqlResource};
+use pactum::{Context, Pactum, PostgresBranch, PostgresResource, Statement};
 use sea_orm::DatabaseConnection;
 use sqlx::{MySqlPool, PgPool};
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, Config, NoTls};
 
 use super::remote::Remote;
+use super::session::Session;
 use super::way::Way;
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
@@ -28,6 +32,27 @@ pub(super) enum Database {
     SeaOrm(PostgresResource<DatabaseConnection>),
     Diesel(PostgresResource<DieselPool>, Address),
     Remote(Remote),
+}
+
+/// A branch that stays open until it is dropped.
+pub(super) enum Branch {
+    Postgres(Box<PostgresBranch>),
+    Mysql(Box<MysqlBranch>),
+    TokioPostgres(Box<PostgresBranch<deadpool_postgres::Pool>>),
+    SeaOrm(Box<PostgresBranch<DatabaseConnection>>),
+    Diesel(Box<PostgresBranch<DieselPool>>),
+}
+
+impl Branch {
+    pub(super) fn session(&mut self) -> Session<'_> {
+        match self {
+            Self::Postgres(branch) => Session::Postgres(branch),
+            Self::Mysql(branch) => Session::Mysql(branch),
+            Self::TokioPostgres(branch) => Session::TokioPostgres(branch),
+            Self::SeaOrm(branch) => Session::SeaOrm(branch),
+            Self::Diesel(branch) => Session::Diesel(branch),
+        }
+    }
 }
 
 /// Where the next connection of a pool leads.
@@ -77,16 +102,44 @@ impl Database {
         })
     }
 
-    /// A branch that stays open until it is dropped.
-    pub(super) async fn open(&self, tx: &Context) -> anyhow::Result<Box<dyn Send>> {
+    pub(super) async fn begin(&self, tx: &Context, options: BeginOptions) -> anyhow::Result<Branch> {
         Ok(match self {
-            Self::Postgres(resource) => Box::new(resource.begin(tx).await?),
-            Self::Mysql(resource, _) => Box::new(resource.begin(tx).await?),
-            Self::TokioPostgres(resource, _) => Box::new(resource.begin(tx).await?),
-            Self::SeaOrm(resource) => Box::new(resource.begin(tx).await?),
-            Self::Diesel(resource, _) => Box::new(resource.begin(tx).await?),
-            Self::Remote(_) => Box::new(()),
+            Self::Postgres(resource) => Branch::Postgres(Box::new(resource.begin_with(tx, options).await?)),
+            Self::TokioPostgres(resource, _) => {
+                Branch::TokioPostgres(Box::new(resource.begin_with(tx, options).await?))
+            }
+            Self::SeaOrm(resource) => Branch::SeaOrm(Box::new(resource.begin_with(tx, options).await?)),
+            Self::Diesel(resource, _) => Branch::Diesel(Box::new(resource.begin_with(tx, options).await?)),
+            Self::Mysql(resource, _) => Branch::Mysql(Box::new(resource.begin_with(tx, options).await?)),
+            Self::Remote(_) => bail!("a remote system has no connection"),
         })
+    }
+
+    pub(super) async fn at_commit(&self, tx: &Context, statement: Statement) -> anyhow::Result<()> {
+        match self {
+            Self::Postgres(resource) => resource.at_commit(tx, statement).await?,
+            Self::TokioPostgres(resource, _) => resource.at_commit(tx, statement).await?,
+            Self::SeaOrm(resource) => resource.at_commit(tx, statement).await?,
+            Self::Diesel(resource, _) => resource.at_commit(tx, statement).await?,
+            Self::Mysql(..) | Self::Remote(_) => bail!("it is not PostgreSQL"),
+        }
+        Ok(())
+    }
+
+    /// Runs a transaction whose key is in this database.
+    pub(super) async fn idempotent<W: Future<Output = anyhow::Result<()>>>(
+        &self,
+        begin: Begin,
+        key: &Key,
+        work: impl FnOnce(Context) -> W + Clone,
+    ) -> anyhow::Result<()> {
+        match self {
+            Self::Postgres(resource) => Box::pin(begin.idempotent(resource, key, work)).await,
+            Self::TokioPostgres(resource, _) => Box::pin(begin.idempotent(resource, key, work)).await,
+            Self::SeaOrm(resource) => Box::pin(begin.idempotent(resource, key, work)).await,
+            Self::Diesel(resource, _) => Box::pin(begin.idempotent(resource, key, work)).await,
+            Self::Mysql(..) | Self::Remote(_) => bail!("it is not PostgreSQL"),
+        }
     }
 
     /// `None` unless it is PostgreSQL.

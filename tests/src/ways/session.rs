@@ -1,6 +1,6 @@
 //! Runs the statements of a program on a connection of each library, as its users would.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use diesel::sql_types::{BigInt, Binary, Double, Nullable, Text};
 use diesel_async::{AsyncPgConnection, SimpleAsyncConnection as _};
 use sea_orm::{ConnectionTrait as _, DatabaseTransaction, DbBackend};
@@ -89,6 +89,24 @@ impl Session<'_> {
                 let query =
                     values.fold(sqlx::query(AssertSqlSafe(sql.text.clone())), Value::bind::<sqlx::MySql>);
                 query.execute(&mut **connection).await?.rows_affected()
+            }
+        })
+    }
+
+    /// Runs a query of one number.
+    pub(super) async fn number(&mut self, sql: &str) -> anyhow::Result<i64> {
+        let text = AssertSqlSafe(sql.to_owned());
+        Ok(match self {
+            Self::Postgres(connection) => sqlx::query_scalar(text).fetch_one(&mut **connection).await?,
+            Self::Mysql(connection) => sqlx::query_scalar(text).fetch_one(&mut **connection).await?,
+            Self::TokioPostgres(client) => client.query_one(sql, &[]).await?.try_get(0)?,
+            Self::SeaOrm(transaction) => {
+                let statement = sea_orm::Statement::from_string(DbBackend::Postgres, sql);
+                transaction.query_one_raw(statement).await?.context("no row")?.try_get_by_index(0)?
+            }
+            Self::Diesel(connection) => {
+                let query = diesel::dsl::sql::<BigInt>(sql);
+                diesel_async::RunQueryDsl::get_result::<i64>(query, &mut **connection).await?
             }
         })
     }
