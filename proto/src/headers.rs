@@ -177,6 +177,31 @@ pub fn parse_aborted(text: &str) -> AbortReason {
     AbortReason::new(kind, &format!("in a called service, {}", message.trim()))
 }
 
+/// The first five bytes of the id of a [`stand_in`], for a failure and for a conflict.
+const STAND_INS: [(u64, AbortKind); 2] =
+    [(0xab_07ed_0000, AbortKind::LocalFailure), (0xab_07ed_0001, AbortKind::LockTimeout)];
+
+/// Reports a failure where only a list of branches can be sent. This branch has never enlisted and cannot vote yes, so a commit
+/// that names it aborts, even if the caller does not know the form. It has the participant of the `real` one, which answers at once.
+///
+/// # Panics
+/// Never.
+pub fn stand_in(kind: AbortKind, real: Option<&Branch>) -> Branch {
+    let (prefix, _) = STAND_INS[usize::from(kind == AbortKind::LockTimeout)];
+    let nobody = || ResourceName::new("aborted").expect("it is a valid name");
+    Branch {
+        id: BranchId::new((prefix << 24) | real.map_or(0, |real| real.id.number() & 0xff_ffff)),
+        resource: real.map_or_else(nobody, |real| real.resource.clone()),
+        instance: real.map_or(InstanceId::from_uuid(Uuid::from_u128(1)), |real| real.instance),
+        marker: false,
+    }
+}
+
+/// The kind of failure, if this is a [`stand_in`].
+pub fn stands_in_for(branch: &Branch) -> Option<AbortKind> {
+    STAND_INS.into_iter().find(|(prefix, _)| branch.id.number() >> 24 == *prefix).map(|(_, kind)| kind)
+}
+
 /// Whether the text is a W3C `traceparent` of version 00. Others are ignored, as *Trace Context*, section
 /// 3.2.4, requires.
 pub fn is_traceparent(text: &str) -> bool {

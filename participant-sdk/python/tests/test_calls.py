@@ -92,7 +92,7 @@ def test_a_hidden_conflict_reaches_the_caller(statement: str, strict: pactum.Pos
         (["too-many"], ["conflict; why"], True),
         (["too-many"], ["of a later version; conflict"], False),
         ([], [""], False),
-        *(([f"{id:016x}:aborted:{instance:032x}:0" for instance in (1, 2)], [], id == 1) for id in (0, 1)),
+        *(([f"ab07ed000{kind}000000:aborted:{1:032x}:0"], [], kind == 1) for kind in (0, 1)),
     ],
 )
 @pytest.mark.usefixtures("strict")

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use futures::future::{BoxFuture, join_all};
 use http::header::{HeaderMap, HeaderValue};
-use pactum_core::id::{Branch, BranchId, InstanceId, ResourceName};
+use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
-use uuid::Uuid;
 
 use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
 
@@ -76,21 +75,16 @@ impl Context {
             return if enlisted.spoilt { Vec::new() } else { enlisted.sorted() };
         }
         enlisted.running.is_answered = true;
-        enlisted
-            .failure()
-            .map_or_else(|| enlisted.sorted(), |reason| failure_as_branches(reason.kind).to_vec())
+        enlisted.failure().map_or_else(
+            || enlisted.sorted(),
+            |reason| vec![headers::stand_in(reason.kind, enlisted.branches.first())],
+        )
     }
 
     /// Adds a branch that has enlisted. Adding it again changes nothing. With more than [`BRANCHES_MAX`](super::BRANCHES_MAX)
     /// branches the transaction can only abort.
     pub fn record_enlisted(&self, branch: Branch) {
-        let kinds = [AbortKind::LocalFailure, AbortKind::LockTimeout];
-        let failure = kinds.into_iter().find(|kind| failure_as_branches(*kind).contains(&branch));
         self.change(|enlisted| {
-            if let Some(kind) = failure {
-                return enlisted
-                    .take_failure(AbortReason::new(kind, "the work of a called service has failed"));
-            }
             enlisted.statements.note_unseen_call();
             enlisted.take_branch(branch);
         });
@@ -127,16 +121,6 @@ impl Context {
     }
 }
 
-/// Two branches with one id. A coordinator aborts a commit that names them (law 9), so released callers need not know the form.
-fn failure_as_branches(kind: AbortKind) -> [Branch; 2] {
-    [1, 2].map(|instance| Branch {
-        id: BranchId::new(u64::from(kind == AbortKind::LockTimeout)),
-        resource: ResourceName::new("aborted").expect("it is a valid name"),
-        instance: InstanceId::from_uuid(Uuid::from_u128(instance)),
-        marker: false,
-    })
-}
-
 impl Enlisted {
     /// Why the work that is done so far must not commit.
     pub(super) fn failure(&self) -> Option<AbortReason> {
@@ -159,6 +143,9 @@ impl Enlisted {
     }
 
     fn take_branch(&mut self, branch: Branch) {
+        if let Some(kind) = headers::stands_in_for(&branch) {
+            return self.take_failure(AbortReason::new(kind, "the work of a called service has failed"));
+        }
         if self.branches.contains(&branch) {
             return;
         }

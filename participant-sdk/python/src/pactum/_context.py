@@ -329,6 +329,8 @@ class Context:
         self._broken = self._broken or failure
 
     def _add_called(self, branch: Branch, may_overtake: bool) -> None:
+        if failure := spelling.read_stand_in(branch):
+            self._break(failure)
         kind = BranchKind.of(branch.id)
         if kind is BranchKind.AT_VOTE:
             self._deferred = branch.resource
@@ -339,7 +341,7 @@ class Context:
     def _add(self, branch: Branch) -> None:
         if (same := self._branches.get(branch.id)) is not None:
             if (same.resource, same.instance) != (branch.resource, branch.instance):
-                self._break(spelling.read_double(branch))
+                self._break(Failure("two branches have the same id"))
             return
         kind = BranchKind.of(branch.id)
         instances = {known.instance for known in self._with_work if known.resource == branch.resource}

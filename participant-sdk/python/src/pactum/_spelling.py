@@ -102,11 +102,10 @@ def _visible(message: str) -> str:
     return re.sub("[^ -~]", "?", message).strip()[:_MESSAGE_BYTES_MAX].rstrip()
 
 
-def read_double(branch: types.Branch) -> Failure:
-    """Two branches have this number. A Rust service reports a failure so, if its transport carries only branches."""
-    if branch.resource == "aborted":
-        return Failure("the work of a called service failed", is_conflict=branch.id == 1)
-    return Failure("two branches have the same id")
+def read_stand_in(branch: Branch) -> Failure | None:
+    """The failure of a Rust service whose transport can send only branches. Its id says which kind it is."""
+    is_conflict = {0xAB07ED0000: False, 0xAB07ED0001: True}.get(branch.id >> 24)
+    return None if is_conflict is None else Failure("the work of a called service failed", is_conflict=is_conflict)
 
 
 def is_lone_commit(reason: types.AbortReason) -> bool:
