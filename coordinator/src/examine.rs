@@ -20,6 +20,7 @@
 //! participant than the one asked are dropped.
 
 mod calls;
+mod last_seen;
 mod questions;
 
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ use crate::registry::Registry;
 use crate::session::Session;
 use crate::wire::{self, Answer, Examined, FINDINGS_MAX, ToParticipant};
 use calls::{Calls, Expected};
+use last_seen::LastSeen;
 use questions::Questions;
 
 /// Limit of branches in one question, as in the wire protocol.
@@ -51,6 +53,7 @@ const OVERRULE_PATIENCE: u32 = 2;
 pub(crate) struct Examiner {
     registry: Arc<Registry>,
     calls: Arc<Calls>,
+    pub(crate) last_seen: Arc<LastSeen>,
     /// See [`Config::examine_timeout`](crate::Config::examine_timeout).
     limit: Duration,
 }
@@ -104,7 +107,7 @@ pub(crate) type Asked = (Gid, BranchId);
 
 impl Examiner {
     pub(crate) fn new(registry: Arc<Registry>, limit: Duration) -> Self {
-        Self { registry, calls: Arc::default(), limit }
+        Self { registry, calls: Arc::default(), last_seen: Arc::default(), limit }
     }
 
     /// Takes an answer from a session's stream. Returns whether a call was waiting for it.
@@ -131,6 +134,9 @@ impl Examiner {
                     wire::examine(call_id, resource, group.questions.clone())
                 })
                 .await;
+            if let Ok((_, examined)) = &answer {
+                self.last_seen.keep(&examined.findings);
+            }
             group.answers(answer)
         });
         join_all(asked).await.into_iter().flatten().collect()
@@ -153,6 +159,7 @@ impl Examiner {
             examined.more |= examined.findings.len() > most;
             examined.findings.retain(|finding| finding.presence() == v1::BranchPresence::Prepared);
             examined.findings.truncate(most);
+            self.last_seen.keep(&examined.findings);
             Ok(examined)
         });
         join_all(asked).await

@@ -10,6 +10,8 @@
 //! Answers arrive in a separate, unlimited queue. Each order is answered once, and the open transactions limit the
 //! number of orders.
 
+pub(crate) mod forgotten;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -332,6 +334,7 @@ async fn keep_heuristics(log: Arc<dyn DecisionLog>, finisher: Finisher, mut wait
                 Keep::Finished(id) => ends.push(id),
             }
         }
+        forgotten::drop_from(&mut records, &*log).await;
         while !records.is_empty()
             && let Err(error) = log.record_heuristics(&records).await
         {

@@ -217,20 +217,32 @@ impl Keeper {
     }
 
     /// Ends incarnations whose heartbeat has stood still for a lease. Returns those that are live afterwards.
+    ///
+    /// One that maintenance keeps from being fenced is left out too, so that its branches get answers when they ask. To close a
+    /// transaction needs no fence (law 4). The takeover does, and reads only incarnations that have ended in the log.
     async fn end_lapsed(&self, own: Incarnation, view: &LogView, watch: &mut Watch) -> BTreeSet<Incarnation> {
         let mut live: BTreeSet<Incarnation> = view.incarnations.iter().map(|seen| seen.incarnation).collect();
         live.insert(own);
-        let lapsed = match self.journal.log.kind() {
+        let lapsed: Vec<Incarnation> = match self.journal.log.kind() {
             // Only one process can use the file, so all other incarnations have ended.
             "sqlite" => live.iter().copied().filter(|other| *other != own).collect(),
             _ => watch.observe(own, view, Instant::now()),
         };
-        for incarnation in lapsed {
+        for incarnation in lapsed.iter().copied() {
             match self.journal.log.end_incarnation(incarnation).await {
                 Ok(()) => {
                     tracing::info!(%incarnation, "incarnation ended: its heartbeat had stopped");
                     self.metrics.took_over();
                     live.remove(&incarnation);
+                }
+                Err(error) if error.is_blocked() => {
+                    live.retain(|other| !lapsed.contains(other));
+                    let is_news = self.membership.borrow().as_ref().is_none_or(|before| before.live != live);
+                    if is_news {
+                        tracing::warn!(%incarnation, error = %chain(&error), "a coordinator has stopped, and cannot be fenced yet; its branches end anyway");
+                    }
+                    // Each further attempt would delay our own heartbeat.
+                    break;
                 }
                 Err(error) => {
                     tracing::warn!(%incarnation, error = %chain(&error), "a coordinator whose heartbeat has stopped could not be ended yet");

@@ -427,11 +427,13 @@ impl Coordinator {
     }
 
     async fn stop_in_order(self) {
+        /// A longer wait is as good as endless, and may not fit into an `Instant`.
+        const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
         let begun = Instant::now();
-        let hard = begun + self.config.stop_within;
+        let hard = begun + self.config.stop_within.min(CENTURY);
         tracing::info!(open = self.parts.shards.open(), "draining");
         self.parts.lifecycle.drain();
-        self.drained(begun + self.config.drain).await;
+        self.drained(begun + self.config.drain.min(CENTURY)).await;
 
         for session in self.parts.registry.sessions().iter() {
             session.end(ServiceError::Draining);

@@ -217,6 +217,7 @@ impl Shard {
                 }
                 self.core.unblock(id, branch, now);
             }
+            Input::Describe(id, details) => self.core.describe(id, details, now),
             Input::Inspect(inspect) => inspect.answer(&self.core, now),
             Input::InDoubt(gids, reply) => {
                 if reply.send(self.progress.in_doubt(&gids, &self.core, now)).is_err() {

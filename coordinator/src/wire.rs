@@ -16,6 +16,7 @@ use pactum_core::commit_order::{CommitOrder, Nesting, UnknownOrder};
 use pactum_core::coordinator::{Event, Operation, RequestId, SubmittedBranch, Wait};
 use pactum_core::id::{Branch, BranchId, CALLS_MAX, Gid, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::Details;
+use pactum_core::spelling::DESCRIPTION_LABEL;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::frames::read::{self, OperationFields, SubmitFields};
 use pactum_proto::frames::{Frame, write};
@@ -267,6 +268,20 @@ pub(crate) fn call(call: PipelineCall, request: RequestId, limits: &Limits) -> R
             Ok(Call { gid: id.gid, starts: false, event: Event::OutcomeRequested { id, branches, request } })
         }
     }
+}
+
+/// Whether it only describes an open transaction to operators.
+pub(crate) fn is_description(submit: &v1::SubmitRequest) -> bool {
+    submit.operations.is_empty()
+        && submit.details.as_ref().is_some_and(|details| details.labels.contains_key(DESCRIPTION_LABEL))
+}
+
+/// Converts such a Submit. Only the commit may name an order.
+pub(crate) fn description(submit: v1::SubmitRequest) -> Result<(TransactionId, Details), ServiceError> {
+    let mut given = need("details", submit.details)?;
+    given.labels.remove(DESCRIPTION_LABEL);
+    given.labels.remove(CommitOrder::LABEL);
+    Ok((id(submit.id)?, Details::try_from(given)?))
 }
 
 fn submitted(submit: v1::SubmitRequest, request: RequestId, limits: &Limits) -> Result<Call, ServiceError> {

@@ -7,6 +7,7 @@ mod failover;
 mod fence;
 mod fixture;
 mod forgetting;
+mod guest;
 mod pooler;
 mod restored;
 mod running;

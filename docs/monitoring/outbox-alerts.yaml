@@ -13,7 +13,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A message for {{ $labels.destination }} was rejected, and holds its key until an operator acts"
+          summary: "A message for {{ $labels.destination }} was rejected, and holds its key until the receiver takes it or an operator drops it"
       - alert: PactumNoRelay
         expr: max without (instance) (pactum_messages_relay) == 0 and max without (instance) (pactum_messages_waiting) > 0
         for: 1m

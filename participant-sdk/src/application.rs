@@ -66,6 +66,7 @@ mod closure;
 pub(crate) mod connector;
 pub(crate) mod decided;
 mod deprecated;
+mod description;
 mod details;
 mod drivers;
 pub(crate) mod endpoint;

@@ -182,6 +182,12 @@ impl Participant {
         self.shared.set_draining(false);
     }
 
+    /// Lists the prepared branches soon, as after an attach. For the gateway; no part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn scan_soon(&self) {
+        self.shared.attached.send_modify(|times| *times += 1);
+    }
+
     /// Also attaches to an embedded coordinator of another process, until that is `gone`. For the gateway; no part of the SDK's
     /// interface.
     #[doc(hidden)]

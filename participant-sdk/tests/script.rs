@@ -289,7 +289,14 @@ impl TransactionsService for Service {
 
 impl Shared {
     /// Returns `None` to end the stream.
-    fn answer(&self, request: v1::PipelineRequest) -> Option<v1::PipelineResponse> {
+    fn answer(&self, mut request: v1::PipelineRequest) -> Option<v1::PipelineResponse> {
+        // Whether a transaction is described depends on the speed of the machine.
+        request
+            .calls
+            .retain(|call| !matches!(&call.call, Some(Call::Submit(submit)) if submit.operations.is_empty()));
+        if request.calls.is_empty() {
+            return Some(v1::PipelineResponse::default());
+        }
         let calls = request.calls.iter().map(|call| call.call.clone().unwrap());
         self.messages.lock().unwrap().push(calls.collect());
         let mut answers = Vec::new();

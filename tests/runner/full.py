@@ -71,6 +71,7 @@ LAYERS = {
     "keys_gauntlet": Layer("the same with repeated requests and failovers", f"{SEEDED} {TEST} system keys_gauntlet::"),
     "brokers": Layer("the relay with replicated NATS 2.10, and with Kafka", "tests/checks/brokers"),
     "backups": Layer("twenty dumps under load", f"{LARGE} {TEST} cli runbooks::backup"),
+    "provider": Layer("a server as a provider gives it, by the manual alone", "tests/checks/provider"),
     "snapshot_speed": Layer(
         "writers beside one snapshot a second", f"{TEST} system snapshots::speed -- --ignored --nocapture"
     ),
@@ -88,6 +89,7 @@ LAYERS = {
     "gateway_django": Layer("a Django shop through restarts and kills of two gateways", "tests/checks/gateway_django"),
     "django_packages": Layer("Wagtail, allauth, tenants, queues and Django's tests", "tests/checks/django_packages"),
     "django_speed": Layer("Django's views beside those of the last release", "tests/checks/django_speed"),
+    "tenants": Layer("a gateway with 5, 50 and 500 databases of one server", "tests/checks/tenants"),
     "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),
     "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
@@ -114,7 +116,7 @@ LAYERS = {
 
 #: What every release must pass besides .ci/run.
 FOR_RELEASE = {
-    **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages")},
+    **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages", "provider")},
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book")},
     # At full size, a single gauntlet takes up to an hour.

@@ -86,6 +86,11 @@ class Result:
         return sum(map(int, re.findall(rf"^test result: .* (\d+) {what};", self.output, re.MULTILINE)))
 
     @property
+    def skipped(self) -> list[str]:
+        """The reasons for which this machine could not run some of its tests."""
+        return re.findall(r"skipped on this machine: (.*)", self.output)
+
+    @property
     def cost(self) -> float:
         """The seconds that it adds to a run: by its share of the cores or of the places, whichever is more."""
         return max(self.processor_seconds / CORES, self.seconds * PLACES_TAKEN[self.job.lane] / PLACES)

@@ -104,6 +104,9 @@ def report(results: Sequence[jobs.Result], problems: Sequence[str], left_out: st
         print("To repeat what failed:  tests/run", *sorted({result.job.name for result in bad}))
     if ignored := sum(result.count("ignored") for result in results):
         print(f"{ignored} tests are left to tests/full.")
+    for result in results:
+        for reason in result.skipped:
+            print(f"{result.job.title} was skipped on this machine: {reason}")
     if left_out:
         print(left_out)
     passed = sum(result.count("passed") if result.job.tests else not result.problem for result in results)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pactum::resource::BeginOptions;
-use pactum::{Pactum, PostgresResource};
+use pactum::{Pactum, PostgresResource, Statement};
 use pactum_postgres_server::PostgresServer;
 use pactum_tests::bank::{Books, Entry, apply};
 use pactum_tests::history::fresh_key;
@@ -88,17 +88,40 @@ async fn ten_idle_copies_hold_forty_connections_also_after_a_burst() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_branch_that_has_its_snapshot_is_named_without_a_new_entry_in_pg_stat_statements() {
+async fn branches_add_no_entries_to_pg_stat_statements_and_the_statements_of_the_service_count() {
     let server = postgres::own(&[("shared_preload_libraries", "pg_stat_statements")]);
     server.psql("postgres", "CREATE EXTENSION pg_stat_statements").unwrap();
     let service = Service::start(&databases(&server).await).await;
-    for _ in 0..10 {
+    for _ in 0..5 {
+        service.transfer(0, BeginOptions::new()).await;
         service.transfer(0, BeginOptions::new().read_committed()).await;
+        let declared = service.pactum.transaction(async |tx| {
+            for bank in &service.banks {
+                bank.at_commit(&tx, Statement::new("UPDATE ledger SET amount = amount")).await?;
+            }
+            Ok(())
+        });
+        declared.await.unwrap();
+        let command = service.pactum.transaction(async |tx| {
+            sqlx::raw_sql("LOCK ledger").execute(&mut *service.banks[1].begin(&tx).await?).await?;
+            Ok(())
+        });
+        command.await.unwrap();
     }
+    let named =
+        "SELECT query FROM pg_stat_statements WHERE query ~ '[0-9a-f]{32}|statement_timeout = [0-9]{5}'";
+    assert_eq!(server.psql("postgres", named).unwrap().trim(), "");
     let mut watcher = PgConnection::connect(&server.superuser_url()).await.unwrap();
-    let naming = "SELECT count(*) FROM pg_stat_statements WHERE calls = 1 AND query ~ 'pactum.branch|application_name'";
-    assert!(count(&mut watcher, naming).await < 10);
     let counted =
-        "SELECT count(*) FROM pg_stat_statements WHERE calls >= 10 AND query LIKE 'insert into ledger%'";
-    assert_eq!(count(&mut watcher, counted).await, 2);
+        "SELECT sum(calls)::int8 FROM pg_stat_statements WHERE query ~* '(insert into|update|lock) ledger'";
+    assert_eq!(count(&mut watcher, counted).await, 20 + 10 + 5);
+
+    // The connections lose the right to pause, which the resource cannot know.
+    server.psql("postgres", "CREATE ROLE plain IN ROLE pg_read_all_data, pg_write_all_data").unwrap();
+    for pool in &service.pools {
+        for connection in join_all((0..pool.size()).map(|_| pool.acquire())).await {
+            sqlx::raw_sql("SET ROLE plain").execute(&mut *connection.unwrap()).await.unwrap();
+        }
+    }
+    service.transfer(0, BeginOptions::new()).await;
 }

@@ -12,7 +12,7 @@ const TESTS: usize = 100;
 #[test]
 fn the_python_sdk_passes_its_tests() {
     let (package, programs) = (package(), installed());
-    let server = postgres::own(&[]);
+    let server = postgres::own(&[("shared_preload_libraries", "pg_stat_statements")]);
     let standby = server.standby("python").unwrap();
     let [session, transaction] =
         [PoolMode::Session, PoolMode::Transaction].map(|mode| PgBouncer::start(&server, mode, &[]).unwrap());

@@ -83,6 +83,7 @@ pub(crate) struct Listed {
     pub(crate) name: String,
     pub(crate) role: String,
     pub(crate) application: bool,
+    pub(crate) snapshots: bool,
     pub(crate) resources: Vec<String>,
     pub(crate) certificate: String,
     /// How many tokens it has.
@@ -167,6 +168,7 @@ impl Identities {
             name: text(table, "name"),
             role: text(table, "role"),
             application: table.get("application").and_then(Item::as_bool).unwrap_or(false),
+            snapshots: table.get("snapshots").and_then(Item::as_bool).unwrap_or(false),
             resources: match table.get("resources").and_then(Item::as_array) {
                 Some(names) => names.iter().filter_map(|name| name.as_str()).map(str::to_owned).collect(),
                 None => Vec::new(),

@@ -14,6 +14,7 @@ use pactum_coordinator::{
     Config, Coordinator, Listeners, OpenLogError, ServeError, open_log_with, open_log_with_credentials,
 };
 use pactum_proto::error::ErrorCode;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
@@ -39,6 +40,15 @@ pub(crate) struct Addresses {
     pub(crate) admin: String,
 }
 
+/// The usual soft limit is 1024 open files. A gateway needs two for each client, and a coordinator one for each database of each
+/// gateway.
+pub(crate) fn allow_many_files() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::debug!(%error, "the limit of open files stays as it is");
+    }
+}
+
 impl Running {
     /// Starts a coordinator. Returns when it has an incarnation and accepts transactions.
     pub(crate) async fn start(config: Config) -> Result<Self, Failure> {
@@ -51,6 +61,7 @@ impl Running {
         credentials: Option<Credentials>,
     ) -> Result<Self, Failure> {
         let url = check(&config)?.clone();
+        allow_many_files();
         // Binds before it opens the log. If a port is in use, the log was not touched.
         let public = bind("listen", config.listen).await?;
         let admin = bind("admin_listen", config.admin_listen).await?;

@@ -1,9 +1,13 @@
 //! `pactum gateway` as a process: its settings, its operation, and the examples of `examples/gateway`.
 
 mod examples;
+#[cfg(feature = "relay")]
+mod footprint;
+mod guest;
 mod operation;
 mod output;
 mod settings;
+mod tenants;
 mod tls;
 
 use std::io::{BufRead as _, BufReader};

@@ -40,6 +40,8 @@ mod records;
 mod relay;
 mod released_logs;
 #[cfg(feature = "relay")]
+mod restore;
+#[cfg(feature = "relay")]
 mod runbooks;
 mod serving;
 mod settings;

@@ -60,7 +60,9 @@ fn a_client_of_the_gateway_publishes_and_an_operator_frees_its_key() {
     server.psql("orders", reader).unwrap();
     let log = format!("postgres://reader:secret@127.0.0.1:{}/orders", server.port());
     let relay = ["relay", "--database", &url, "--destination", "events", "--to", &hook, "--log", &log];
-    let mut relay = Running::start(&[&relay[..], &["--monitor-listen", "127.0.0.1:0"]].concat());
+    let no_rounds = pactum_timers::variable(&[(pactum_timers::relay::REJECTED_PAUSE, pactum_timers::NEVER)]);
+    let mut relay = crate::support::pactum(&relay);
+    let mut relay = Running::spawn(relay.args(["--monitor-listen", "127.0.0.1:0"]).envs([no_rounds]));
     assert_eq!(bodies.recv_timeout(SOON).unwrap(), "one");
     let tried = |attempts: u32| {
         let first = || {

@@ -1,6 +1,6 @@
 //! Starts the tests in `tests/runbooks`, which follow the manual with two gateways and a relay.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use crate::gateway::PYTHON;
 use crate::support::stderr;
@@ -10,6 +10,8 @@ fn follow(runbook: &str) {
         .args(["-B", "-m", "unittest", &format!("runbooks.test_{runbook}")])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests"))
         .env("PACTUM", env!("CARGO_BIN_EXE_pactum"))
+        // A test says there that this machine cannot run it.
+        .stdout(Stdio::inherit())
         .output()
         .unwrap();
     let text = stderr(&output);
@@ -26,4 +28,18 @@ macro_rules! runbooks {
     )*};
 }
 
-runbooks!(backup, failover, r#move, order, outages, replacement, restore, snapshots, tools, two_primaries);
+runbooks!(
+    backup,
+    failover,
+    full_disk,
+    sinks,
+    r#move,
+    on_call,
+    order,
+    outages,
+    replacement,
+    restore,
+    snapshots,
+    tools,
+    two_primaries
+);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use pactum_core::commit_order::CommitOrder;
-use pactum_core::id::{Gid, Incarnation};
+use pactum_core::id::{BranchId, Gid, Incarnation};
 use pactum_proto::v1;
 use serde::Serialize;
 
@@ -91,7 +91,16 @@ impl TransactionView {
 
     /// Whether a branch may be in doubt.
     pub fn may_be_in_doubt(&self) -> bool {
-        matches!(self.state.as_str(), "deciding" | "committing" | "aborting" | "undecided")
+        // A gateway prepares its branches before they vote.
+        let may_be_prepared = |branch: &BranchView| {
+            branch.vote.as_deref() == Some("commit")
+                || branch.branch.parse().is_ok_and(BranchId::is_withdrawable)
+        };
+        match self.state.as_str() {
+            "deciding" | "committing" | "aborting" | "undecided" => true,
+            "active" | "preparing" => self.branches.iter().any(may_be_prepared),
+            _ => false,
+        }
     }
 
     /// The branch that an operator can unblock, with the coordinator's words on what it waits for and what that risks.

@@ -57,6 +57,21 @@ impl Follower {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn start(pool: PgPoolOptions, url: &str) -> Result<(PgPool, Self), AddressError> {
+        Self::start_as(pool, url, false)
+    }
+
+    /// The same for one of many databases. Those of one server share the connection that watches it.
+    ///
+    /// # Errors
+    /// The address is malformed.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start_shared(pool: PgPoolOptions, url: &str) -> Result<(PgPool, Self), AddressError> {
+        Self::start_as(pool, url, true)
+    }
+
+    fn start_as(pool: PgPoolOptions, url: &str, is_shared: bool) -> Result<(PgPool, Self), AddressError> {
         let address = Address::parse(url)?;
         address.warn();
         let (hosts, moved) = (address.hosts().to_vec(), Moved::default());
@@ -71,7 +86,7 @@ impl Follower {
                 Box::pin(std::future::ready(Ok(address.lead((*pool.connect_options()).clone(), &host))))
             }
         });
-        let survey = Survey::start(&hosts, address.asks_for_read_write(), &login);
+        let survey = Survey::start_as(&hosts, address.asks_for_read_write(), &login, is_shared);
         let running = Arc::new(Following { address, pool: pool.clone(), survey, moved });
         let (mut closed, following) = (pool.close_event(), Arc::downgrade(&running));
         let task = tokio::spawn(async move {

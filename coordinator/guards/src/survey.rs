@@ -3,6 +3,8 @@
 //! A former primary may go on running, and does not know of its successor. So each host is asked again and again, and the
 //! primary is the one on the latest timeline that was ever seen. libpq takes the first that makes the claim.
 
+mod shared;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -15,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::shared::AtHost;
 use crate::address::{Host, explain};
 use crate::panics::caught;
 use crate::session::{self, Pooler};
@@ -136,11 +139,16 @@ impl Survey {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn start(hosts: &[Host], needs_writes: bool, login: &Login) -> Arc<Self> {
+        Self::start_as(hosts, needs_writes, login, false)
+    }
+
+    /// With `is_shared`, all such surveys of a server keep only one connection to it.
+    pub(crate) fn start_as(hosts: &[Host], needs_writes: bool, login: &Login, is_shared: bool) -> Arc<Self> {
         let seen = vec![Seen::NotYet; hosts.len()];
         let view = watch::Sender::new(View { seen, latest: BTreeMap::new(), chosen: None, needs_writes });
         let tasks = hosts.iter().enumerate().map(|(place, host)| {
             let view = view.clone();
-            watch_host(host.clone(), Arc::clone(login), move |seen| {
+            watch_host(host.clone(), Arc::clone(login), is_shared.then(|| AtHost::of(host)), move |seen| {
                 view.send_if_modified(|view| view.note(place, seen));
             })
         });
@@ -240,13 +248,19 @@ pub fn is_down(error: &sqlx::Error) -> bool {
     code.is_some_and(|code| code.starts_with("57P") || code == "53300")
 }
 
-async fn watch_host(host: Host, login: Login, note: impl Fn(Seen) + Sync) {
+async fn connect(host: &Host, login: &Login) -> sqlx::Result<PgConnection> {
+    let options = login(host.clone()).await?.application_name("pactum primary").disable_statement_logging();
+    limited(HOST_CONNECT.get(), session::open(&options, Pooler::Tolerated)).await
+}
+
+async fn watch_host(host: Host, login: Login, shared: Option<Arc<AtHost>>, note: impl Fn(Seen) + Sync) {
+    let mut has_failed = false;
     loop {
         let watching = async {
-            let options =
-                login(host.clone()).await?.application_name("pactum primary").disable_statement_logging();
-            let mut connection =
-                limited(HOST_CONNECT.get(), session::open(&options, Pooler::Tolerated)).await?;
+            if let Some(shared) = &shared {
+                return shared.watch(&host, &login, has_failed, &note).await;
+            }
+            let mut connection = connect(&host, &login).await?;
             let mut timeline = None;
             loop {
                 note(limited(HOST_ANSWER.get(), look(&mut connection, &mut timeline)).await?);
@@ -255,8 +269,9 @@ async fn watch_host(host: Host, login: Login, note: impl Fn(Seen) + Sync) {
         };
         // The login may be code of the user.
         let panicked = |panic| Err(sqlx::Error::Configuration(format!("a panic: {panic}").into()));
-        let Err::<std::convert::Infallible, sqlx::Error>(error) =
-            caught(watching).await.unwrap_or_else(panicked);
+        let ended: sqlx::Result<()> = caught(watching).await.unwrap_or_else(panicked);
+        has_failed = ended.is_err();
+        let Err(error) = ended else { continue };
         // Without the words that sqlx puts before an error of the connection.
         let why = if let sqlx::Error::Io(error) = &error { error.to_string() } else { error.to_string() };
         note(if is_down(&error) {

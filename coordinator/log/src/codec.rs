@@ -251,7 +251,19 @@ pub(super) fn details_text(details: &Details) -> String {
         traceparent: (&*details.traceparent).into(),
         digest: details.digest.map(|digest| format!("{:032x}", u128::from_be_bytes(digest))),
     };
-    serde_json::to_string(&text).expect("plain strings always have a JSON form")
+    in_ascii(serde_json::to_string(&text).expect("plain strings always have a JSON form"))
+}
+
+/// The same JSON in ASCII. A letter that the encoding of the log's database lacks would fail the whole batch.
+fn in_ascii(json: String) -> String {
+    if json.is_ascii() {
+        return json;
+    }
+    let spelled = json.encode_utf16().map(|unit| match u8::try_from(unit) {
+        Ok(plain) if plain.is_ascii() => char::from(plain).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    });
+    spelled.collect()
 }
 
 /// Reads what [`details_text`] wrote.

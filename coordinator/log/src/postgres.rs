@@ -13,6 +13,7 @@
 //!   writers share (`connections/control.rs`, `resting.rs`).
 //! * To raise the floor or end an incarnation, the table is first locked in EXCLUSIVE mode. Last branches rely on that. It also
 //!   queues, and so waits only for the batches that are already running. Their row locks could block an UPDATE for ever.
+//!   It never queues behind maintenance (`connections/locks.rs`).
 //!
 //! The log does not know votes, sessions or participants.
 
@@ -50,9 +51,10 @@ pub use self::connections::address::{AddressError, connect_options};
 use self::connections::answer::{SessionError, watch};
 use self::connections::control::Control;
 pub use self::connections::credentials::Credentials;
+use self::connections::locks::Exclusive;
 use self::connections::session::{Commits, Server, Session};
 use self::history::ledger::Ledger;
-pub use self::history::restoring::{Restored, settle_restored};
+pub use self::history::restoring::{Restored, is_unused_since_restore, settle_restored};
 use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
@@ -212,8 +214,7 @@ impl DecisionLog for PostgresLog {
         self.forced
             .run(move |session| {
                 Box::pin(async move {
-                    session.begin_forced().await?;
-                    session.execute(sql::LOCK_INCARNATIONS).await?;
+                    session.begin_exclusive(Exclusive::Incarnations).await?;
                     let statement = sqlx::query(sql::END).bind(*incarnation.as_uuid());
                     let statement = statement.execute(&mut session.connection);
                     watch(session.limit, statement).await?;
@@ -364,8 +365,7 @@ impl DecisionLog for PostgresLog {
                         sqlx::query_scalar::<_, bool>(sql::HAS_UNOWNED_COMMIT).bind(*to.as_uuid());
                     let statement = statement.fetch_one(&mut session.connection);
                     let barred = watch(session.limit, statement).await?;
-                    session.begin_forced().await?;
-                    session.execute("LOCK TABLE pactum.log_state IN EXCLUSIVE MODE").await?;
+                    session.begin_exclusive(Exclusive::State).await?;
                     let statement = sqlx::query(sql::RAISE_FLOOR).bind(*to.as_uuid()).bind(barred);
                     let statement = statement.execute(&mut session.connection);
                     watch(session.limit, statement).await?;

@@ -30,18 +30,8 @@ pub struct Replication {
 }
 
 /// How many standbys a commit waits for with this `synchronous_standby_names`.
-///
-/// Forms (PostgreSQL manual, *Replication, Primary Server*): `FIRST n (…)`, `ANY n (…)`, `n (…)`, and a bare list or
-/// `*`, which means one. The blank before the bracket may be missing: `ANY 1(a)`.
 pub fn standbys_required(names: &str) -> u32 {
-    let names = names.trim();
-    if names.is_empty() {
-        return 0;
-    }
-    let Some((before, _)) = names.split_once('(') else { return 1 };
-    let number = before.split_whitespace().last().and_then(|number| number.parse().ok());
-    // `a, "b (c"` is a list in which a name contains a bracket.
-    number.unwrap_or(1)
+    pactum_guards::standbys::required(names)
 }
 
 /// An incarnation whose commits may have been lost when the log went back in time.

@@ -6,6 +6,7 @@ mod audit;
 mod blocked;
 mod branches;
 mod config;
+mod early;
 mod examine;
 mod filter;
 mod find;

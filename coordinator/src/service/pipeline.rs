@@ -4,7 +4,7 @@
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use pactum_core::coordinator::RequestId;
+use pactum_core::coordinator::{Answer, RequestId, TransactionOutcome};
 use pactum_core::id::Gid;
 use pactum_proto::frames::Frame;
 use pactum_proto::v1;
@@ -104,7 +104,7 @@ impl Pipeline {
         let mut inputs: Vec<(Gid, Input)> = Vec::with_capacity(calls.len());
         for call in calls {
             let call = self.read(call);
-            let size = Size::of(call.event.as_ref().ok());
+            let size = Size::of(call.event.as_ref().ok().and_then(Option::as_ref));
             let permit = if let Some(permit) = self.in_flight.try_take(&size) {
                 permit
             } else {
@@ -127,18 +127,21 @@ impl Pipeline {
         let transactions = &self.transactions;
         let name = transactions.shards.draw_request();
         let event = transactions.lifecycle.serves().and_then(|()| match call {
-            PipelineEntry::Submit(submit) => wire::usual_submit(&submit, name, &transactions.limits),
+            PipelineEntry::Submit(submit) => {
+                wire::usual_submit(&submit, name, &transactions.limits).map(Some)
+            }
             PipelineEntry::Other(call) => {
                 let unknown = "it is missing, or of a kind that this coordinator does not know";
                 let call = call.call.ok_or_else(|| ServiceError::malformed("call", unknown))?;
-                wire::call(call, name, &transactions.limits)
+                transactions.read(call, name, self.caller.as_ref())
             }
             PipelineEntry::Unreadable(_, error) => Err(error),
         });
-        let event = event.and_then(|call| match &self.caller {
-            Some(caller) => caller.owns(call.gid).map(|()| call),
-            None => Ok(call),
-        });
+        let event =
+            event.and_then(|call| match self.caller.as_ref().zip(call.as_ref().map(|call| call.gid)) {
+                Some((caller, gid)) => caller.owns(gid).map(|()| call),
+                None => Ok(call),
+            });
         Read { call_id, name, event }
     }
 
@@ -146,7 +149,11 @@ impl Pipeline {
         let Read { call_id, name, event } = call;
         let to = ReplyTo::Pipeline { call_id, permit, outbox: self.outbox.clone() };
         match event {
-            Ok(Call { gid, starts, event }) => {
+            Ok(None) => {
+                to.send(Ok(Answer::Outcome(TransactionOutcome::Unknown)));
+                None
+            }
+            Ok(Some(Call { gid, starts, event })) => {
                 let by = self.caller.as_ref().map(Caller::mark);
                 Some((gid, Input::Request(Request { gid, starts, by, event, name, to })))
             }
@@ -162,5 +169,6 @@ impl Pipeline {
 struct Read {
     call_id: u64,
     name: RequestId,
-    event: Result<Call, ServiceError>,
+    /// `None` for a description.
+    event: Result<Option<Call>, ServiceError>,
 }

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::BoxStream;
-use pactum_core::coordinator::{Answer, Event};
+use pactum_core::coordinator::{Answer, Event, RequestId, TransactionOutcome};
 use pactum_core::id::TransactionId;
 use pactum_proto::frames::Frame;
 use pactum_proto::frames::transactions_service_server::TransactionsService;
@@ -62,11 +62,31 @@ impl Transactions {
     ) -> Result<v1::Outcome, ServiceError> {
         self.lifecycle.serves()?;
         let request = self.shards.draw_request();
-        let Call { gid, starts, event } = wire::call(call, request, &self.limits)?;
+        let Some(Call { gid, starts, event }) = self.read(call, request, caller.as_ref())? else {
+            return Ok(TransactionOutcome::Unknown.into());
+        };
         let by = caller.as_ref().map(Caller::mark);
         caller.map_or(Ok(()), |caller| caller.owns(gid))?;
         let answer = self.shards.ask_for(by, request, gid, starts, event).await?;
         wire::outcome(answer)
+    }
+
+    /// Converts a call. A description is passed on at once, and needs no answer from a shard.
+    pub(super) fn read(
+        &self,
+        call: v1::pipeline_call::Call,
+        request: RequestId,
+        caller: Option<&Caller>,
+    ) -> Result<Option<Call>, ServiceError> {
+        if let v1::pipeline_call::Call::Submit(submit) = &call
+            && wire::is_description(submit)
+        {
+            let (id, details) = wire::description(submit.clone())?;
+            caller.map_or(Ok(()), |caller| caller.owns(id.gid))?;
+            self.shards.describe(id, details);
+            return Ok(None);
+        }
+        wire::call(call, request, &self.limits).map(Some)
     }
 
     /// The id of a new transaction.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pactum_core::coordinator::{Event, RequestId};
-use pactum_core::id::{BranchId, Gid, InstanceId};
-use pactum_core::outcome::DecisionRecord;
+use pactum_core::id::{BranchId, Gid, InstanceId, TransactionId};
+use pactum_core::outcome::{DecisionRecord, Details};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -26,6 +26,8 @@ pub(crate) enum Input {
     Request(Request),
     /// An operator lets this branch of a commit stop waiting for its turn.
     Unblock(Box<DecisionRecord>, BranchId),
+    /// The name and the labels of an open transaction.
+    Describe(TransactionId, Arc<Details>),
     /// An operator's query of open transactions.
     Inspect(Inspect),
     /// An operator's query of the steps of a transaction.
@@ -239,6 +241,11 @@ impl Shards {
         }
     }
 
+    /// Names an open transaction. A shard that is full does without it.
+    pub(crate) fn describe(&self, id: TransactionId, details: Details) {
+        self.inputs[self.index(id.gid)].try_send(Input::Describe(id, Arc::new(details))).ok();
+    }
+
     /// Hands over an unfinished commit of an ended incarnation. It counts as [recovering](Self::recovering) until it
     /// has finished.
     pub(crate) fn recover(&self, record: DecisionRecord) {
@@ -326,7 +333,7 @@ impl Shards {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use pactum_core::id::{Incarnation, TransactionId};
+    use pactum_core::id::Incarnation;
     use uuid::Uuid;
 
     use super::*;

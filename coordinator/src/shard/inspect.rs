@@ -83,7 +83,12 @@ fn select(core: &Coordinator, selection: &Selection, now: Timestamp) -> Vec<Tran
             gids.take(PART_MATCHES_MAX).filter_map(view).collect()
         }
         Selection::Page { before, limit, phases } => {
-            page(core.phases_below(*before).rev(), *limit, *phases).filter_map(view).collect()
+            // The branches of a gateway are prepared while their transaction is active.
+            let in_effect = |(gid, phase): (Gid, Phase)| {
+                let is_early = *phases == Phases::InDoubt && core.prepares_early(gid);
+                (gid, if is_early { Phase::Preparing } else { phase })
+            };
+            page(core.phases_below(*before).rev().map(in_effect), *limit, *phases).filter_map(view).collect()
         }
     }
 }

@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 use crate::streams::{STDERR, STDOUT, Stream};
+use crate::text::harmless;
 use crate::times::Times;
 
 /// The format of the data on stdout.
@@ -96,7 +97,7 @@ impl Output {
     pub fn screen(&self, text: impl fmt::Display) -> Result<(), Failure> {
         if Self::is_screen() {
             // Moves the cursor to the top and clears the rest. This flickers less than clearing the whole screen first.
-            self.text(format_args!("\x1b[H\x1b[J{text}"))
+            self.print_data(&format!("\x1b[H\x1b[J{}", harmless(&text.to_string())))
         } else {
             self.text(text)
         }
@@ -117,6 +118,10 @@ impl Output {
     /// # Errors
     /// Stdout cannot be written. A closed pipe is not an error.
     pub fn text(&self, text: impl fmt::Display) -> Result<(), Failure> {
+        self.print_data(&harmless(&text.to_string()))
+    }
+
+    fn print_data(&self, text: &str) -> Result<(), Failure> {
         // The pipe is closed in commands such as `pactum tx list | head`.
         match print(&STDOUT, AutoStream::new(io::stdout(), self.color()).current_choice(), &text) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -149,12 +154,16 @@ impl Output {
     /// Prints a hint, such as the next command, to stderr. Only for people, and not with `--quiet`.
     pub fn hint(&self, text: impl fmt::Display) {
         if self.for_people() && !self.quiet {
-            self.note(format_args!("{HINT}{text}{HINT:#}"));
+            self.print_aside(&format!("{HINT}{}{HINT:#}", harmless(&text.to_string())));
         }
     }
 
     /// Prints text that is not data to stderr.
     pub fn note(&self, text: impl fmt::Display) {
+        self.print_aside(&harmless(&text.to_string()));
+    }
+
+    fn print_aside(&self, text: &str) {
         // If stderr is closed, the error cannot be reported.
         drop(print(&STDERR, AutoStream::new(io::stderr(), self.color()).current_choice(), &text));
     }
@@ -162,7 +171,7 @@ impl Output {
     /// Prints an error to stderr.
     pub fn failure(&self, failure: &Failure) {
         if self.for_people() {
-            self.note(format_args!("{ERROR}error:{ERROR:#} {failure}"));
+            self.print_aside(&format!("{ERROR}error:{ERROR:#} {}", harmless(&failure.to_string())));
         } else {
             self.note(failure.json());
         }

@@ -275,3 +275,21 @@ async fn what_is_only_kept_is_found_by_a_part_of_its_gid() {
     assert_eq!(plan.act.unwrap().act, Some(acts::forget(&id.gid)));
     scene.end().await;
 }
+
+#[tokio::test]
+async fn a_slow_coordinator_does_not_bring_a_forgotten_outcome_back() {
+    let mut scene = Scene::new().await;
+    let other = scene.another().await;
+    let forgotten = scene.committing().await;
+    scene.node.act(acts::overrule(&forgotten.gid, "bank-b", false), "by hand").await.unwrap();
+    scene.ended(&forgotten, v1::TransactionState::Committed).await;
+    scene.node.act(acts::forget(&forgotten.gid), "corrected").await.unwrap();
+
+    // Outcomes are stored in order. Another one of the same transaction is news.
+    other.b.report(&forgotten, 2, HeuristicAborted).await;
+    other.b.report(&forgotten, 3, v1::BranchOutcome::HeuristicHazard).await;
+    until("the news", async || kept(&scene, &forgotten).await.contains(&HeuristicOutcome::Hazard)).await;
+    assert_eq!(kept(&scene, &forgotten).await, [HeuristicOutcome::Hazard]);
+    other.end().await;
+    scene.end().await;
+}

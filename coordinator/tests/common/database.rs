@@ -166,6 +166,14 @@ impl Database {
         branch
     }
 
+    /// Tells the coordinator how a branch has ended, without being asked.
+    pub async fn report(&self, id: &v1::TransactionId, number: u64, outcome: v1::BranchOutcome) {
+        let mut finished =
+            v1::Finished { id: Some(id.clone()), branch: Some(self.branch(number)), ..Default::default() };
+        finished.set_outcome(outcome);
+        self.orders.send(Up::Finished(finished)).await.unwrap();
+    }
+
     /// The state of a branch in the database.
     pub fn presence(&self, id: &v1::TransactionId, number: u64) -> Option<Presence> {
         self.inside().branches.get(&(id.gid.clone(), number)).map(|held| held.presence)

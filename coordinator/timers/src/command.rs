@@ -9,7 +9,7 @@ timers! {
     /// How long a heartbeat must stand still before its coordinator counts as silent. The same as the default `lease`.
     HEARTBEAT_STILL = Duration::from_secs(3);
 
-    /// How often the gateway's file with the databases is read for a new login.
+    /// How often the gateway's file with the databases is read.
     LOGINS_PERIOD = Duration::from_secs(2);
 
     /// How long the relay's check waits for the outbox's database, and for a coordinator.

@@ -18,6 +18,9 @@ timers! {
     /// A database that is silent for longer at the start counts as down.
     FIRST_ANSWER_WITHIN = Duration::from_secs(5);
 
+    /// If the first check of a database takes longer, the start asks whether it is down.
+    FIRST_CHECK_USUAL = Duration::from_millis(500);
+
     /// How long a connection to a database may take.
     CONNECT_WITHIN = Duration::from_secs(10);
 

@@ -40,6 +40,12 @@ timers! {
     /// The pause between two attempts to migrate, in which statements that waited behind the last one can run.
     MIGRATION_PAUSE = Duration::from_secs(3);
 
+    /// How long the end of an incarnation waits for maintenance. It delays a heartbeat, and the next one tries again.
+    FENCE_PATIENCE = Duration::from_millis(200);
+
+    /// How long other work waits for maintenance, or for an advisory lock that may be an application's.
+    LOCK_PATIENCE = Duration::from_secs(1);
+
     /// For how long attempts at a snapshot are made. The commits of a coordinator that has died are finished sooner.
     SNAPSHOT_PATIENCE = Duration::from_secs(8);
 

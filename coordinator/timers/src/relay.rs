@@ -15,6 +15,9 @@ timers! {
     /// A sink gets this much longer than its timeout, so that it can name the cause.
     SINK_GRACE = Duration::from_millis(1500);
 
+    /// The pause between two rounds in which rejected messages are sent again, while none of them arrives.
+    REJECTED_PAUSE = Duration::from_secs(20);
+
     /// How long to wait for the body of a webhook's answer.
     WEBHOOK_BODY = Duration::from_secs(1);
 

@@ -5,6 +5,10 @@ use std::time::Duration;
 timers! {
     // Connections to coordinators
 
+    /// When the coordinator is first told the name of a transaction that is still open. By default it writes such a
+    /// transaction to the log after a second.
+    DESCRIBE_AFTER = Duration::from_millis(500);
+
     /// How often a silent connection is pinged.
     KEEP_ALIVE_INTERVAL = Duration::from_secs(5);
 
@@ -231,6 +235,26 @@ timers! {
     /// How long the list of prepared branches waits for its turn. Well below the time limit of a scan, so that a long queue
     /// cannot prevent it.
     LISTING_TURN = Duration::from_secs(5);
+
+    // The databases of one server behind a gateway
+
+    /// The least time between two overviews of a server. All who ask meanwhile share the next one.
+    OVERVIEW_GAP = Duration::from_millis(100);
+
+    /// How long a database waits for its turn to be visited. This leaves its check the time to connect.
+    VISIT_QUEUE_MAX = Duration::from_secs(4);
+
+    /// The same if an operator waits, whose coordinator gives up after 2 s.
+    VISIT_QUEUE_OF_OPERATOR = Duration::from_millis(500);
+
+    /// How long a visit that has failed again keeps its turn. This limits the failed logins at a server.
+    VISIT_FAILED_PAUSE = Duration::from_millis(250);
+
+    /// For how long a visit shows that the gateway's own login works.
+    VISIT_TRUSTED = Duration::from_secs(10);
+
+    /// After this time, operators are shown a new message if it still waits in its outbox.
+    OUTBOX_SETTLED = Duration::from_secs(3);
 
     // The journal
 

@@ -31,7 +31,6 @@ pub(crate) async fn catch_up(shared: &Shared, served: &Served, seen: Option<&str
 }
 
 async fn after_databases(shared: &Shared, served: &Served, names: &str) -> Result<Duration, String> {
-    let mut waiting = shared.pactum.catch_up(served.database.resource());
     let mut names: BTreeSet<&str> = names.split(',').map(str::trim).collect();
     // Of another service's database we could not tell whether it still hides a branch, and an outage would spread.
     names.retain(|name| name.strip_suffix('?').is_none_or(|name| shared.database(name.as_bytes()).is_ok()));
@@ -41,7 +40,9 @@ async fn after_databases(shared: &Shared, served: &Served, names: &str) -> Resul
     let used: Result<Vec<_>, _> =
         names.into_iter().map(|name| shared.database(name.trim_end_matches('?').as_bytes())).collect();
     // Any other name that we do not know may stand for any database, as behind a pooler. Naming none then waits for all commits.
-    for used in used.unwrap_or_default() {
+    let used = used.unwrap_or_default();
+    let mut waiting = shared.pactum.catch_up(served.database.resource());
+    for used in &used {
         waiting = waiting.after(used.database.resource());
     }
     waiting.await.map_err(|error| error.to_string())

@@ -19,6 +19,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::link::Socket;
 use crate::protocol::message::Encryption;
@@ -41,6 +42,8 @@ pub struct Database {
     resource: LentResource,
     tls: Option<Tls>,
     address: Arc<Address>,
+    /// Cancelled when the gateway no longer serves it.
+    retired: CancellationToken,
 }
 
 /// A database cannot be used. The text never has its URL, which may contain a password.
@@ -59,7 +62,7 @@ pub enum DatabaseError {
         problem: String,
     },
     /// A new URL leads to another address or database.
-    #[error("only the login of database {0} can change without a restart")]
+    #[error("only the login of database {0} can change while it is served")]
     Moved(String),
 }
 
@@ -79,7 +82,12 @@ impl Database {
             .map_err(|refused| refused.to_string())
             .and_then(|protection| Tls::new(&protection))
             .map_err(|problem| DatabaseError::Tls { name: name.to_owned(), problem })?;
-        Ok(Self { address: Arc::new(parse(&resource, url)?), resource, tls })
+        Ok(Self {
+            address: Arc::new(parse(&resource, url)?),
+            resource,
+            tls,
+            retired: CancellationToken::new(),
+        })
     }
 
     /// Prepares all branches as this role, which must be granted to the gateway's login and to those of its clients.
@@ -109,6 +117,7 @@ impl Database {
         self.resource
             .own_pool()
             .set_connect_options(login.ok_or_else(|| DatabaseError::Moved(self.name().to_owned()))?);
+        self.resource.visit_soon();
         Ok(())
     }
 
@@ -126,11 +135,25 @@ impl Database {
         tried.err().filter(|error| is_down(error) && !is_refused).map(|error| error.to_string())
     }
 
-    /// Returns when another host has become the primary. The former one may go on running.
+    /// Whether its server says that it does not exist. A database with prepared branches can be neither dropped nor renamed.
+    pub(crate) async fn is_dropped(&self) -> bool {
+        let options = self.options();
+        let tried = timeout(FIRST_ANSWER_WITHIN.get(), session::open(&options, Pooler::Tolerated)).await;
+        matches!(tried, Ok(Err(sqlx::Error::Database(error))) if error.code().as_deref() == Some("3D000"))
+    }
+
+    /// Closes the connections of its clients. Its name may now stand for another database.
+    pub(crate) fn dismiss_clients(&self) {
+        self.retired.cancel();
+    }
+
+    /// Returns when another host has become the primary, or the database is no longer served. The former one may go on running.
     pub(crate) async fn left(&self, server: &Server) {
+        // A token of its own, so that the sessions share no lock when they are polled.
+        let retired = self.retired.child_token();
         match self.resource.follower().survey() {
-            Some(survey) => survey.left(&server.options).await,
-            None => std::future::pending().await,
+            Some(survey) => retired.run_until_cancelled(survey.left(&server.options)).await.unwrap_or(()),
+            None => retired.cancelled().await,
         }
     }
 
@@ -187,6 +210,10 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    pub(crate) fn address(&self) -> (String, Option<IpAddr>, u16) {
+        (self.options.get_host().to_owned(), self.hostaddr, self.options.get_port())
+    }
+
     /// Opens a connection on which nothing was said yet, except for TLS.
     pub(crate) async fn connect(&self) -> io::Result<Box<dyn Socket>> {
         timeout(CONNECT_WITHIN.get(), Box::pin(self.connect_now())).await?
@@ -224,13 +251,20 @@ pub(crate) struct Cancel {
     database: Database,
     server: Server,
     request: Arc<[u8]>,
+    /// Tells the session of its client's request.
+    pub(crate) requested: Arc<tokio::sync::Notify>,
 }
 
 impl Cancel {
     /// `key` is what the server gave the session.
     pub(crate) fn new(database: &Database, server: Server, key: &[u8]) -> Self {
         let head = [wire::length(8 + key.len()), CANCEL_REQUEST].map(i32::to_be_bytes);
-        Self { database: database.clone(), server, request: [head.as_flattened(), key].concat().into() }
+        Self {
+            database: database.clone(),
+            server,
+            request: [head.as_flattened(), key].concat().into(),
+            requested: Arc::default(),
+        }
     }
 
     /// Returns when the server has signalled the session, which it shows by closing the connection.

@@ -1,15 +1,18 @@
 //! Starts a gateway, accepts its clients, and stops it in order.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use futures::future::join_all;
-use pactum::participant::{SessionState, StartError};
+use futures::future::{OptionFuture, join_all};
+use pactum::participant::StartError;
+use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant};
 use pactum_guards::panics::on_panic;
 use pactum_timers::gateway::{ASK_EVERY, ATTACH_WITHIN, FIRST_LOOK_WITHIN, LOOK_EVERY, RECOVER_WITHIN};
+use pactum_timers::sdk::{SCAN_INTERVAL, TIDY_PERIOD_MAX};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -17,21 +20,19 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::database::{Database, KEEPALIVE};
-use crate::escapes::Escapes;
-use crate::exporter::Exporters;
 use crate::link::Socket;
 use crate::login::{self, ClientTls};
+use crate::members::attached;
 use crate::metrics::Metrics;
 use crate::monitor::{self, Monitored};
 use crate::neighbours::Neighbours;
-use crate::shared::{Options, Served, Shared};
-use crate::watch::Watch;
+use crate::shared::{Member, Options, Shared};
 
 /// The most connections that have not sent their first message. They do not count as clients, so a statement can be
 /// cancelled when the gateway is full.
 const ARRIVING_MAX: usize = 1024;
 
-/// Each opens a connection to each database, before any login.
+/// Each opens a connection to each host, before any login.
 const FOREIGN_CANCELS_MAX: usize = 4;
 
 /// The pause before the next look, or after a connection could not be accepted.
@@ -73,58 +74,25 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Checks the databases, and makes them participants at the coordinators of `pactum`. One that is down takes part
-    /// once it is back.
+    /// Checks the databases, and makes them participants at the coordinators of `pactum`. One that is down or fails its check
+    /// takes part once it is repaired, and is among the [problems](Self::problems) until then.
     ///
     /// # Errors
-    /// All databases are down, one refuses the login or cannot take part, or two have the same name. Nothing is running.
+    /// No database can take part, or two have the same name. Nothing is running.
     pub async fn start(
         pactum: Pactum,
         databases: Vec<Database>,
         options: Options,
     ) -> Result<Self, StartError> {
-        let (down, mut participants) = (join_all(databases.iter().map(Database::why_down)).await, Vec::new());
-        if let [Some(problem), ..] = &down[..]
-            && down.iter().all(Option::is_some)
-        {
-            let resource = pactum::Resource::name(databases[0].resource()).clone();
-            return Err(StartError::Check {
-                resource,
-                problem: format!("no connection to the database: {problem}"),
-            });
-        }
-        for (place, database) in databases.iter().enumerate() {
-            let resource = database.resource().clone();
-            if databases[..place].iter().any(|earlier| earlier.name() == database.name()) {
-                return Err(StartError::ResourceTwice {
-                    resource: pactum::Resource::name(&resource).clone(),
-                });
-            }
-            let builder = pactum.participant().observer(options.observer.clone()).down(down[place].clone());
-            participants.push(builder.resource(resource).start().await?);
-        }
-        let up = participants.iter().zip(&down).filter(|(_, down)| down.is_none());
-        timeout(ATTACH_WITHIN.get(), join_all(up.map(|(it, _)| it.attached()).collect::<Vec<_>>()))
-            .await
-            .ok();
-        let metrics = Metrics::new();
-        let served = |database: Database| {
-            Arc::new(Served {
-                metrics: metrics.of(database.name()),
-                database,
-                watch: Watch::default(),
-                escapes: Escapes::default(),
-                exporters: Exporters::default(),
-            })
-        };
         let shared = Arc::new(Shared {
             pactum,
-            databases: databases.into_iter().map(served).collect(),
-            metrics,
+            members: Mutex::default(),
+            servers: Servers::default(),
+            faults: tokio::sync::watch::Sender::default(),
+            metrics: Metrics::new(),
             places: Semaphore::new(options.connections_max.min(Semaphore::MAX_PERMITS)),
             options,
             branches: TaskTracker::new(),
-            participants: Mutex::new(participants),
             coordinators_not_ready: tokio::sync::watch::Sender::default(),
             neighbours: Neighbours::default(),
             foreign_cancels: Semaphore::new(FOREIGN_CANCELS_MAX),
@@ -133,18 +101,51 @@ impl Gateway {
             keys: Mutex::default(),
             failure: OnceLock::new(),
         });
-        // This opens a connection before clients can take all that the server has.
-        timeout(FIRST_LOOK_WITHIN.get(), shared.look()).await.ok();
         let ended = CancellationToken::new();
-        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
-        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch_coordinators()));
-        Ok(Self {
-            shared,
+        // From here on, an error drops this and so ends all that was started.
+        let gateway = Self {
+            shared: Arc::clone(&shared),
             is_watched: Arc::default(),
             sessions: TaskTracker::new(),
             _ends: ended.clone().drop_guard(),
-            ended,
-        })
+            ended: ended.clone(),
+        };
+        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).scan()));
+        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).tidy()));
+        let passed = Box::pin(shared.start_all(&databases)).await?;
+        timeout(ATTACH_WITHIN.get(), shared.attached(&passed)).await.ok();
+        // This opens a connection before clients can take all that the server has.
+        timeout(FIRST_LOOK_WITHIN.get(), shared.look()).await.ok();
+        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
+        shared.spawn(ended.run_until_cancelled_owned(Arc::clone(&shared).watch_coordinators()));
+        Ok(gateway)
+    }
+
+    /// Serves one more database. This does not wait for a connection: it takes part once it has passed its check.
+    ///
+    /// # Errors
+    /// The gateway has a database of that name.
+    pub async fn add(&self, database: Database) -> Result<(), StartError> {
+        Box::pin(self.shared.add(&database)).await
+    }
+
+    /// Refuses new branches in a database. If it is known to have no open or prepared one, this also removes it and closes its
+    /// clients' connections. Returns whether it is gone; call this again until it is. To serve it later, make a new [`Database`].
+    pub async fn retire(&self, name: &str) -> bool {
+        Box::pin(self.shared.retire(name)).await
+    }
+
+    /// Takes back a [`retire`](Self::retire) that has returned `false`.
+    pub fn keep(&self, name: &str) {
+        if let Some(member) = self.shared.members().get_mut(name).filter(|member| member.is_leaving) {
+            member.is_leaving = false;
+            member.participant.resume();
+        }
+    }
+
+    /// Shows operators why databases could not be added, among the [problems](Self::problems). This replaces the earlier faults.
+    pub fn set_faults(&self, faults: Vec<String>) {
+        self.shared.faults.send_replace(faults);
     }
 
     /// Serves clients at this listener too, from now on.
@@ -202,7 +203,12 @@ impl Gateway {
         self.shared.failure()
     }
 
-    /// Why a new transaction would fail now. Empty if the gateway is ready.
+    /// Why a new transaction would fail now, for each database in which it would.
+    pub fn problems(&self) -> Vec<String> {
+        self.shared.problems()
+    }
+
+    /// Why a new transaction would fail now in all databases. Empty if the gateway is ready.
     pub fn not_ready(&self) -> Vec<String> {
         self.shared.not_ready()
     }
@@ -214,7 +220,7 @@ impl Gateway {
 
     /// How many protocol violations its participants have seen. It should be zero.
     pub fn violations(&self) -> u64 {
-        self.shared.participants().iter().map(Participant::violations).sum()
+        self.shared.members().values().map(|member| member.participant.violations()).sum()
     }
 
     /// Drains, and stops the gateway and an embedded coordinator.
@@ -244,18 +250,19 @@ impl Gateway {
         }
         // Branches that have committed may belong to a root elsewhere.
         let has_open =
-            || shared.databases.iter().any(|served| served.database.resource().has_open_branches());
+            || shared.databases().iter().any(|served| served.database.resource().has_open_branches());
         while has_open() && Instant::now() < until {
             sleep(MOMENT).await;
         }
         self.ended.cancel();
-        let participants = std::mem::take(&mut *self.shared.participants());
+        let members = std::mem::take(&mut *self.shared.members());
+        let participants: Vec<_> = members.into_values().map(|member| member.participant).collect();
+        participants.iter().for_each(Participant::scan_soon);
         let within = until.saturating_duration_since(Instant::now()).max(RECOVER_WITHIN.get());
-        for error in join_all(participants.iter().map(|it| it.recovered(within)))
-            .await
-            .into_iter()
-            .filter_map(Result::err)
-        {
+        // One that was never attached can end no branch.
+        let recoveries: Vec<_> =
+            participants.iter().filter(|it| it.cluster().is_some()).map(|it| it.recovered(within)).collect();
+        for error in join_all(recoveries).await.into_iter().filter_map(Result::err) {
             tracing::warn!(%error, "branches may keep their locks until another gateway finishes them");
         }
         shared.pactum.clone().shutdown().await;
@@ -265,7 +272,7 @@ impl Gateway {
 
 impl Drop for Gateway {
     fn drop(&mut self) {
-        self.shared.participants().clear();
+        self.shared.members().clear();
         self.shared.neighbours.close();
     }
 }
@@ -281,29 +288,60 @@ impl Shared {
         }));
     }
 
+    /// Waits until each of these databases has a coordinator.
+    async fn attached(&self, names: &BTreeSet<String>) {
+        let is_missing =
+            |name: &String| self.members().get(name).is_some_and(|it| attached(&it.participant) == 0);
+        while names.iter().any(is_missing) {
+            sleep(MOMENT / 10).await;
+        }
+    }
+
+    async fn scan(self: Arc<Self>) {
+        loop {
+            sleep(SCAN_INTERVAL.get()).await;
+            for member in self.members().values() {
+                member.participant.scan_soon();
+            }
+        }
+    }
+
+    async fn tidy(self: Arc<Self>) {
+        loop {
+            sleep(TIDY_PERIOD_MAX.get()).await;
+            self.servers.tidy();
+        }
+    }
+
     async fn watch(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY.get()).await;
-            self.look().await;
+            tokio::join!(self.look(), self.servers.visit_next());
             self.report_escapes().await;
         }
     }
 
     async fn look(&self) {
         if let Some(cluster) = self.cluster() {
-            join_all(self.databases.iter().map(|it| it.watch.look(&it.database, &cluster))).await;
+            join_all(self.databases().iter().map(|it| it.watch.look(&it.database, &cluster))).await;
         }
     }
 
     /// The name of the log, once a coordinator has said it.
     pub(crate) fn cluster(&self) -> Option<pactum::Cluster> {
-        self.participants().iter().find_map(Participant::cluster)
+        self.members().values().find_map(|member| member.participant.cluster())
     }
 
     async fn watch_coordinators(self: Arc<Self>) {
         loop {
-            let asked: Vec<_> = self.participants().iter().map(Participant::coordinators_not_ready).collect();
-            let reasons = join_all(asked).await.into_iter().max_by_key(Vec::len);
+            // All participants have the same coordinators, so the one that has reached most of them asks.
+            let asked = self
+                .members()
+                .values()
+                .map(|it| &it.participant)
+                .max_by_key(|it| attached(it))
+                .map(Participant::coordinators_not_ready);
+            let reasons = OptionFuture::from(asked).await;
             self.coordinators_not_ready.send_replace(reasons.unwrap_or_default());
             sleep(ASK_EVERY.get()).await;
         }
@@ -312,7 +350,10 @@ impl Shared {
 
 impl Monitored for Shared {
     fn failure(&self) -> Option<String> {
-        self.failure.get().cloned().or_else(|| self.participants().iter().find_map(Participant::failure))
+        self.failure
+            .get()
+            .cloned()
+            .or_else(|| self.members().values().find_map(|member| member.participant.failure()))
     }
 
     fn not_ready(&self) -> Vec<String> {
@@ -322,36 +363,28 @@ impl Monitored for Shared {
         if self.branches.is_closed() {
             return vec![String::from("it is stopping")];
         }
-        let problem = |(served, participant): (&Arc<Served>, &Participant)| {
-            let sessions = participant.sessions();
-            let takes_new =
-                |state: &SessionState| matches!(state, SessionState::Attached { incarnation: Some(_) });
-            if participant.is_draining() {
-                Some(format!("an operator drains {}", served.name()))
-            } else if sessions.iter().any(|session| takes_new(&session.state)) {
-                served.watch.problem()
-            } else {
-                let why = match sessions.first().map(|session| &session.state) {
-                    Some(SessionState::Detached { problem }) => format!("{problem}; "),
-                    Some(_) | None => String::new(),
-                };
-                Some(format!("{why}no coordinator takes transactions of {}", served.name()))
-            }
-        };
         let reasons = self.coordinators_not_ready.borrow().clone();
         let reasons = reasons.into_iter().map(|why| format!("its coordinator is not ready: {why}"));
-        reasons.chain(self.databases.iter().zip(&*self.participants()).filter_map(problem)).collect()
+        // One broken database must not take the gateways of all others out of their balancer.
+        let of_all: Option<Vec<String>> = self.members().values().map(Member::problem).collect();
+        reasons.chain(of_all.unwrap_or_default()).collect()
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let mut problems = self.faults.borrow().clone();
+        problems.extend(self.members().values().filter_map(Member::problem));
+        problems
     }
 
     fn metrics(&self) -> String {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        for (served, participant) in self.databases.iter().zip(&*self.participants()) {
-            served
-                .metrics
-                .attached
-                .set(number(participant.sessions().iter().filter(|it| it.is_attached()).count()));
-            served.metrics.quarantined.set(number(participant.quarantined().len()));
+        for member in self.members().values() {
+            let metrics = &member.served.metrics;
+            metrics.attached.set(number(attached(&member.participant)));
+            metrics.quarantined.set(number(member.participant.quarantined().len()));
+            metrics.usable.set(member.problem().is_none().into());
         }
+        self.metrics.faults.set(number(self.faults.borrow().len()));
         self.metrics.text()
     }
 }

@@ -15,12 +15,14 @@
 //! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.
 //! * `login`: the start of a connection. `database` and `tls`: connections to a server.
 //! * `outcome`: questions about a transaction. `neighbours`: the coordinators of other gateways on this machine.
-//! * `catch_up`: the wait for branches that are decided.
+//! * `catch_up`: the wait for branches that are decided. `cancellable`: how a client ends such a wait.
 //! * `snapshot`: one view of several databases. `exporter`: the sessions that keep it for the clients.
+//! * `members`: how databases start, come and go.
 //! * `gateway`: listening and draining. `metrics`, `monitor` and `watch`: what operators see.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "most types of messages are only passed on")]
 
+mod cancellable;
 mod catch_up;
 mod database;
 mod escapes;
@@ -28,6 +30,7 @@ mod exporter;
 mod gateway;
 mod link;
 mod login;
+mod members;
 mod metrics;
 mod monitor;
 mod neighbours;

@@ -61,7 +61,7 @@ impl Side {
 
     /// Returns whether anything has changed.
     fn read(&mut self, context: &mut Context<'_>, bytes: &mut BytesMut) -> bool {
-        if self.has_ended || bytes.len() >= BUFFER_MAX {
+        if self.has_ended {
             return false;
         }
         bytes.reserve(READ_MIN);
@@ -130,8 +130,11 @@ impl Link {
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> bool {
-        self.server.read(context, &mut self.proxy.from_server)
-            | self.client.read(context, &mut self.proxy.from_client)
+        let proxy = &mut self.proxy;
+        let of_server =
+            proxy.from_server.len() < BUFFER_MAX && self.server.read(context, &mut proxy.from_server);
+        let of_client = proxy.has_room_for_client() && self.client.read(context, &mut proxy.from_client);
+        of_server || of_client
     }
 
     /// Whether a statement of the gateway has left the session in an unknown state.

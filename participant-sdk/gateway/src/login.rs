@@ -27,6 +27,12 @@ use crate::shared::{Served, Shared};
 
 const GSS_REQUEST: i32 = 80_877_104;
 
+/// The first byte of a TLS handshake. No first message is so long that it begins with this.
+const HANDSHAKE: u8 = 0x16;
+
+/// The name of the protocol in that handshake.
+const ALPN: &[u8] = b"postgresql";
+
 /// The server's own limit for the first message.
 const START_MAX: usize = 10_000;
 
@@ -49,13 +55,25 @@ impl ClientTls {
         Self { is_required: false, ..self }
     }
 
-    async fn shake_hands(&self, client: &mut Client) -> io::Result<()> {
+    /// `is_direct`: the client has not asked for TLS, and the first byte of its handshake is read.
+    async fn shake_hands(&self, client: &mut Client, is_direct: bool) -> Result<(), Failed> {
         let mut config = (self.config)();
-        config.alpn_protocols = vec![b"postgresql".into()];
+        config.alpn_protocols = vec![ALPN.into()];
         let plain = std::mem::replace(&mut client.socket, Box::new(tokio::io::empty()));
-        let shaken = Box::pin(TlsAcceptor::from(Arc::new(config)).accept(plain)).await;
+        let shaking = TlsAcceptor::from(Arc::new(config)).accept_with(plain, |connection| {
+            if is_direct {
+                // Its buffer is empty, so this cannot fail.
+                connection.read_tls(&mut [HANDSHAKE].as_slice()).ok();
+            }
+        });
+        let shaken = Box::pin(shaking).await;
         let socket = shaken.inspect_err(|error| tracing::info!(%error, "a TLS handshake has failed"))?;
+        let names_protocol = socket.get_ref().1.alpn_protocol() == Some(ALPN);
         *client = Client { socket: Box::new(socket), has_tls: true };
+        // Only that name shows that the handshake was not meant for another service with the same certificate.
+        if is_direct && !names_protocol {
+            return Err(Fault(String::from("direct TLS needs the ALPN protocol postgresql")).into());
+        }
         Ok(())
     }
 }
@@ -155,14 +173,20 @@ pub(crate) async fn serve(
             }
             shared.keys().remove(&key);
         }
-        Err(Failed::Refused(error)) => {
-            shared.metrics.refused();
-            tracing::info!(error = error.field(Field::Message), "a connection is refused");
+        Err(failed) => {
             let mut message = BytesMut::new();
-            error.fatal().put(&mut message);
-            timeout(START_WITHIN.get(), send(&mut client.socket, &message)).await.ok();
+            if let Failed::Refused(error) = failed {
+                shared.metrics.refused();
+                tracing::info!(error = error.field(Field::Message), "a connection is refused");
+                error.fatal().put(&mut message);
+            }
+            let ending = async {
+                send(&mut client.socket, &message).await?;
+                // libpq takes a cancel request for failed unless its TLS ends in order.
+                client.socket.shutdown().await
+            };
+            timeout(START_WITHIN.get(), ending).await.ok();
         }
-        Err(Failed::Over) => {}
     }
 }
 
@@ -171,9 +195,14 @@ async fn cancel(shared: &Shared, key: &[u8]) {
     let session = shared.keys().get(key).cloned();
     if let Some(cancel) = session {
         cancel.send().await;
+        // Only now, or the server's signal could hit the client's next statement.
+        cancel.requested.notify_waiters();
     } else if let Ok(_permit) = shared.foreign_cancels.try_acquire() {
-        let all: Vec<_> =
-            shared.databases.iter().map(|it| Cancel::new(&it.database, it.database.server(), key)).collect();
+        let all: Vec<_> = shared
+            .one_of_each_host()
+            .iter()
+            .map(|it| Cancel::new(&it.database, it.database.server(), key))
+            .collect();
         join_all(all.iter().map(Cancel::send)).await;
     }
 }
@@ -182,7 +211,16 @@ async fn cancel(shared: &Shared, key: &[u8]) {
 async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, Failed> {
     // One request of each kind may come first.
     for _ in 0..3 {
-        let length = usize::try_from(client.socket.read_i32().await?)
+        let mut length = [client.socket.read_u8().await?, 0, 0, 0];
+        if length[0] == HANDSHAKE && !client.has_tls {
+            let tls = tls.ok_or_else(|| {
+                Report::error("08P01", "the client begins with TLS, and this address has none")
+            })?;
+            tls.shake_hands(client, true).await?;
+            continue;
+        }
+        client.socket.read_exact(&mut length[1..]).await?;
+        let length = usize::try_from(i32::from_be_bytes(length))
             .ok()
             .filter(|length| (8..=START_MAX).contains(length));
         let mut body =
@@ -192,7 +230,7 @@ async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, 
             (Some(SSL_REQUEST | GSS_REQUEST), _) if client.has_tls => break,
             (Some(SSL_REQUEST), Some(tls)) => {
                 client.socket.write_u8(Encryption::Accepted.into()).await?;
-                tls.shake_hands(client).await?;
+                tls.shake_hands(client, false).await?;
             }
             (Some(SSL_REQUEST | GSS_REQUEST), _) => {
                 client.socket.write_u8(Encryption::Declined.into()).await?;
@@ -244,5 +282,5 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
     let body = [&version.to_be_bytes()[..], &others, b"database\0", database.as_bytes(), &[0, 0]].concat();
     let start = [&wire::length(4 + body.len()).to_be_bytes()[..], &body].concat();
     let login = String::from_utf8_lossy(user.unwrap_or_default()).into();
-    Ok(Choice { served: Arc::clone(chosen), is_strict, login, start })
+    Ok(Choice { served: chosen, is_strict, login, start })
 }

@@ -48,6 +48,8 @@ pub(crate) struct Metrics {
     catching_up: Family<Labels, Seconds>,
     attached: Family<Labels, Gauge>,
     quarantined: Family<Labels, Gauge>,
+    usable: Family<Labels, Gauge>,
+    pub(crate) faults: Gauge,
     refused: Counter,
     malformed: Counter,
 }
@@ -62,6 +64,7 @@ pub(crate) struct DatabaseMetrics {
     catching_up: Seconds,
     pub(crate) attached: Gauge,
     pub(crate) quarantined: Gauge,
+    pub(crate) usable: Gauge,
 }
 
 /// Counts in a gauge until it is dropped.
@@ -99,6 +102,12 @@ impl Metrics {
                 "branches_quarantined",
                 "Prepared branches that only an operator can end",
             ),
+            usable: add(&mut registry, "database_usable", "Whether the database takes new branches"),
+            faults: add(
+                &mut registry,
+                "database_file_faults",
+                "Lines of the file with the databases that cannot be used",
+            ),
             refused: add(
                 &mut registry,
                 "connections_refused",
@@ -124,6 +133,21 @@ impl Metrics {
             catching_up: self.catching_up.get_or_create_owned(&labels),
             attached: self.attached.get_or_create_owned(&labels),
             quarantined: self.quarantined.get_or_create_owned(&labels),
+            usable: self.usable.get_or_create_owned(&labels),
+        }
+    }
+
+    /// Removes the series of a database that is no longer served.
+    pub(crate) fn forget(&self, database: &str) {
+        let labels = vec![("database", database.to_owned())];
+        for gauges in [&self.connections, &self.open, &self.attached, &self.quarantined, &self.usable] {
+            gauges.remove(&labels);
+        }
+        self.catching_up.remove(&labels);
+        for (counters, results) in [(&self.ended, &ENDINGS[..]), (&self.catch_ups, &WAITS[..])] {
+            for &result in results {
+                counters.remove(&[&labels[..], &[("result", result.to_owned())]].concat());
+            }
         }
     }
 
@@ -151,6 +175,10 @@ impl DatabaseMetrics {
 
     pub(crate) fn open(&self, awaited: Option<TaskTrackerToken>) -> OpenBranch {
         (Counted::new(&self.open), awaited)
+    }
+
+    pub(crate) fn has_open(&self) -> bool {
+        self.open.get() > 0
     }
 
     pub(crate) fn caught_up(&self, wait: Wait, time: Duration) {

@@ -16,6 +16,9 @@ pub(crate) trait Monitored: Send + Sync + 'static {
 
     fn not_ready(&self) -> Vec<String>;
 
+    /// Those of single databases.
+    fn problems(&self) -> Vec<String>;
+
     fn metrics(&self) -> String;
 }
 
@@ -29,7 +32,10 @@ pub(crate) fn routes(gateway: Arc<dyn Monitored>, is_watched: Arc<AtomicBool>) -
     let ready = move || {
         is_watched.store(true, Ordering::Relaxed);
         match &gateway.not_ready()[..] {
-            [] => (StatusCode::OK, String::from("ready\n")),
+            [] => (
+                StatusCode::OK,
+                gateway.problems().iter().fold(String::from("ready\n"), |text, it| text + it + "\n"),
+            ),
             reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
         }
     };

@@ -28,8 +28,24 @@ pub(crate) struct Neighbours(Mutex<Known>);
 #[derive(Debug, Default)]
 struct Known {
     own: Option<(Incarnation, AbortOnDropHandle<()>)>,
-    running: Vec<(Incarnation, Pactum, CancellationToken)>,
+    running: Vec<(Way, Pactum)>,
     gone: VecDeque<Incarnation>,
+}
+
+/// How participants reach the coordinator of another gateway.
+#[derive(Debug)]
+pub(crate) struct Way {
+    owner: Incarnation,
+    address: String,
+    gone: CancellationToken,
+}
+
+impl Way {
+    /// Returns whether the address is valid.
+    pub(crate) fn attach(&self, participant: &Participant) -> bool {
+        let connector = connector(self.owner, self.gone.clone());
+        participant.attach_to(self.owner, &self.address, &connector, self.gone.clone()).is_ok()
+    }
 }
 
 /// The coordinator of another gateway.
@@ -72,7 +88,7 @@ impl Neighbours {
         &self,
         owner: Incarnation,
         cluster: Option<Cluster>,
-        participants: &Mutex<Vec<Participant>>,
+        attach_all: impl FnOnce(&Way) -> bool,
     ) -> Option<Neighbour> {
         if self.known().is_own(owner) {
             return None;
@@ -98,13 +114,23 @@ impl Neighbours {
         let mut known = self.known();
         known.find(owner).or_else(|| {
             let pactum = builder().connect_lazy().ok()?;
-            for participant in &*participants.lock().unwrap_or_else(PoisonError::into_inner) {
-                participant.attach_to(owner, &address, &connector, gone.clone()).ok()?;
+            let way = Way { owner, address: address.clone(), gone };
+            if !attach_all(&way) {
+                return None;
             }
             tracing::info!(incarnation = %owner, "attaching to another gateway on this machine");
-            known.running.push((owner, pactum.clone(), gone));
+            known.running.push((way, pactum.clone()));
             Some(Neighbour::Running(pactum))
         })
+    }
+
+    /// Attaches a new participant to those that are known. None is found until `keep` has returned.
+    pub(crate) fn introduce(&self, participant: Participant, keep: impl FnOnce(Participant)) {
+        let known = self.known();
+        for (way, _) in &known.running {
+            way.attach(&participant);
+        }
+        keep(participant);
     }
 
     /// Ends all connections and our socket.
@@ -116,8 +142,8 @@ impl Neighbours {
     fn known(&self) -> MutexGuard<'_, Known> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Known { running, gone, .. } = &mut *known;
-        for (ended, ..) in running.extract_if(.., |(.., gone)| gone.is_cancelled()) {
-            gone.push_front(ended);
+        for (ended, ..) in running.extract_if(.., |(way, _)| way.gone.is_cancelled()) {
+            gone.push_front(ended.owner);
             gone.truncate(GONE_MAX);
         }
         known
@@ -130,9 +156,9 @@ impl Known {
     }
 
     fn find(&self, owner: Incarnation) -> Option<Neighbour> {
-        let running = self.running.iter().find(|(known, ..)| *known == owner);
+        let running = self.running.iter().find(|(way, _)| way.owner == owner);
         running
-            .map(|(_, pactum, _)| Neighbour::Running(pactum.clone()))
+            .map(|(_, pactum)| Neighbour::Running(pactum.clone()))
             .or_else(|| self.gone.contains(&owner).then_some(Neighbour::Gone))
     }
 }

@@ -67,8 +67,9 @@ async fn visible(shared: &Shared, id: TransactionId, branches: &[Branch]) {
     let has_it = move |listed: Vec<PreparedBranch>| listed.iter().any(|it| it.name.id == id);
     let takes_part =
         |name: &str| branches.is_empty() || branches.iter().any(|it| it.resource.as_str() == name);
+    let databases = shared.databases();
     let mut waits = Vec::new();
-    for served in shared.databases.iter().filter(|served| takes_part(served.name())) {
+    for served in databases.iter().filter(|served| takes_part(served.name())) {
         // It keeps a connection for this, also while clients have all others.
         let resource = served.database.resource();
         waits.push(async move {

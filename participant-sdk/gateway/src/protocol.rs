@@ -19,6 +19,6 @@ pub(crate) mod wire;
 
 pub use self::block::Role;
 pub use self::own::Reply;
-pub(crate) use self::proxy::{ALLOW_WRITES, ONLY_BRANCHES_WRITE};
+pub(crate) use self::proxy::{ALLOW_WRITES, CALL_FIRST, ONLY_BRANCHES_WRITE};
 pub use self::proxy::{BUFFER_MAX, Event, Proxy, Proxy as Relay};
 pub use self::wire::{Fault, Report};

@@ -10,7 +10,7 @@ use pactum::{AbortReason, BeginError, OutcomeError, SqlError};
 use pactum_proto::error::ErrorCode;
 
 use crate::protocol::message::Field;
-use crate::protocol::{ONLY_BRANCHES_WRITE, Report};
+use crate::protocol::{CALL_FIRST, ONLY_BRANCHES_WRITE, Report};
 
 /// The transaction has aborted. Frameworks repeat one that ends with 40001.
 pub(crate) fn aborted(reason: &AbortReason) -> Report {
@@ -43,8 +43,7 @@ pub(crate) fn no_branch() -> Report {
 }
 
 pub(crate) fn not_writable(error: &SqlError) -> Report {
-    Report::error(error.sqlstate().unwrap_or("57P03"), &error.to_string())
-        .hint("Under a name that ends in _strict, call pactum.begin or pactum.join before the first query and savepoint.")
+    Report::error(error.sqlstate().unwrap_or("57P03"), &error.to_string()).hint(CALL_FIRST)
 }
 
 /// The transaction may have committed. This ends the connection, so that no driver takes it for a rollback.
@@ -59,6 +58,10 @@ pub(crate) fn invalid(problem: &str, hint: &str) -> Report {
 /// Nothing was done, and another gateway or a later attempt may succeed.
 pub(crate) fn unavailable(why: &str) -> Report {
     Report::error("57P03", why)
+}
+
+pub(crate) fn cancelled() -> Report {
+    Report::error("57014", "the call is cancelled at the client's request")
 }
 
 pub(crate) fn stopping() -> Report {

@@ -1,6 +1,7 @@
 //! What the gateway does at each event of a session: COMMIT, the abort of an open branch, and the [`calls`].
 
 mod calls;
+mod origin;
 
 use std::future::pending;
 use std::ops::ControlFlow::{self, Break, Continue};

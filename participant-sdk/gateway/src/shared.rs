@@ -1,10 +1,11 @@
 //! What all connections of a gateway share.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use pactum::observe::Observer;
+use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant, TransactionId};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -14,7 +15,7 @@ use crate::database::{Cancel, Database};
 use crate::escapes::Escapes;
 use crate::exporter::Exporters;
 use crate::metrics::{DatabaseMetrics, Metrics};
-use crate::neighbours::{Neighbour, Neighbours};
+use crate::neighbours::{Neighbour, Neighbours, Way};
 use crate::protocol::Report;
 use crate::watch::Watch;
 
@@ -65,13 +66,24 @@ impl Served {
     }
 }
 
+/// A database with its participant.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) served: Arc<Served>,
+    pub(crate) participant: Participant,
+    /// It takes no new branches, and goes when it has none.
+    pub(crate) is_leaving: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) pactum: Pactum,
     pub(crate) options: Options,
-    pub(crate) databases: Vec<Arc<Served>>,
-    /// One for each database, in their order.
-    pub(crate) participants: Mutex<Vec<Participant>>,
+    /// By their names.
+    pub(crate) members: Mutex<BTreeMap<String, Member>>,
+    pub(crate) servers: Servers,
+    /// What is wrong in the list of databases.
+    pub(crate) faults: tokio::sync::watch::Sender<Vec<String>>,
     /// Why no coordinator took transactions when they were last asked.
     pub(crate) coordinators_not_ready: tokio::sync::watch::Sender<Vec<String>>,
     pub(crate) neighbours: Neighbours,
@@ -94,8 +106,9 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// The database that a client means by this name.
-    pub(crate) fn database(&self, name: &[u8]) -> Result<&Arc<Served>, Report> {
-        let find = |name| self.databases.iter().find(|served| served.name().as_bytes() == name);
+    pub(crate) fn database(&self, name: &[u8]) -> Result<Arc<Served>, Report> {
+        let find =
+            |name: &[u8]| Some(Arc::clone(&self.members().get(std::str::from_utf8(name).ok()?)?.served));
         find(name).or_else(|| find(name.strip_suffix(STRICT)?)).ok_or_else(|| {
             let problem =
                 format!("the gateway has no database \"{}\"", name[..name.len().min(64)].escape_ascii());
@@ -106,20 +119,29 @@ impl Shared {
     /// The other gateway on this machine at which the transaction has begun.
     pub(crate) async fn neighbour(&self, id: TransactionId) -> Option<Neighbour> {
         self.pactum.embedded_services()?;
-        self.neighbours.find(id.incarnation, self.pactum.cluster(), &self.participants).await
+        let attach_all = |way: &Way| self.members().values().all(|member| way.attach(&member.participant));
+        self.neighbours.find(id.incarnation, self.pactum.cluster(), attach_all).await
     }
 
     pub(crate) async fn report_escapes(&self) {
-        let report = |(served, participant): (&Arc<Served>, &Participant)| {
-            served.escapes.report(&served.database, participant)
-        };
-        let reports: Vec<_> = self.databases.iter().zip(&*self.participants()).filter_map(report).collect();
+        let report = |it: &Member| it.served.escapes.report(&it.served.database, &it.participant);
+        let reports: Vec<_> = self.members().values().filter_map(report).collect();
         futures::future::join_all(reports).await;
     }
 
+    pub(crate) fn databases(&self) -> Vec<Arc<Served>> {
+        self.members().values().map(|member| Arc::clone(&member.served)).collect()
+    }
+
+    /// One database for each host and port.
+    pub(crate) fn one_of_each_host(&self) -> Vec<Arc<Served>> {
+        let by_host = self.databases().into_iter().map(|served| (served.database.server().address(), served));
+        by_host.collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
     /// No panic is possible while the lock is held.
-    pub(crate) fn participants(&self) -> MutexGuard<'_, Vec<Participant>> {
-        self.participants.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn members(&self) -> MutexGuard<'_, BTreeMap<String, Member>> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// No panic is possible while the lock is held.

@@ -37,8 +37,9 @@ pub(crate) async fn snapshot(
         let problem = format!("pactum.snapshot needs 1 to {BRANCHES_MAX} databases");
         return Err(refusals::invalid(&problem, "Give their names in one text, as in 'orders,stock'."));
     };
-    let databases = names.split(',').map(|name| shared.database(name.trim().as_bytes()).map(Arc::as_ref));
+    let databases = names.split(',').map(|name| shared.database(name.trim().as_bytes()));
     let databases = databases.collect::<Result<Vec<_>, _>>()?;
+    let databases: Vec<&Served> = databases.iter().map(Arc::as_ref).collect();
     let (home, login) =
         (export(home).await.map_err(|error| refusals::no_snapshot(&error))?, login.to_owned());
     let may_hold = home.exporter.run(|session| {

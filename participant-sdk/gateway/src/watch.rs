@@ -21,14 +21,21 @@ struct Found {
     others: Vec<Cluster>,
 }
 
+fn cannot_use(name: &str, why: &str) -> String {
+    format!("the gateway's own login cannot use {name}: {why}")
+}
+
 impl Watch {
     /// Why the last look has failed.
     pub(crate) fn problem(&self) -> Option<String> {
         self.found().failure.as_ref().map(|(_, problem)| problem.clone())
     }
 
-    /// The same, but a failure is not believed without a new look.
+    /// The same, but neither a failure nor an old success is believed without a new look.
     pub(crate) async fn problem_now(&self, database: &Database) -> Option<String> {
+        if let Err(error) = database.resource().try_login().await {
+            return Some(cannot_use(database.name(), &error.to_string()));
+        }
         let (cluster, _) = self.found().failure.clone()?;
         self.look(database, &cluster).await;
         self.problem()
@@ -41,7 +48,7 @@ impl Watch {
             Ok(Err(error)) => error.to_string(),
             Err(_) => String::from("it does not answer"),
         };
-        let problem = format!("the gateway's own login cannot use {name}: {why}");
+        let problem = cannot_use(name, &why);
         if self.found().failure.replace((cluster.clone(), problem.clone())).is_none() {
             tracing::warn!(problem, "no transaction can join");
         }

@@ -8,6 +8,7 @@ mod bad_input;
 mod catch_up;
 mod client;
 mod commits;
+mod drivers;
 mod forwarding;
 mod last_branch;
 mod logins;

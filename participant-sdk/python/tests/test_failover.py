@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import socket
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -140,3 +141,34 @@ def test_a_forgotten_commit_is_not_asked_for_again(
         with pytest.raises(pactum.OutcomeUnknown, match="log was restored.*idempotency key"):
             commit(database, "a")
     agree(orders, orders, ["a"])
+
+
+def test_a_database_that_is_down_at_the_start_takes_part_later(
+    coordinator: Coordinator, orders: Database, stock: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pactum._participant.SCAN_INTERVAL", 0.2)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        urls = [stock.at(closed.getsockname()[1])]
+        up = pactum.Postgres("orders", orders.url)
+        down = pactum.Postgres("stock", lambda: urls[-1])
+        with pytest.raises(psycopg.OperationalError):
+            pactum.connect(coordinator.url, databases=[down])
+        with pactum.connect(coordinator.url, databases=[down, up]) as connected:
+            commit(up, "a")
+            assert not connected.wait_for_recovery(0)
+            urls.append(stock.url)
+            assert connected.wait_for_recovery()
+            assert down._participant is not None
+            streams = down._participant.streams
+            eventually(lambda: all("stock" in stream._registered and stream.incarnation for stream in streams))
+            commit(down, "a")
+    agree(orders, stock, ["a"])
+    urls.append(make_conninfo(stock.url, user="nobody"))
+    with pytest.raises(psycopg.OperationalError, match="nobody"):
+        pactum.connect(coordinator.url, databases=[down, up])
+
+
+def test_the_default_name_is_the_calling_function(coordinator: Coordinator) -> None:
+    with pactum.connect(coordinator.url):
+        assert pactum.transaction()._request.details.name.endswith(".test_the_default_name_is_the_calling_function")

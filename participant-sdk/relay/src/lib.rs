@@ -36,6 +36,7 @@ mod metrics;
 mod outbox;
 mod progress;
 mod queue;
+mod rejected;
 mod relay;
 mod scheduler;
 mod sending;

@@ -15,7 +15,7 @@ const METRICS: [Metric; 4] = [
     ("pactum_messages_oldest_seconds", "The age of the oldest of them", |it| {
         it.oldest.unwrap_or_default().as_secs()
     }),
-    ("pactum_messages_rejected", "Messages that wait for an operator", |it| it.rejected),
+    ("pactum_messages_rejected", "Messages whose last try was rejected", |it| it.rejected),
     ("pactum_messages_relay", "Whether a relay serves the destination", |it| it.has_relay.into()),
 ];
 

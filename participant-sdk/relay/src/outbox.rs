@@ -76,7 +76,7 @@ pub struct Backlog {
     pub destination: String,
     /// Committed messages that were not delivered yet.
     pub waiting: u64,
-    /// Those of them that wait for an operator.
+    /// Those of them whose last try was rejected.
     pub rejected: u64,
     /// How long ago the oldest was published.
     pub oldest: Option<Duration>,
@@ -102,7 +102,7 @@ pub struct Waiting {
     pub age: Duration,
     /// How often its delivery has failed.
     pub attempts: u32,
-    /// Whether it waits for an operator.
+    /// Whether its last try was rejected.
     pub is_rejected: bool,
     /// Why it was last held back.
     pub error: Option<String>,
@@ -177,7 +177,7 @@ impl Outbox {
     }
 
     /// Moves these messages to the table `pactum_participant.outbox_dropped`, with who did it and why, so that their keys
-    /// go on. Returns those that were in the outbox. One that was not rejected may have arrived, or may still arrive.
+    /// go on. Returns those that were in the outbox. One that a relay has read already may still arrive.
     ///
     /// # Errors
     /// As [`retry`](Self::retry).

@@ -7,8 +7,9 @@ use pactum_guards::session::{self, Pooler};
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{PgConnection, Row as _};
 
-use crate::encoding::{self, REJECT_UNREADABLE};
+use crate::encoding::{self, REJECT_UNREADABLE, unreadable};
 use crate::progress::{Progress, why_unfinished};
+use crate::rejected::{ROUND_MAX, Round};
 use crate::scheduler::rows::{BYTES_MAX, Due, Exchange, Hold, Obstacle, ROWS, Read, Rows, Source};
 use crate::sink::Outgoing;
 use crate::statement::{Statement, in_time, run};
@@ -103,6 +104,19 @@ const READ_OTHER_TOPICS: &str = read!(
 /// A message is held only while it is the first of its key, so these need no order among each other.
 const READ_HELD: &str = read!("retry_at", "retry_at <= now() AND NOT ", is_left_out!(), " AND ", is_asked!());
 
+/// Each try updates its row, so the oldest `xmin` is that of the message which has waited longest. Its age turns negative after
+/// two billion transactions. The innermost order makes the planner use the index of held messages.
+const READ_REJECTED: &str = read!(
+    "abs(age(xmin)::bigint) DESC",
+    "position = ANY (ARRAY(SELECT position FROM (\
+         SELECT position, abs(age(xmin)::bigint) AS waited FROM pactum_participant.outbox \
+          WHERE destination = $1 AND retry_at >= 'infinity' AND error <> ",
+    unreadable!(),
+    " AND ",
+    is_asked!(),
+    " ORDER BY retry_at) rejected ORDER BY waited DESC LIMIT $2))"
+);
+
 /// `$2` is sorted, so `width_bucket` finds a row's place in the arrays. The id is compared since positions come again after
 /// a failover.
 macro_rules! these {
@@ -127,6 +141,9 @@ pub(crate) struct Queue {
     /// Whether the database has refused a text for its encoding.
     needs_ascii: bool,
     sight: i64,
+    round: Round,
+    /// Whether the latest read of held messages takes the rejected ones instead.
+    begins_round: bool,
 }
 
 impl Queue {
@@ -138,6 +155,8 @@ impl Queue {
             destination: destination.to_owned(),
             needs_ascii: false,
             sight: NEAR,
+            round: Round::begin(&[]),
+            begins_round: false,
         })
     }
 
@@ -148,6 +167,14 @@ impl Queue {
         progress: Option<&dyn Progress>,
     ) -> sqlx::Result<Option<Rows>> {
         exchange.deletes.sort_unstable();
+        self.round.note(&exchange.deletes);
+        if let Some(read) = exchange.read.as_mut().filter(|read| read.source == Source::Held) {
+            // Never twice in a row, or the other held messages would wait for all rounds after a repair.
+            self.begins_round = !self.begins_round && self.round.is_over();
+            if self.begins_round {
+                read.rows_max = ROUND_MAX;
+            }
+        }
         let began = Instant::now();
         let found = match self.run(&exchange).await {
             Err(error) if encoding::is_cause_of(&error) => {
@@ -173,6 +200,8 @@ impl Queue {
         if source == Source::New {
             due.sort_by_key(|due| due.row);
             self.sight = if is_full { NEAR } else { FAR };
+        } else if self.begins_round {
+            self.round = Round::begin(&due);
         }
         Ok(Some(Rows { source, due, is_full, took }))
     }
@@ -215,6 +244,7 @@ impl Queue {
             all.push(match source {
                 Source::New if topics.is_empty() => read(READ_NEW),
                 Source::New => read(READ_OTHER_TOPICS).bind(topics).bind(self.sight),
+                Source::Held if self.begins_round => read(READ_REJECTED),
                 Source::Held => read(READ_HELD).bind(topics),
             });
         }

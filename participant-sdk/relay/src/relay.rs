@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pactum::{BoxError, Lease, ResourceName};
 use pactum_guards::panics::caught;
+use pactum_guards::restore::refuse_unfinished;
 use pactum_guards::session::{self, Pooler};
 use pactum_timers::relay::{LEASE_TIME, STOP_TIME_MAX, TRY_AGAIN};
 use sqlx::PgPool;
@@ -73,6 +74,7 @@ impl Relay {
         sink: impl Sink,
     ) -> Result<Self, OutboxError> {
         ResourceName::new(destination).ok().ok_or(OutboxError::Destination)?;
+        refuse_unfinished(&mut *pool.acquire().await?).await?;
         Outbox::new(pool.clone()).check().await?;
         let stop = CancellationToken::new();
         let (pool, destination) = (pool.clone(), destination.to_owned());
@@ -141,12 +143,12 @@ impl<S: Sink> Task<S> {
         let own = session::pool(own, options.clone(), Pooler::Tolerated).await?;
         let name = format!("{LEASE_PREFIX}{}", self.destination);
         let lease = loop {
-            match self
-                .stop
-                .run_until_cancelled(Lease::acquire(&own, &name, LEASE_TIME.get()))
-                .await
-                .transpose()?
-            {
+            let acquiring = async {
+                // The database may have been replaced since the start.
+                refuse_unfinished(&mut *own.acquire().await?).await?;
+                Ok::<_, BoxError>(Lease::acquire(&own, &name, LEASE_TIME.get()).await?)
+            };
+            match self.stop.run_until_cancelled(acquiring).await.transpose()? {
                 Some(Some(lease)) => break lease,
                 Some(None) => self.pause(TRY_AGAIN.get()).await,
                 None => return Ok(()),

@@ -82,7 +82,10 @@ fn report(exchange: &Exchange, warn: &dyn Fn(&str)) {
         if hold.pause.is_some() {
             warn(&hold.why);
         } else {
-            tracing::error!(id = %hold.row.1, why = hold.why, "a message was rejected: see `pactum outbox list`");
+            warn(&format!(
+                "a message was rejected: see `pactum outbox list` for {}: {}",
+                hold.row.1, hold.why
+            ));
         }
     }
 }

@@ -63,7 +63,8 @@ pub enum Delivery {
     /// It may not have arrived, for this reason. It is sent again after a pause of at most 10 s, and holds its key until
     /// then.
     Again(String),
-    /// The receiver will never take it, for this reason. It holds its key until an operator retries or drops it.
+    /// The receiver blames the message, for this reason. Operators are warned, and it is sent again slowly. It holds its key
+    /// until it arrives or an operator drops it.
     Rejected(String),
 }
 

@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 use pactum::{BoxError, Cluster, TransactionId};
 use pactum_process::wait::eventually;
 use pactum_relay::{Delivery, Outbox, OutboxError, Outgoing, Progress, Relay, Sink};
+use pactum_timers::NEVER;
+use pactum_timers::relay::REJECTED_PAUSE;
 use sqlx::PgPool;
 
 use crate::stand::{Memory, Shop, database, message};
@@ -20,7 +22,8 @@ fn rejecting(body: &'static str) -> impl Fn(&Outgoing) -> Delivery {
 }
 
 #[tokio::test]
-async fn a_rejected_message_holds_only_its_key_until_an_operator_acts() {
+async fn a_rejected_message_holds_only_its_key_and_an_operator_can_retry_or_drop_it() {
+    REJECTED_PAUSE.set(NEVER);
     let (shop, sink) = (Shop::open().await, Memory::default());
     sink.answer(rejecting("odd"));
     shop.publish(&[message("a", "odd"), message("a", "behind"), message("b", "other")]).await.unwrap();
@@ -48,6 +51,7 @@ async fn a_rejected_message_holds_only_its_key_until_an_operator_acts() {
 
 #[tokio::test]
 async fn more_messages_behind_a_rejected_one_than_a_read_has_do_not_stop_other_keys() {
+    REJECTED_PAUSE.set(NEVER);
     let (shop, sink) = (Shop::open().await, Memory::default());
     sink.answer(rejecting("odd"));
     shop.sql("SELECT pactum_participant.publish('events', 't', 'odd', 'a') FROM generate_series(1, 2500)")

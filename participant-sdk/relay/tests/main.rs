@@ -9,6 +9,7 @@ mod brokers;
 mod idempotency;
 mod keyed_work;
 mod publishing;
+mod rejected;
 mod stand;
 mod waiting;
 #[cfg(feature = "webhook")]

@@ -1,9 +1,11 @@
 //! The options of a transaction. Checked before anything is sent.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use pactum_core::commit_order::CommitOrder;
+use pactum_core::spelling::DESCRIPTION_LABEL;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 
@@ -17,6 +19,18 @@ const LABEL_VALUE_BYTES_MAX: usize = 256;
 
 /// The same as the coordinator's default.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// The name of a transaction about which nothing else is known.
+static PROGRAM: LazyLock<String> = LazyLock::new(|| {
+    let path = std::env::current_exe().unwrap_or_default();
+    as_name(&path.file_name().unwrap_or_default().to_string_lossy()).to_owned()
+});
+
+/// As much of its end as a name may have. The end of a path says most.
+pub(super) fn as_name(text: &str) -> &str {
+    let start = text.len().saturating_sub(NAME_BYTES_MAX);
+    (start..text.len()).find_map(|start| text.get(start..)).unwrap_or_default()
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Details {
@@ -60,11 +74,25 @@ impl Details {
         }
     }
 
+    /// Gives it a name, unless the program has.
+    pub(super) fn or_name(&mut self, name: &str) {
+        if self.name.is_empty() {
+            self.name.push_str(as_name(name));
+        }
+    }
+
     pub(super) fn wire(&self) -> v1::Details {
-        let order = (CommitOrder::LABEL.to_owned(), self.commit_order.name().to_owned());
+        self.with_label(CommitOrder::LABEL, self.commit_order.name())
+    }
+
+    pub(super) fn description(&self) -> v1::Details {
+        self.with_label(DESCRIPTION_LABEL, "")
+    }
+
+    fn with_label(&self, key: &str, value: &str) -> v1::Details {
         v1::Details {
-            name: self.name.clone(),
-            labels: self.labels.clone().into_iter().chain([order]).collect(),
+            name: if self.name.is_empty() { PROGRAM.clone() } else { self.name.clone() },
+            labels: self.labels.clone().into_iter().chain([(key.to_owned(), value.to_owned())]).collect(),
             traceparent: self.traceparent.clone().unwrap_or_default(),
         }
     }
@@ -93,7 +121,8 @@ pub(super) fn without_order(mut call: Call) -> Call {
 /// Adds the options that `begin` and `submit` share to a builder with a field `details`.
 macro_rules! details_options {
     () => {
-        /// Names the kind of transaction, as operators will see it. At most 64 bytes.
+        /// Names the kind of transaction, as operators will see it. At most 64 bytes. By default it is the function that
+        /// contains the closure, the first operation of a `submit`, or else the program.
         pub fn name(mut self, name: impl Into<String>) -> Self {
             self.details.name = name.into();
             self
@@ -134,3 +163,17 @@ macro_rules! details_options {
 }
 
 pub(super) use details_options;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_name_is_valid_and_replaces_no_other() {
+        let mut details = Details::new(CommitOrder::None);
+        assert!(details.wire().name.starts_with("pactum"));
+        details.or_name(&format!("{}::buy", "ü".repeat(40)));
+        details.or_name("other");
+        assert!(details.check().is_ok() && details.wire().name.ends_with("ü::buy"));
+    }
+}

@@ -125,6 +125,9 @@ impl Submit {
 
     async fn run(mut self) -> Result<(TransactionId, Outcome), CommitError> {
         self.check()?;
+        if let Some(first) = self.operations.first() {
+            self.details.or_name(&first.name);
+        }
         let _running = self.shared.admit(&self.details)?;
         let deadline = Instant::now() + self.details.timeout;
         loop {

@@ -11,12 +11,13 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use pactum_timers::sdk::ABORT_WAIT;
+use tokio_util::task::AbortOnDropHandle;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::Shared;
 use super::ask::{Ask, Asked, Whom, query, wire_branches};
-use super::details::{Details, details_options};
+use super::details::{Details, as_name, details_options};
 use super::outcome::{Outcome, Standing};
+use super::{Shared, description};
 use crate::context::{BranchSet, Context};
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
 use crate::lone_commit;
@@ -70,6 +71,7 @@ impl Begin {
             context.make_strict();
         }
         Ok(Transaction {
+            describing: description::start(&self.shared, id, self.details.clone()),
             shared: self.shared,
             context,
             details: self.details,
@@ -97,6 +99,7 @@ pub struct Transaction {
     shared: Arc<Shared>,
     context: Context,
     details: Details,
+    describing: Option<AbortOnDropHandle<()>>,
     /// A coordinator was told how it should end, so that dropping sends nothing.
     ended: bool,
     /// A shutdown waits until this is dropped.
@@ -108,6 +111,16 @@ impl Transaction {
     /// future of the commit may be dropped.
     pub fn id(&self) -> TransactionId {
         self.context.id()
+    }
+
+    /// Names it after its begin, for a gateway. Long texts are cut, and empty labels are left out. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn describe(&mut self, name: &str, labels: &[(&str, &str)]) {
+        self.details.or_name(name);
+        for &(key, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
+            self.details.labels.insert(key.to_owned(), as_name(value).to_owned());
+        }
+        self.describing = description::start(&self.shared, self.id(), self.details.clone());
     }
 
     /// The context that travels with calls inside the transaction.
@@ -281,6 +294,7 @@ impl Commit {
         if self.transaction.shared.mode.is_strict {
             self.transaction.context.await_work().await;
         }
+        drop(self.transaction.describing.take());
         let result = self.ask().await;
         // If the request was not carried out, the branches must not wait for the deadline.
         self.transaction.ended =
@@ -426,6 +440,7 @@ impl Abort {
     }
 
     async fn run(mut self) -> Result<Outcome, AbortError> {
+        drop(self.transaction.describing.take());
         let result = self.ask().await;
         self.transaction.rolled_back(result).await
     }

@@ -13,6 +13,9 @@
 //! 5. Those that a burst has left are closed soon. The one that was used last stays, so that a branch can be ended while
 //!    the server accepts no more connections.
 //! 6. Whoever waits long for a new connection takes one that another has returned meanwhile.
+//! 7. The databases of one server may share a [`Budget`].
+
+mod budget;
 
 use std::fmt;
 use std::future::Future;
@@ -28,6 +31,7 @@ use sqlx::{ConnectOptions as _, Connection as _, Database, Pool};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout, timeout_at};
 
+pub(super) use self::budget::Budget;
 use super::ending::Failed;
 use super::errors::unsettled;
 use super::hooks::HookError;
@@ -132,6 +136,15 @@ struct Shared<P: Purpose> {
     returned: Notify,
     /// The right to go on making a connection that nobody waits for any more.
     growing: Arc<Semaphore>,
+    budget: Mutex<Option<Arc<Budget<P>>>>,
+    /// Each session holds a clone.
+    sessions: Arc<()>,
+}
+
+/// The right to use a connection.
+struct Turn {
+    room: OwnedSemaphorePermit,
+    seat: Option<OwnedSemaphorePermit>,
 }
 
 struct IdleOnes<P: Purpose> {
@@ -152,6 +165,7 @@ struct Session<P: Purpose> {
     options: Arc<Options<P>>,
     made: Instant,
     known: P::Known,
+    _counted: Arc<()>,
 }
 
 impl<P: Purpose> Connections<P> {
@@ -182,6 +196,8 @@ impl<P: Purpose> Connections<P> {
                 idle: Mutex::new(IdleOnes { all: Vec::new(), tidied: false }),
                 returned: Notify::new(),
                 growing: Arc::new(Semaphore::new(1)),
+                budget: Mutex::new(None),
+                sessions: Arc::default(),
             }),
         }
     }
@@ -201,13 +217,15 @@ impl<P: Purpose> Connections<P> {
     /// The same for an operator, who should hear that the server is down, and not wait for its return.
     pub(super) async fn acquire_unless_down(&self) -> Result<Control<P>, HookError> {
         let options = self.shared.pool.connect_options();
+        // The question below takes a connection too, so it is not asked by all who wait for one.
+        let turn = self.turn(Instant::now() + ACQUIRE_TIME_MAX.get()).await?;
         let refused = async {
             sleep(CONNECT_USUAL_MAX.get()).await;
             Box::pin(options.connect()).await.err().filter(|error| matches!(error, sqlx::Error::Io(_)))
         };
         tokio::select! {
             biased;
-            taken = self.acquire() => taken,
+            taken = self.take(turn) => taken,
             Some(error) = refused => Err(self.shared.purpose.no_connection(&error, &options)),
         }
     }
@@ -217,6 +235,10 @@ impl<P: Purpose> Connections<P> {
     /// # Errors
     /// No connection was available in time.
     pub(super) async fn acquire_by(&self, deadline: Instant) -> Result<Control<P>, HookError> {
+        self.take(self.turn(deadline).await?).await
+    }
+
+    async fn turn(&self, deadline: Instant) -> Result<Turn, HookError> {
         let room = timeout_at(deadline.into(), Arc::clone(&self.shared.room).acquire_owned()).await;
         let Ok(Ok(room)) = room else {
             return Err(HookError::new(format!(
@@ -224,7 +246,13 @@ impl<P: Purpose> Connections<P> {
                 self.shared.connections_max
             )));
         };
-        Ok(self.control(self.session().await?, Some(room)))
+        Ok(Turn { room, seat: self.seat(deadline).await? })
+    }
+
+    async fn take(&self, Turn { room, seat }: Turn) -> Result<Control<P>, HookError> {
+        let mut control = self.control(self.session().await?, Some(room));
+        control.seat = seat;
+        Ok(control)
     }
 
     /// Makes a new connection beyond the limit, for instance to find out whether another one is dead. It is closed after
@@ -237,7 +265,7 @@ impl<P: Purpose> Connections<P> {
     }
 
     fn control(&self, session: Session<P>, room: Option<OwnedSemaphorePermit>) -> Control<P> {
-        Control { session: Some(session), answered: true, home: self.clone(), room }
+        Control { session: Some(session), answered: true, home: self.clone(), room, seat: None }
     }
 
     async fn session(&self) -> Result<Session<P>, HookError> {
@@ -274,10 +302,14 @@ impl<P: Purpose> Connections<P> {
         {
             return Ok(idle);
         }
+        if let Some(budget) = self.budget() {
+            budget.make_room().await;
+        }
         let home = self.clone();
         let mut connecting = Box::pin(async move { home.connect().await });
         let returned = async {
             sleep(CONNECT_USUAL_MAX.get()).await;
+            self.make_room_at_server();
             self.returned().await
         };
         let idle = tokio::select! {
@@ -342,7 +374,13 @@ impl<P: Purpose> Connections<P> {
         };
         match purpose.refuse(&known) {
             Some(refused) => Err(refused),
-            None => Ok(Session { connection, options, made: Instant::now(), known }),
+            None => Ok(Session {
+                connection,
+                options,
+                made: Instant::now(),
+                known,
+                _counted: Arc::clone(&self.shared.sessions),
+            }),
         }
     }
 
@@ -421,6 +459,8 @@ pub(super) struct Control<P: Purpose> {
     home: Connections<P>,
     /// `None` for a connection beyond the limit.
     room: Option<OwnedSemaphorePermit>,
+    /// Its part of a [`Budget`].
+    seat: Option<OwnedSemaphorePermit>,
 }
 
 const TAKEN: &str = "taken only when this is dropped";
@@ -457,6 +497,7 @@ impl<P: Purpose> Control<P> {
     /// Closes a healthy connection whose settings have changed.
     pub(super) fn close(mut self) {
         self.room = None;
+        drop(self.seat.take());
         self.answered = true;
     }
 

@@ -54,6 +54,7 @@ pub(crate) mod sessions;
 mod snapshot;
 mod state;
 pub(crate) mod tables;
+mod tenants;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -82,6 +83,8 @@ use self::state::{Handler, Inner};
 pub use self::tables::lease::{Lease, LeaseError};
 #[cfg(feature = "outbox")]
 pub use self::tables::outbox;
+#[doc(hidden)]
+pub use self::tenants::servers::Servers;
 use super::erased::DynResource;
 // Where they were before there was another database.
 pub use super::errors::BranchError;

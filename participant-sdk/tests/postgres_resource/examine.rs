@@ -71,7 +71,7 @@ async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {
     blocked.sort_unstable_by_key(|(_, application)| *application);
     assert_eq!(blocked, [(row_pid, "waits-for-row"), (table_pid, "waits-for-table")]);
     assert!(first.blocked.iter().all(|session| !session.user.is_empty()), "{first:?}");
-    assert_eq!(first.note, "");
+    assert_eq!(first.note, "tables: ledger");
     // The other branch does not block this row, but it has a lock on the table.
     let blocked: Vec<_> = of(&other).blocked.iter().map(|session| session.pid).collect();
     assert_eq!(blocked, [table_pid]);

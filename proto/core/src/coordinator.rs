@@ -235,6 +235,16 @@ impl Coordinator {
         self.with_same(id, now, |transaction, step| transaction.unblock(branch, step));
     }
 
+    /// Gives an active transaction its name and labels, unless it has some. This starts nothing, and affects no outcome.
+    pub fn describe(&mut self, id: TransactionId, details: Arc<Details>, now: Timestamp) {
+        self.with_same(id, now, |transaction, step| transaction.describe(details, step));
+    }
+
+    /// Whether an open transaction has a branch of a gateway, which is prepared before it is asked to vote.
+    pub fn prepares_early(&self, gid: Gid) -> bool {
+        self.open.get(&gid).is_some_and(|transaction| transaction.prepares_early())
+    }
+
     /// The next order, until there is none.
     pub fn poll_command(&mut self) -> Option<Command> {
         self.commands.pop_front()

@@ -26,6 +26,9 @@ const MAY_HAVE: &str = " may have ";
 const SQLSTATE: &str = " (SQLSTATE ";
 const CONSTRAINT: &str = ") (constraint ";
 
+/// Marks a Submit that only describes an open transaction. It has no operations, so released coordinators refuse it.
+pub const DESCRIPTION_LABEL: &str = "pactum.describes";
+
 const SQLSTATE_BYTES: usize = 5;
 /// PostgreSQL's names have 63 bytes in the server's encoding, which become at most three times as many in UTF-8.
 const CONSTRAINT_BYTES_MAX: usize = 189;

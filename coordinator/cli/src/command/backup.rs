@@ -1,14 +1,24 @@
 //! `pactum backup`: dumps and restore points in which each transaction is whole or absent. It needs no coordinator.
 
+mod archive;
 mod catalog;
+mod contents;
 mod database;
 mod dump;
 mod folder;
+mod mark;
 mod point;
+mod prepare;
 mod program;
 mod published;
 mod restore;
+mod rights;
+mod settings;
+mod settle;
 mod system;
+mod target;
+mod verify;
+mod whereabouts;
 
 use clap::Subcommand;
 use futures::FutureExt as _;
@@ -25,8 +35,16 @@ pub(crate) enum Backup {
     ///
     /// Services can go on. Their commits wait for a moment at the start.
     Dump(dump::Dump),
+    /// Check that the files of a dump are complete and unchanged
+    Verify(verify::Verify),
     /// Restore a dump into empty databases
+    ///
+    /// This is `prepare`, `pg_restore` and `settle`. Options after `--` go to `pg_restore`.
     Restore(restore::Restore),
+    /// Before a restore by another tool, check the databases and mark them as unfinished
+    Prepare(prepare::Prepare),
+    /// After a restore by any tool, check that it is whole, and make the log and the outboxes ready
+    Settle(settle::Settle),
     /// Make a restore point in each server, at one moment
     ///
     /// Services can go on. Their commits wait for less than a second, and none aborts.
@@ -38,7 +56,10 @@ impl Backup {
         let mut signals = Signals::listen()?;
         let (running, if_interrupted) = match self {
             Self::Dump(dump) => (dump.run(output).boxed_local(), "there is no backup"),
-            Self::Restore(restore) => (restore.run(output).boxed_local(), restore::BEGIN_AGAIN),
+            Self::Restore(restore) => (restore.run(output).boxed_local(), target::BEGIN_AGAIN),
+            Self::Verify(verify) => (verify.run(output).boxed_local(), "the backup was not checked"),
+            Self::Prepare(prepare) => (prepare.run(output).boxed_local(), target::BEGIN_AGAIN),
+            Self::Settle(settle) => (settle.run(output).boxed_local(), settle::SETTLE_AGAIN),
             Self::Point(point) => (point.run(output).boxed_local(), point::DO_NOT_USE),
         };
         // Dropping the work ends its programs, and deletes its files.

@@ -1,7 +1,8 @@
 //! `pactum gateway`: reads its settings, binds its addresses, and runs the crate `pactum-gateway`.
 
+mod databases;
+
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -12,17 +13,16 @@ use pactum::embedded::{Credentials, EmbeddedError};
 use pactum::{Pactum, Tls};
 use pactum_coordinator::config::{DEFAULT_ORIGIN, Setting};
 use pactum_coordinator::{Config, Coordinator};
-use pactum_gateway::{ClientTls, Database, Gateway, Listener, Options};
+use pactum_gateway::{ClientTls, Gateway, Listener, Options};
 use pactum_proto::error::ErrorCode;
-use pactum_timers::command::LOGINS_PERIOD;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
+use self::databases::Databases;
 use super::serve::key_value;
 use crate::address;
 use crate::config::Sources;
-use crate::config::gateway::{Named, Settings, read_databases, shown};
+use crate::config::gateway::{Named, Settings, shown};
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 use crate::global::Global;
@@ -123,13 +123,13 @@ impl GatewayCommand {
         let sources = self.sources();
         let credentials = sources.log_credentials();
         let (mut config, settings) = sources.read_all()?;
-        let named = all_databases(&settings)?;
-        let databases =
-            named.iter().map(|named| database(named, &settings)).collect::<Result<Vec<_>, _>>()?;
+        let databases = Databases::read(&settings)?;
+        let named = databases.named();
         check_coordinator(&config, &settings)?;
         let tls = client_tls(&config, &settings)?;
         let (mut addresses, listeners, monitor) = bind(&config, &settings).await?;
-        allow_many_files();
+        server::allow_many_files();
+        make_room_for_databases(&mut config);
         show_to_operators(&mut config, &settings, &named, &addresses);
         let mut served = None;
         let pactum = if let Some(listen) = settings.peer_listen {
@@ -144,7 +144,7 @@ impl GatewayCommand {
         let mut options = Options::default();
         (options.timeout, options.drain) = (config.timeout_default, config.drain);
         (options.connections_max, options.unsafe_trust) = (config.connections_max, settings.unsafe_trust);
-        let gateway = match Gateway::start(pactum.clone(), databases.clone(), options).await {
+        let gateway = match Gateway::start(pactum.clone(), databases.all(), options).await {
             Ok(gateway) => gateway,
             Err(error) => {
                 pactum.shutdown().await;
@@ -159,7 +159,7 @@ impl GatewayCommand {
         }
         gateway.monitor(monitor);
         let mut signals = Signals::listen()?;
-        show(output, &addresses, &named, &gateway.not_ready(), started)?;
+        show(output, &addresses, &named, &gateway, started)?;
         write_ready_file(ready_file.as_deref(), &addresses).await?;
         let status = async || match &gateway.not_ready()[..] {
             [] => String::from("ready"),
@@ -170,7 +170,7 @@ impl GatewayCommand {
             Some(error) = OptionFuture::from(served.as_ref().map(Coordinator::failed)) => {
                 return Err(Failure::failed("the coordinator failed").because(&error));
             }
-            never = follow_logins(settings.database_file.as_deref(), &databases) => match never {},
+            never = databases.follow(&gateway) => match never {},
         }
         let stopping = async {
             gateway.stop().await;
@@ -215,26 +215,19 @@ impl GatewayCommand {
     }
 }
 
-fn all_databases(settings: &Settings) -> Result<Vec<Named>, Failure> {
-    let in_file = settings.database_file.as_deref().map(read_databases).transpose()?;
-    let all: Vec<Named> = settings.databases.iter().cloned().chain(in_file.into_iter().flatten()).collect();
-    let is_repeated =
-        |(place, (name, _)): &(usize, &Named)| all[..*place].iter().any(|(earlier, _)| earlier == name);
-    if let Some((_, (name, _))) = all.iter().enumerate().find(is_repeated) {
-        return Err(Failure::usage(format!("database {name} is given twice")));
+/// Each database of each gateway is a participant of the coordinator inside. So their limits are that of its connections, unless
+/// they were set.
+fn make_room_for_databases(config: &mut Config) {
+    let room = Config::default().connections_max;
+    for (key, limit) in [
+        ("participants_max", &mut config.participants_max),
+        ("identity_streams_max", &mut config.identity_streams_max),
+        ("identity_connections_max", &mut config.identity_connections_max),
+    ] {
+        if !config.origins.contains_key(key) {
+            *limit = room;
+        }
     }
-    if all.is_empty() {
-        return Err(Failure::usage("no database is configured")
-            .next("give --database orders=postgres://user@host/orders"));
-    }
-    Ok(all)
-}
-
-fn database((name, url): &Named, settings: &Settings) -> Result<Database, Failure> {
-    let database = Database::new(name, url.reveal())
-        .map_err(|error| Failure::usage(format!("database {name} cannot be used")).because(&error))?;
-    let database = settings.replaces.iter().copied().fold(database, Database::replaces);
-    Ok(settings.branch_owner.iter().fold(database, |database, role| database.branch_owner(role)))
 }
 
 /// Lets `config show --running` and `doctor` see the gateway around the coordinator.
@@ -343,14 +336,6 @@ async fn bind_socket(path: &Path) -> Result<UnixListener, Failure> {
     bound.context(format!("cannot listen on {}", path.display()))
 }
 
-/// Each client needs two file descriptors, and the usual soft limit is 1024.
-fn allow_many_files() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::debug!(%error, "the limit of open files stays as it is");
-    }
-}
-
 async fn embed(
     config: &mut Config,
     credentials: Option<Credentials>,
@@ -413,7 +398,7 @@ fn show(
     output: &Output,
     addresses: &Addresses,
     databases: &[Named],
-    not_ready: &[String],
+    gateway: &Gateway,
     started: Started,
 ) -> Result<(), Failure> {
     if !output.for_people() {
@@ -432,29 +417,13 @@ fn show(
     for (name, url) in databases {
         output.text(format_args!("{:<16} {name} = {url}", "database"))?;
     }
-    match not_ready {
-        [] => output.text(format_args!("ready in {}", started.elapsed())),
-        reasons => output.text(format_args!("serving, but not ready: {}", reasons.join("; "))),
-    }
-}
-
-/// Gives the databases the logins that their file has now. A pipe can be read only once.
-async fn follow_logins(file: Option<&Path>, databases: &[Database]) -> Infallible {
-    let Some(file) = file.filter(|file| file.is_file()) else { return std::future::pending().await };
-    let mut told = None;
-    loop {
-        tokio::time::sleep(LOGINS_PERIOD.get()).await;
-        let followed = read_databases(file).map_err(|failure| failure.line()).and_then(|named| {
-            named.iter().try_for_each(|(name, url)| {
-                let database = databases.iter().find(|database| database.name() == name);
-                let database =
-                    database.ok_or_else(|| format!("database {name} is new, and needs a restart"))?;
-                database.set_login(url.reveal()).map_err(|error| error.to_string())
-            })
-        });
-        if let Some(problem) = followed.as_ref().err().filter(|problem| told.as_ref() != Some(*problem)) {
-            tracing::warn!(problem, "the file with the databases cannot be followed");
+    match &gateway.not_ready()[..] {
+        [] => {
+            for problem in gateway.problems() {
+                output.text(format_args!("{:<16} {problem}", "problem"))?;
+            }
+            output.text(format_args!("ready in {}", started.elapsed()))
         }
-        told = followed.err();
+        reasons => output.text(format_args!("serving, but not ready: {}", reasons.join("; "))),
     }
 }

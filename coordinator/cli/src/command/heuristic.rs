@@ -43,7 +43,8 @@ impl Heuristic {
         match output.format {
             Format::Table => {
                 if !heuristics.is_empty() {
-                    output.text(heuristic::list(&heuristics, output.times()))?;
+                    let names = names(&admin, &heuristics).await;
+                    output.text(heuristic::list(&heuristics, &names, output.times()))?;
                 }
                 output.hint(heuristic::footer(&heuristics, !next.is_empty()));
                 if !next.is_empty() {
@@ -57,4 +58,21 @@ impl Heuristic {
         }
         Ok(Exit::Ok)
     }
+}
+
+/// The name of each one's transaction. It is empty if it cannot be read.
+async fn names(admin: &Admin, heuristics: &[HeuristicView]) -> Vec<String> {
+    let mut names = Vec::new();
+    for heuristic in heuristics {
+        let mut client = admin.client.clone();
+        let request = v1::InspectTransactionRequest { gid: heuristic.gid.clone(), examine: false };
+        match admin.call(Effect::None, client.inspect_transaction(request)).await {
+            Ok(shown) => names.push(shown.transaction.and_then(|it| it.details).unwrap_or_default().name),
+            Err(failure) if failure.exit() == Exit::NotFound => names.push(String::new()),
+            // Each further question could take the whole timeout too.
+            Err(_) => break,
+        }
+    }
+    names.resize(heuristics.len(), String::new());
+    names
 }

@@ -193,7 +193,7 @@ async fn list(outbox: &Outbox, only: Option<&str>, limit: u32, output: &Output) 
                 output.text(format_args!("\n{}", messages(&waiting)))?;
             }
             if backlog.iter().any(|backlog| backlog.rejected > 0) {
-                output.hint("A rejected message holds its key. Next: pactum outbox retry ID, or pactum outbox drop ID");
+                output.hint("A rejected message holds its key, and is sent again slowly. Next: repair the receiver, or pactum outbox drop ID");
             }
         }
     }

@@ -2,6 +2,7 @@
 
 mod files;
 mod monitor;
+mod nats;
 mod sink;
 
 use std::collections::BTreeSet;

@@ -123,6 +123,7 @@ impl Create {
         let document = serde_json::json!({
             "name": name, "role": role, "application": self.rights.application, "resources": self.rights.resources,
             "token": written.is_none().then_some(&token), "file": written, "created": format!("{created:.0}"),
+            "snapshots": self.rights.snapshots,
         });
         print(output, &token, written, &document)
     }
@@ -203,14 +204,22 @@ impl InFile {
         let shown = listed.iter().map(|one| {
             serde_json::json!({
                 "name": one.name, "role": one.role, "application": one.application, "resources": one.resources,
-                "certificate": one.certificate, "tokens": one.tokens, "created": one.created,
+                "certificate": one.certificate, "tokens": one.tokens, "created": one.created, "snapshots": one.snapshots,
             })
         });
         match output.format {
             Format::Table if listed.is_empty() => {}
             Format::Table => {
-                let mut table =
-                    table(["NAME", "ROLE", "APPLICATION", "RESOURCES", "CERTIFICATE", "TOKENS", "CREATED"]);
+                let mut table = table([
+                    "NAME",
+                    "ROLE",
+                    "APPLICATION",
+                    "SNAPSHOTS",
+                    "RESOURCES",
+                    "CERTIFICATE",
+                    "TOKENS",
+                    "CREATED",
+                ]);
                 for one in &listed {
                     let created = one.created.parse::<Timestamp>();
                     let created =
@@ -223,6 +232,7 @@ impl InFile {
                         name,
                         role,
                         application.to_owned(),
+                        if one.snapshots { "yes" } else { "" }.to_owned(),
                         resources,
                         certificate,
                         tokens,

@@ -98,6 +98,11 @@ pub(crate) fn shown(databases: &[Named]) -> String {
 
 /// Reads a file with a line `NAME=URL` for each database. A `#` at the start of a line or after a blank begins a comment.
 pub(crate) fn read_databases(path: &Path) -> Result<Vec<Named>, Failure> {
+    read_lines(path)?.into_iter().collect()
+}
+
+/// The same, with a result for each line.
+pub(crate) fn read_lines(path: &Path) -> Result<Vec<Result<Named, Failure>>, Failure> {
     let text = read_text(path).map_err(|error| {
         Failure::usage(format!("the file {} with the databases cannot be read", path.display()))
             .because(&error)
@@ -106,7 +111,7 @@ pub(crate) fn read_databases(path: &Path) -> Result<Vec<Named>, Failure> {
     let lines =
         text.split(['\n', '\r']).map(|line| line.split_once(" #").map_or(line, |(line, _)| line).trim());
     let lines = (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    lines.map(|(number, line)| named(line, &format!("{}, line {number}", path.display()))).collect()
+    Ok(lines.map(|(number, line)| named(line, &format!("{}, line {number}", path.display()))).collect())
 }
 
 pub(crate) fn named(text: &str, place: &str) -> Result<Named, Failure> {

@@ -132,7 +132,11 @@ fn of_text(kind: Kind, text: &str) -> Result<Option<Value>, Problem> {
                 format!("write it like \"{text}s\", \"{text}ms\" or \"{text}min\""),
             ));
         }
-        Kind::Time => humantime::parse_duration(text).ok().map(|_| text.into()),
+        Kind::Time if humantime::parse_duration(text).is_err() => None,
+        Kind::Time => {
+            pactum_terminal::duration(text).map_err(|remedy| problem("too long", remedy))?;
+            Some(text.into())
+        }
         Kind::Listen => Some(listen(text)?.to_string().into()),
         Kind::File => Some(at_home(text).into()),
         Kind::Log => Some(match text.strip_prefix("sqlite:") {

@@ -1,13 +1,15 @@
 //! Heuristic outcomes as a table.
 
+use pactum_terminal::text::one_line;
+
 use super::table::{gid_end, render, short_gid, table};
 use super::times::Times;
 use super::view::HeuristicView;
 
-/// The table of `heuristic list`.
-pub(crate) fn list(heuristics: &[HeuristicView], times: Times) -> String {
-    let mut table = table(["TRANSACTION", "RESOURCE", "BRANCH", "ENDED", "DECISION", "RECORDED"]);
-    for heuristic in heuristics {
+/// The table of `heuristic list`. `names` has one for each row.
+pub(crate) fn list(heuristics: &[HeuristicView], names: &[String], times: Times) -> String {
+    let mut table = table(["TRANSACTION", "RESOURCE", "BRANCH", "ENDED", "DECISION", "RECORDED", "NAME"]);
+    for (heuristic, name) in heuristics.iter().zip(names) {
         table.add_row([
             short_gid(heuristic.gid()),
             heuristic.resource.clone(),
@@ -15,6 +17,7 @@ pub(crate) fn list(heuristics: &[HeuristicView], times: Times) -> String {
             heuristic.outcome.as_deref().map_or("?", word).to_owned(),
             heuristic.decision.clone().unwrap_or_else(|| "none".to_owned()),
             heuristic.recorded_at.map_or_else(|| "-".to_owned(), |at| times.moment(at)),
+            one_line(name),
         ]);
     }
     render(&table)

@@ -7,6 +7,8 @@ mod sample;
 
 use std::time::Duration;
 
+use pactum_terminal::text::one_line;
+
 use super::table::{age, cut, gid_end, render, short_gid, table};
 use super::times::{Times, length};
 use super::view::{BranchView, TransactionView};
@@ -24,7 +26,7 @@ pub(crate) fn list(transactions: &[TransactionView], times: Times) -> String {
         let dash = || "-".to_owned();
         table.add_row([
             short_gid(transaction.gid()),
-            transaction.name.clone(),
+            one_line(&transaction.name),
             transaction.state.to_uppercase(),
             times.age(transaction.age_ms),
             branches(&transaction.branches),
@@ -73,7 +75,7 @@ pub(crate) fn watch_line(transaction: &TransactionView) -> String {
     );
     if let Some(waits_for) = &transaction.waits_for {
         line.push_str("  waits for ");
-        line.push_str(waits_for);
+        line.push_str(&one_line(waits_for));
     }
     line
 }

@@ -12,7 +12,11 @@ pub(crate) struct Running(pub(crate) Child, pub(crate) Value);
 
 impl Running {
     pub(crate) fn start(arguments: &[&str]) -> Self {
-        let mut child = pactum(arguments).args(["-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
+        Self::spawn(&mut pactum(arguments))
+    }
+
+    pub(crate) fn spawn(command: &mut std::process::Command) -> Self {
+        let mut child = command.args(["-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
         let line = BufReader::new(child.stdout.as_mut().unwrap()).lines().next();
         let running =
             Self(child, line.and_then(|line| serde_json::from_str(&line.ok()?).ok()).unwrap_or_default());

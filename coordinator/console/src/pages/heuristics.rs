@@ -35,6 +35,7 @@ struct Page {
 struct Heuristic {
     gid: String,
     short: String,
+    name: String,
     resource: String,
     branch: String,
     outcome: Option<Word>,
@@ -59,18 +60,25 @@ pub(super) async fn page(
         "" => String::new(),
         token => format!("/heuristics{}", link::query([("page", token)])),
     };
-    let heuristics = listed.heuristics.into_iter().map(Heuristic::new).collect();
+    let mut heuristics = Vec::new();
+    for heuristic in listed.heuristics {
+        let request = v1::InspectTransactionRequest { gid: show::gid(heuristic.id.as_ref()), examine: false };
+        let shown = console.service.inspect_transaction(visitor.ask(request)).await;
+        let details = shown.ok().and_then(|shown| shown.into_inner().transaction?.details);
+        heuristics.push(Heuristic::new(heuristic, details.unwrap_or_default().name));
+    }
     render(&Page { frame, heuristics, first, next })
 }
 
 impl Heuristic {
-    fn new(from: v1::Heuristic) -> Self {
+    fn new(from: v1::Heuristic, name: String) -> Self {
         let gid = show::gid(from.id.as_ref());
         let (outcome, decision) = (show::outcome(from.outcome()), show::outcome(from.decision()));
         let branch = from.branch.unwrap_or_default();
         Self {
             short: text::short(&gid),
             gid,
+            name,
             resource: branch.resource,
             branch: text::branch(branch.id),
             outcome,

@@ -23,7 +23,8 @@ pub async fn prepare_records_are_listed_until_decided_or_forgotten(log: Log) {
         details: Details { name: "slow".into(), ..Details::default() },
         age: Duration::from_mins(1),
     };
-    log.record_undecided(&[record(1), record(2), record(3)], &[]).await.expect("they are kept");
+    let nameless = UndecidedRecord { details: Details::default(), ..record(1) };
+    log.record_undecided(&[nameless, record(2), record(3)], &[]).await.expect("they are kept");
     let fewer = UndecidedRecord { branches: vec![branch(1)], ..record(1) };
     log.record_undecided(&[fewer], &[gid(2)]).await.expect("they are kept");
     assert_eq!(write_one(&mut *writer, own, abort(own, gid(3))).await, ProposalResult::Won);

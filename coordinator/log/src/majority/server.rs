@@ -408,7 +408,8 @@ impl Server {
             }
             Err(error) => Err(error),
         };
-        self.note(answer.as_ref().err());
+        // A server under maintenance still takes decisions.
+        self.note(answer.as_ref().err().filter(|error| !error.is_blocked()));
         answer
     }
 

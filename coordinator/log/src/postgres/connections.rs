@@ -5,5 +5,6 @@ pub(super) mod answer;
 pub(super) mod control;
 pub(super) mod credentials;
 pub(super) mod hosts;
+pub(super) mod locks;
 pub(super) mod pooler;
 pub(super) mod session;

@@ -8,7 +8,8 @@
 //!
 //! The session is idle while commits wait. So the server's timeout for idle transactions ends a hold whose process stands still.
 //!
-//! The table has one row, so a hold does not wait long for its vacuum.
+//! The turn only gives commits their rest between holds. Version 0.2.0 takes its turns by another key, which is that of a user's
+//! named lock `hold`. The table lock alone excludes its holds.
 
 use std::sync::Arc;
 
@@ -24,8 +25,10 @@ use uuid::Uuid;
 
 use super::connections::answer::{SessionError, watch};
 use super::connections::control::Control;
+use super::connections::locks::Exclusive;
 use super::connections::session::Session;
 use super::rows::{get, no_state};
+use super::sql::LOCK_STATE;
 use super::{PostgresLog, uuids};
 use crate::hold::{REST, in_doubt};
 use crate::{DecisionLogError, HOLD_MAX, Hold};
@@ -55,11 +58,12 @@ impl PostgresLog {
             reading: Arc::clone(&self.lazy),
             doubted: Vec::new(),
         };
+        turn.session.outwait_maintenance(Exclusive::State).await?;
         let idle = (HOLD_MAX * (REST + 1)).as_millis();
         let sql = format!(
             "BEGIN; SET LOCAL idle_in_transaction_session_timeout = {idle}; \
              SELECT ARRAY (SELECT id FROM pactum.incarnations WHERE doubted) AS doubted \
-             FROM pg_advisory_xact_lock(hashtextextended('pactum:hold', 0))"
+             FROM pg_advisory_xact_lock(hashtextextended('pactum-hold', 0))"
         );
         turn.doubted = get(&turn.run(sql).await?, "doubted")?;
         if self.server.ledger.unrecorded().is_some() {
@@ -80,7 +84,7 @@ impl Turn {
     async fn lock(&mut self) -> Result<(), DecisionLogError> {
         let limit = HOLD_MAX.as_millis();
         let sql = format!(
-            "SAVEPOINT held; SET LOCAL lock_timeout = {limit}; LOCK TABLE pactum.log_state IN EXCLUSIVE MODE; \
+            "SAVEPOINT held; SET LOCAL lock_timeout = {limit}; {LOCK_STATE}; \
              SELECT set_config('idle_in_transaction_session_timeout', \
                  greatest({limit} - 1000 * extract(epoch FROM clock_timestamp() - statement_timestamp()), 1)::int::text, true)"
         );

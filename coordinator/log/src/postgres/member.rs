@@ -14,6 +14,7 @@ use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use self::votes::{Asked, Chosen, Votes};
 pub(crate) use super::connections::answer::{NO_SCHEMA, OUTDATED};
 use super::connections::answer::{SessionError, watch};
+use super::connections::locks::Exclusive;
 use super::connections::session::Commits;
 use super::history::ledger::Era;
 pub(crate) use super::history::ledger::REPLACED;
@@ -119,8 +120,7 @@ impl PostgresLog {
         self.forced
             .run(move |session| {
                 Box::pin(async move {
-                    session.begin_forced().await?;
-                    session.execute(sql::LOCK_HISTORY).await?;
+                    session.begin_exclusive(Exclusive::History).await?;
                     let statement = sqlx::query(ADMIT)
                         .bind(cluster)
                         .bind(servers)

@@ -1,6 +1,7 @@
 //! Upgrades the schema of a log in PostgreSQL.
 
 use futures::future::BoxFuture;
+use pactum_guards::maintenance;
 use pactum_guards::publications::{self, Schema};
 use pactum_timers::log::MIGRATION_PAUSE;
 use sqlx::error::DatabaseError;
@@ -20,6 +21,9 @@ use crate::{Access, DecisionLogError};
 
 /// Shorter than the time after which a decision that waits for a lock counts as unknown.
 const LOCK_LIMIT: &str = "SET lock_timeout = '1s'";
+
+/// Waits for other runs.
+const LOCK: &str = "SELECT pg_catalog.pg_advisory_lock(pg_catalog.hashtextextended('pactum-migration', 0))";
 
 /// The table in which sqlx records the steps. Only a rehearsal creates it by this statement.
 const STEPS_TABLE: &str = "\
@@ -50,6 +54,7 @@ pub async fn migrate_as_member(url: &str) -> Result<Migrated, DecisionLogError> 
 fn migrate_as(url: &str, is_member: bool) -> BoxFuture<'_, Result<Migrated, DecisionLogError>> {
     Box::pin(async move {
         let (mut session, options) = checked_session(&PostgresLogOptions::from_url(url)?).await?;
+        session.refuse_unfinished_restore().await?;
         if is_member {
             let applied = applied(&mut session.connection).await.map_err(not_ready_if_denied)?;
             refuse_a_log_of_one_server(&mut session, &applied).await?;
@@ -69,6 +74,7 @@ pub(super) async fn prepare(
     access: Access,
     is_member: bool,
 ) -> Result<(), DecisionLogError> {
+    session.refuse_unfinished_restore().await?;
     let missing = match applied(&mut session.connection).await {
         Ok(applied) => {
             if is_member {
@@ -191,7 +197,9 @@ async fn run_migrations(options: PgConnectOptions, is_member: bool) -> Result<Mi
             match run_once(&options, is_member).await {
                 Err(error) if is_locked(&error) => {
                     if !std::mem::replace(&mut is_told, true) {
+                        let blocker = blocker(&options).await;
                         tracing::warn!(
+                            blocker = blocker.as_deref(),
                             "the log's schema cannot be changed while something else uses its tables, a backup \
                              perhaps: trying again until that has ended"
                         );
@@ -208,6 +216,14 @@ async fn run_migrations(options: PgConnectOptions, is_member: bool) -> Result<Mi
     }
 }
 
+/// Names what a step waits for, if that can be found out.
+async fn blocker(options: &PgConnectOptions) -> Option<String> {
+    let mut connection = pooler::open_unshared(options).await.ok()?;
+    let found = maintenance::blocker_of_migration(&mut connection).await.ok()?;
+    connection.close().await.ok();
+    found
+}
+
 async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrated, DecisionLogError> {
     let failed = |error| schema::failed(error, is_denied, is_member);
     let mut migrator = schema::postgres(is_member);
@@ -215,7 +231,14 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
     let mut connection = pooler::open_unshared(options).await?;
     sqlx::raw_sql(LOCK_LIMIT).execute(&mut connection).await.map_err(SessionError::from)?;
     // The lock is taken before reading, so that the result lists exactly what this run applied.
-    connection.lock().await.map_err(failed)?;
+    sqlx::raw_sql(LOCK).execute(&mut connection).await.map_err(MigrateError::Execute).map_err(failed)?;
+    // Version 0.2.0 has only the lock of sqlx, which an application's own migrations may keep for hours. Without it, a step still
+    // commits only once, together with its row in the table of steps.
+    match connection.lock().await.map_err(failed) {
+        Err(error) if !is_locked(&error) => return Err(error),
+        Ok(()) | Err(_) => {}
+    }
+    migrator.set_locking(false);
     let found = applied(&mut connection).await.map_err(not_ready_if_denied)?;
     let missing = schema::missing(&migrator, &found)?;
     if !missing.is_empty() {

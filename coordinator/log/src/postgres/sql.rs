@@ -166,7 +166,7 @@ WITH kept AS (
     FROM unnest($1::uuid[], $2::uuid[], $3::text[], $4::text[], $5::float8[])
         AS n (gid, incarnation, branches, details, age)
     ORDER BY n.gid
-    ON CONFLICT (gid) DO UPDATE SET branches = excluded.branches
+    ON CONFLICT (gid) DO UPDATE SET branches = excluded.branches, details = excluded.details
 )
 DELETE FROM pactum.undecided WHERE gid = ANY ($7::uuid[])";
 
@@ -370,11 +370,19 @@ FROM pg_control_system() c CROSS JOIN pactum.log_state s CROSS JOIN (
 );
 
 /// Waits for running batches and blocks later ones. The tables are locked in the same order as by batches.
-pub(super) const LOCK_HISTORY: &str = "LOCK TABLE pactum.incarnations IN EXCLUSIVE MODE; \
+/// `connections/locks.rs` explains the first mode.
+pub(super) const LOCK_HISTORY: &str = "\
+LOCK TABLE pactum.incarnations, pactum.log_state IN SHARE UPDATE EXCLUSIVE MODE; \
+LOCK TABLE pactum.incarnations IN EXCLUSIVE MODE; \
 LOCK TABLE pactum.log_state IN EXCLUSIVE MODE";
 
 /// As [`LOCK_HISTORY`], for changes that do not concern the floor and the switches.
-pub(super) const LOCK_INCARNATIONS: &str = "LOCK TABLE pactum.incarnations IN EXCLUSIVE MODE";
+pub(super) const LOCK_INCARNATIONS: &str = "LOCK TABLE pactum.incarnations IN SHARE UPDATE EXCLUSIVE MODE; \
+LOCK TABLE pactum.incarnations IN EXCLUSIVE MODE";
+
+/// As [`LOCK_HISTORY`], for the floor and for holds.
+pub(super) const LOCK_STATE: &str = "LOCK TABLE pactum.log_state IN SHARE UPDATE EXCLUSIVE MODE; \
+LOCK TABLE pactum.log_state IN EXCLUSIVE MODE";
 
 /// `$1` system, `$2` timeline, `$3` object ids.
 pub(super) const INTRODUCE: &str =

@@ -101,7 +101,7 @@ pub(super) const KEEP_UNDECIDED: &str = "\
 INSERT INTO undecided (gid, incarnation, branches, details, format, began_at)
 SELECT p.value ->> 0, p.value ->> 1, p.value ->> 2, p.value ->> 3, ?2, p.value ->> 4
 FROM json_each(?1) AS p WHERE true
-ON CONFLICT (gid) DO UPDATE SET branches = excluded.branches";
+ON CONFLICT (gid) DO UPDATE SET branches = excluded.branches, details = excluded.details";
 
 /// `?1` gids.
 pub(super) const DROP_UNDECIDED: &str =

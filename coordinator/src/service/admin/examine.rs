@@ -101,7 +101,11 @@ impl Admin {
         for shown in branches {
             let number = shown.branch.as_ref().map(|branch| BranchId::new(branch.id));
             let answer = number.and_then(|number| answers.remove(&number));
-            shown.report = Some(report(answer.unwrap_or(Err(Silent::NoAnswer))));
+            let mut report = report(answer.unwrap_or(Err(Silent::NoAnswer)));
+            if let Some(number) = number {
+                self.examiner.last_seen.add_to(&mut report, id.gid, number);
+            }
+            shown.report = Some(report);
         }
     }
 }

@@ -141,11 +141,16 @@ impl Conditions {
         phases
     }
 
-    /// Whether all conditions hold for a transaction.
-    pub(super) fn hold(&self, found: &Found) -> bool {
+    /// Whether it matters what is prepared.
+    pub(super) fn ask_for_doubt(&self) -> bool {
+        self.0.iter().any(|condition| matches!(condition, Condition::InDoubt(_)))
+    }
+
+    /// Whether all conditions hold for a transaction. `is_prepared`: a branch may be prepared although it has not voted.
+    pub(super) fn hold(&self, found: &Found, is_prepared: bool) -> bool {
         self.0.iter().all(|condition| match condition {
             Condition::State(wanted) => show::state(found) == *wanted,
-            Condition::InDoubt(wanted) => show::is_in_doubt(found) == *wanted,
+            Condition::InDoubt(wanted) => (is_prepared || show::is_in_doubt(found)) == *wanted,
             Condition::AgeAbove(age) => show::age(found) >= *age,
             Condition::AgeBelow(age) => show::age(found) < *age,
             Condition::Name(name) => found.details().is_some_and(|details| *details.name == **name),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pactum_core::coordinator::TransactionView;
+use pactum_core::coordinator::{Phase, TransactionView};
 use pactum_core::id::{Branch, BranchId, Gid, TransactionId};
 use pactum_core::outcome::{DecidedBranch, Details};
 use pactum_proto::v1;
@@ -49,6 +49,14 @@ impl Found {
             return false;
         };
         record.branch(id).is_some_and(|decided| decided.evidence.is_of_last_branch())
+    }
+
+    /// Its branches at gateways, while their votes do not show whether they are prepared.
+    fn early_branches(&self) -> Vec<(Gid, Branch)> {
+        let is_early =
+            self.open.as_ref().is_some_and(|open| matches!(open.phase, Phase::Active | Phase::Preparing));
+        let early = self.branches().filter(|branch| is_early && branch.id.is_withdrawable());
+        early.map(|branch| (self.id().gid, branch.clone())).collect()
     }
 
     /// Its known branches.
@@ -163,8 +171,13 @@ impl Admin {
             let page = ListPage { limit, before, part: None, unfinished_only: !listing.finished };
             let limit = usize::try_from(limit).unwrap_or(usize::MAX);
             let (found, next) = self.merged(Selection::Page { before, limit, phases }, &page).await?;
+            let mut early = Vec::new();
+            if listing.conditions.ask_for_doubt() {
+                early.extend(found.values().flat_map(Found::early_branches));
+            }
+            let prepared = self.prepared_early(early).await;
             for (Reverse(gid), found) in found {
-                if !listing.conditions.hold(&found) {
+                if !listing.conditions.hold(&found, prepared.contains(&gid)) {
                     continue;
                 }
                 if listed.len() == size {

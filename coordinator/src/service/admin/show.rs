@@ -59,14 +59,15 @@ pub(super) fn is_in_doubt(found: &Found) -> bool {
 
 /// Its age, from its begin, or from its decision if the begin is not known any more.
 pub(super) fn age(found: &Found) -> Duration {
-    match (&found.open, &found.stored) {
-        (Some(open), _) => open.age,
-        (None, Some(StoredTransaction { state: StoredState::Undecided { record }, .. })) => record.age,
-        (None, Some(StoredTransaction { state: StoredState::Decided { decided_at, .. }, .. })) => {
+    let in_log = found.stored.as_ref().map(|stored| match &stored.state {
+        StoredState::Undecided { record } => record.age,
+        StoredState::Decided { decided_at, .. } => {
             SystemTime::now().duration_since(*decided_at).unwrap_or_default()
         }
-        (None, None) => Duration::ZERO,
-    }
+    });
+    // After a takeover, the shard counts from the takeover.
+    let here = found.open.as_ref().map(|open| open.age);
+    here.max(in_log).unwrap_or_default()
 }
 
 /// Whether its state is final.

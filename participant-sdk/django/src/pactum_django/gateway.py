@@ -8,6 +8,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, OperationalError, ProgrammingError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from . import origin
 from .errors import as_database_errors, sqlstate
 
 #: The longest timeout of a transaction, in seconds.
@@ -64,8 +65,9 @@ def check_is_postgres(database: BaseDatabaseWrapper) -> None:
 
 def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
     check_is_postgres(database)
+    comment = origin.comment() if function == "begin" else ""
     try:
-        return run(database, f"SELECT pactum.{function}(%s)", argument)
+        return run(database, f"SELECT pactum.{function}(%s){comment}", argument)
     except ProgrammingError as error:
         if sqlstate(error) in ("3F000", "42883"):
             raise ImproperlyConfigured(

@@ -11,6 +11,7 @@ from django.db import DEFAULT_DB_ALIAS
 from django.http import HttpRequest, HttpResponseBase
 from django.utils.module_loading import import_string
 
+from . import origin
 from .blocks import block, member
 from .errors import AbortedByService
 from .services import ABORTED, CONTEXT, ENLISTED, MUST_ABORT, USED
@@ -95,10 +96,12 @@ class AtomicRequests:
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         view, response = View(), None
         setattr(request, VIEW, view)
-        try:
-            response = self.get_response(request)
-        finally:
-            view.end(response)
+        with ExitStack() as stack:
+            stack.callback(origin.view.set, origin.view.get())
+            try:
+                response = self.get_response(request)
+            finally:
+                view.end(response)
         if view.enlisted:
             response[ENLISTED] = view.enlisted
         if view.aborted:
@@ -108,6 +111,7 @@ class AtomicRequests:
         return response
 
     def process_view(self, request: HttpRequest, function: Callable[..., object], *_: Any) -> None:
+        origin.view.set(origin.path_of(function))
         without: set[str] = getattr(function, "_non_atomic_requests", set())
         caller = request.headers.get(CONTEXT)
         if caller is not None and self.is_trusted(request) is not True:

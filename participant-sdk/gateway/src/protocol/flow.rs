@@ -38,6 +38,7 @@ struct Due {
     /// Whether a statement of a Query has ended.
     has_result: bool,
     savepoint: Option<Name>,
+    deallocated: Option<Name>,
 }
 
 /// What the server owes.
@@ -123,7 +124,14 @@ impl Flow {
         if is_counted {
             self.last = Some(kind);
             self.needs_flush = !matches!(kind, Frontend::Sync | Frontend::Query | Frontend::FunctionCall);
-            self.due.push_back(Due { kind, owner, undo, has_result: false, savepoint: None });
+            self.due.push_back(Due {
+                kind,
+                owner,
+                undo,
+                has_result: false,
+                savepoint: None,
+                deallocated: None,
+            });
         } else if let Some(undo) = undo {
             statements.undo(*undo);
         }
@@ -139,6 +147,23 @@ impl Flow {
     /// The savepoint that the next answer is about.
     pub(super) fn savepoint(&self) -> Option<&Name> {
         self.due.front()?.savepoint.as_ref()
+    }
+
+    /// The message that was counted last is a DEALLOCATE of this statement.
+    pub(super) fn deallocates(&mut self, statement: Name) {
+        if let Some(due) = self.due.back_mut() {
+            due.deallocated = Some(statement);
+        }
+    }
+
+    /// The statement whose DEALLOCATE is answered next.
+    pub(super) fn deallocated(&self) -> Option<&Name> {
+        self.due.front()?.deallocated.as_ref()
+    }
+
+    /// Whether a Parse is not answered yet.
+    pub(super) fn is_parsing(&self) -> bool {
+        self.due.iter().any(|due| due.kind == Frontend::Parse)
     }
 
     /// Whether the next answer is the client's.

@@ -3,17 +3,19 @@
 //! Drivers prepare a statement once and run it often, so the gateway acts at Execute. If a name is forgotten here, the
 //! server refuses the statement.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::savepoints::Name;
 use super::scan::{Argument, Function, Statement, Verb};
 use super::wire::{NAME_MAX, Reader};
 
-/// The most names of one kind. A driver that frees its statements by SQL leaves them here, so the least recently used goes.
-const NAMES_MAX: usize = 64;
+/// A name is kept as long as the server has it. But a client may never free its statements, or do so unseen. So a [`Shelf`] has
+/// room for so many bytes, which is thousands of names, and then the least recently used goes.
+const SHELF_MAX: usize = 1024 * 1024;
 
-/// Longer than any valid argument.
-const ARGUMENT_MAX: usize = 8192;
+/// About what a name costs, apart from its argument.
+const ENTRY_BYTES: usize = 160;
 
 /// What a statement or a portal does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,15 +33,13 @@ pub(super) enum Value {
     Known(Option<Arc<str>>),
     /// It comes with Bind.
     Parameter,
+    /// Its end was not looked at.
+    TooLong,
 }
 
 impl Value {
-    /// What is too long is cut, and stays invalid.
     fn text(bytes: &[u8]) -> Self {
-        let end = if bytes.len() > ARGUMENT_MAX { "…" } else { "" };
-        Self::Known(Some(
-            [&String::from_utf8_lossy(&bytes[..bytes.len().min(ARGUMENT_MAX)]), end].concat().into(),
-        ))
+        Self::Known(Some(String::from_utf8_lossy(bytes).into()))
     }
 
     /// Reads the first parameter of a Bind, from behind its two names.
@@ -70,6 +70,7 @@ impl Meaning {
             Argument::None => Value::Known(None),
             Argument::Literal(text) => Value::text(text),
             Argument::Parameter => Value::Parameter,
+            Argument::TooLong => Value::TooLong,
         };
         Self::Call(call.function, value)
     }
@@ -77,18 +78,39 @@ impl Meaning {
     /// The same for a portal.
     pub(super) fn bound(self, bind: Reader<'_>) -> Self {
         match self {
-            Self::Call(function, Value::Parameter) => Self::Call(
-                function,
-                Value::bound(function, bind).unwrap_or_else(|| Value::text("…".as_bytes())),
-            ),
+            Self::Call(function, Value::Parameter) => {
+                Self::Call(function, Value::bound(function, bind).unwrap_or(Value::TooLong))
+            }
             Self::Commit | Self::RollBack | Self::Savepoint(..) | Self::Call(..) => self,
+        }
+    }
+
+    /// Whether each transaction may prepare another one of its kind.
+    fn is_passing(&self) -> bool {
+        match self {
+            Self::Savepoint(..) => true,
+            Self::Call(function, Value::Known(_)) => {
+                matches!(function, Function::Join | Function::Include | Function::Outcome)
+            }
+            Self::Commit | Self::RollBack | Self::Call(..) => false,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Call(_, Value::Known(Some(argument))) => ENTRY_BYTES + argument.len(),
+            _ => ENTRY_BYTES,
         }
     }
 }
 
-/// Statements or portals, the last used one last.
+/// Statements or portals.
 #[derive(Debug, Default)]
-pub(super) struct Names(Vec<(Box<[u8]>, Meaning)>);
+pub(super) struct Names {
+    lasting: Shelf,
+    /// They are apart, so that no number of them displaces a prepared COMMIT or `pactum.begin()`.
+    passing: Shelf,
+}
 
 /// What a name meant before a message that the server may still refuse or skip.
 #[derive(Debug)]
@@ -100,22 +122,18 @@ fn key(name: &[u8]) -> &[u8] {
 
 impl Names {
     pub(super) fn get(&mut self, name: &[u8]) -> Option<Meaning> {
-        let place = self.place(name)?;
-        self.0[place..].rotate_left(1);
-        self.0.last().map(|(_, meaning)| meaning.clone())
+        self.lasting.get(key(name)).or_else(|| self.passing.get(key(name)))
     }
 
     /// Gives a name another meaning, or none. Returns how to take that back, if anything has changed.
     pub(super) fn set(&mut self, name: &[u8], meaning: Option<Meaning>) -> Option<Box<Undo>> {
-        let before = self.place(name).map(|place| self.0.remove(place).1);
-        let undo = (before != meaning).then(|| Box::new(Undo(key(name).into(), before)));
-        if let Some(meaning) = meaning {
-            if self.0.len() == NAMES_MAX {
-                // Those about savepoints can be many, and also work if they are forgotten.
-                let least_needed = self.0.iter().position(|(_, it)| matches!(it, Meaning::Savepoint(..)));
-                self.0.remove(least_needed.unwrap_or(0));
-            }
-            self.0.push((key(name).into(), meaning));
+        let name = key(name);
+        let before = self.lasting.remove(name).or_else(|| self.passing.remove(name));
+        let undo = (before != meaning).then(|| Box::new(Undo(name.into(), before)));
+        match meaning {
+            Some(meaning) if meaning.is_passing() => self.passing.add(name, meaning),
+            Some(meaning) => self.lasting.add(name, meaning),
+            None => {}
         }
         undo
     }
@@ -125,10 +143,52 @@ impl Names {
     }
 
     pub(super) fn clear(&mut self) {
-        self.0.clear();
+        *self = Self::default();
     }
 
-    fn place(&self, name: &[u8]) -> Option<usize> {
-        self.0.iter().position(|(known, _)| **known == *key(name))
+    /// As DEALLOCATE ALL does, this leaves the unnamed statement.
+    pub(super) fn clear_named(&mut self) {
+        let unnamed = self.get(b"");
+        self.clear();
+        self.set(b"", unnamed);
+    }
+}
+
+/// Names that displace each other.
+#[derive(Debug, Default)]
+struct Shelf {
+    /// Each has the value of `uses` at its last use.
+    entries: BTreeMap<Box<[u8]>, (Meaning, u64)>,
+    uses: u64,
+    bytes: usize,
+}
+
+impl Shelf {
+    fn get(&mut self, name: &[u8]) -> Option<Meaning> {
+        let (meaning, used) = self.entries.get_mut(name)?;
+        self.uses += 1;
+        *used = self.uses;
+        Some(meaning.clone())
+    }
+
+    fn add(&mut self, name: &[u8], meaning: Meaning) {
+        self.bytes += meaning.bytes();
+        while self.bytes > SHELF_MAX
+            && let Some(oldest) = self.oldest()
+        {
+            self.remove(&oldest);
+        }
+        self.uses += 1;
+        self.entries.insert(name.into(), (meaning, self.uses));
+    }
+
+    fn remove(&mut self, name: &[u8]) -> Option<Meaning> {
+        let (meaning, _) = self.entries.remove(name)?;
+        self.bytes -= meaning.bytes();
+        Some(meaning)
+    }
+
+    fn oldest(&self) -> Option<Box<[u8]>> {
+        self.entries.iter().min_by_key(|(_, (_, used))| *used).map(|(name, _)| name.clone())
     }
 }

@@ -11,6 +11,9 @@ use super::wire::{Reader, Report, length, put};
 /// The name of the portal, and of a statement that runs once.
 const NAME: &[u8] = b"pactum\0";
 
+/// How the name of a prepared query begins.
+const PREFIX: &str = "pactum_";
+
 /// What `parse` and `execute` write, and what `execute` does alone.
 const PARSED_AND_EXECUTED: &[Frontend] = &[Close, Parse, Close, Bind, Execute, Close];
 const EXECUTED: &[Frontend] = &[Close, Bind, Execute, Close];
@@ -62,6 +65,13 @@ impl Prepared {
         self.0.clear();
     }
 
+    /// The client frees a statement, which may be one of them.
+    pub(super) fn freed(&mut self, name: &[u8]) {
+        if name.starts_with(PREFIX.as_bytes()) {
+            self.forget();
+        }
+    }
+
     /// Writes the messages that run a query whose parameters are text. Returns their types.
     pub(super) fn query(
         &mut self,
@@ -70,7 +80,7 @@ impl Prepared {
         values: &[Option<&str>],
     ) -> &'static [Frontend] {
         let known = self.0.iter().position(|known| **known == *query);
-        let name = format!("pactum_{}\0", known.unwrap_or(self.0.len()));
+        let name = format!("{PREFIX}{}\0", known.unwrap_or(self.0.len()));
         if known.is_none() {
             self.0.push(query.into());
             parse(out, name.as_bytes(), query);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
 
-use self::statements::Taken;
+use self::statements::{Taken, begins_call};
 use super::block::{Block, End, Role};
 use super::flow::{Flow, Owner};
 use super::message::{Backend, Field, Frontend, Status};
@@ -26,7 +26,10 @@ use super::wire::{self, Fault, HEAD, Reader, Report, put};
 /// So much of a message is looked at. The rest is streamed, and a longer statement is not scanned.
 const LOOK_MAX: usize = 64 * 1024;
 
-/// Nothing more is added to a buffer of this size.
+/// The same for a call. All branches of a transaction fit into one `pactum.include`.
+const CALL_MAX: usize = 512 * 1024;
+
+/// Nothing more is added to a buffer of this size, except for a long call.
 pub const BUFFER_MAX: usize = HEAD + LOOK_MAX;
 
 /// The server's limits for the body of a message that carries data, and of any other.
@@ -39,6 +42,10 @@ pub(crate) const ONLY_BRANCHES_WRITE: &str =
 
 /// Comes before the first query of a branch in a strict session.
 pub(crate) const ALLOW_WRITES: &str = "SET TRANSACTION READ WRITE";
+
+/// The advice if the server refuses that.
+pub(crate) const CALL_FIRST: &str = "Under a name that ends in _strict, call pactum.begin or pactum.join before the first query and \
+    savepoint. A driver may set savepoints by itself: use autosave=never in pgjdbc, and ON_ERROR_ROLLBACK=off in psql.";
 
 /// The body of an Execute that fails. The server then skips all up to the next Sync.
 const NO_PORTAL: &[u8] = b"pactum: refused\0\0\0\0\0";
@@ -107,6 +114,7 @@ impl Rest {
 
 /// One session. The shell fills the two buffers `from_…`, calls [`advance`](Self::advance), and empties the two others.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub struct Proxy {
     /// What the client has sent.
     pub from_client: BytesMut,
@@ -120,6 +128,8 @@ pub struct Proxy {
     pub is_strict: bool,
     /// Whether it should end at a good moment.
     pub is_leaving: bool,
+    /// Whether the next message of the client is a long call that has arrived in part.
+    awaits_long_call: bool,
     up: Rest,
     down: Rest,
     flow: Flow,
@@ -195,10 +205,7 @@ impl Proxy {
                     return Ok(Some(Event::FirstStatement));
                 }
             }
-            let needed = looked_at(kind, length)?;
-            if self.from_client.len() < HEAD + needed {
-                break;
-            }
+            let Some(needed) = self.arrived(kind, length)? else { break };
             let input = std::mem::take(&mut self.from_client);
             self.up = Rest { bytes: HEAD + length, is_hidden: false };
             let taken = self.take_of_client(kind, &input[HEAD..HEAD + needed], needed == length);
@@ -218,7 +225,30 @@ impl Proxy {
         Ok(None)
     }
 
+    /// How many bytes of the client's next message are looked at. `None` until they have arrived.
+    fn arrived(&mut self, kind: Frontend, length: usize) -> Result<Option<usize>, Fault> {
+        let mut needed = looked_at(kind, length)?;
+        let Some(start) = self.from_client.get(HEAD..HEAD + needed) else { return Ok(None) };
+        if needed < length && begins_call(kind, start, &mut self.statements) {
+            needed = length.min(CALL_MAX);
+        }
+        self.awaits_long_call = self.from_client.len() < HEAD + needed;
+        Ok((!self.awaits_long_call).then_some(needed))
+    }
+
+    /// Whether more should be added to [`from_client`](Self::from_client).
+    pub(crate) fn has_room_for_client(&self) -> bool {
+        self.from_client.len() < HEAD + self.look_max()
+    }
+
+    fn look_max(&self) -> usize {
+        if self.awaits_long_call { CALL_MAX } else { LOOK_MAX }
+    }
+
     fn take_of_server(&mut self, kind: Backend, length: usize, body: &[u8]) -> Result<Option<Event>, Fault> {
+        if kind == Backend::CommandComplete && self.flow.is_for_client() {
+            self.note_freed(body);
+        }
         let savepoint = self.flow.savepoint().cloned();
         let owner = self.flow.received(kind, &mut self.statements)?;
         let is_shown = match (&owner, kind) {
@@ -234,9 +264,7 @@ impl Proxy {
             *held = Held::Skipped;
             self.reply.iter_mut().for_each(|reply| reply.add(kind, body));
         }
-        if kind == Backend::Error && (owner != Owner::Client || self.held.is_some())
-            || kind == Backend::CommandComplete && matches!(body, b"DISCARD ALL\0" | b"DEALLOCATE ALL\0")
-        {
+        if kind == Backend::Error && (owner != Owner::Client || self.held.is_some()) {
             self.prepared.forget();
         }
         if let (Owner::Gateway, Some(reply)) = (&owner, &mut self.reply) {
@@ -282,10 +310,13 @@ impl Proxy {
             }
         } else if self.is_strict && self.block.role.is_none() {
             let error = Report::read(body);
-            if error.field(Field::Sqlstate).as_deref() == Some("25006") {
-                self.down.is_hidden = true;
-                error.hint(ONLY_BRANCHES_WRITE).put(&mut self.to_client);
-            }
+            let hint = match error.field(Field::Sqlstate).as_deref() {
+                Some("25006") => ONLY_BRANCHES_WRITE,
+                Some("25001") if *owner == Owner::Nobody => CALL_FIRST,
+                _ => return,
+            };
+            self.down.is_hidden = true;
+            error.hint(hint).put(&mut self.to_client);
         }
     }
 
@@ -381,12 +412,17 @@ impl Proxy {
         self.block.behind.as_deref()
     }
 
+    /// The body of the held message, if that is a Query.
+    pub(crate) fn held_query(&self) -> Option<&[u8]> {
+        if let Some(Held::Query(body)) = &self.held { Some(body) } else { None }
+    }
+
     /// Gives the held call its result, which must be ASCII. The server must have answered everything.
     pub fn answer(&mut self, value: &str) {
         if self.called == Function::Include.name() {
             self.block.includes();
         }
-        if let Some(Held::Query(body)) = &self.held
+        if let Some(body) = self.held_query()
             && let Some(Statement::Call(call)) = Reader(body).text().and_then(scan)
         {
             let name = Name::new(call.alias.unwrap_or(self.called.as_bytes()));
@@ -480,7 +516,7 @@ impl Proxy {
     /// Whether a message of the client has arrived that must wait for the server.
     pub fn has_waiting_input(&self) -> bool {
         let is_complete =
-            |(_, length): (Frontend, usize)| self.from_client.len() >= HEAD + length.min(LOOK_MAX);
+            |(_, length): (Frontend, usize)| self.from_client.len() >= HEAD + length.min(self.look_max());
         !self.from_client.is_empty()
             && (self.up.bytes > 0
                 || wire::head(&self.from_client).is_ok_and(|head| head.is_some_and(is_complete)))

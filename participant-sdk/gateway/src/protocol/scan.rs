@@ -47,6 +47,8 @@ pub enum Argument<'a> {
     Literal(&'a [u8]),
     /// `$1`
     Parameter,
+    /// Only the beginning of the statement was looked at.
+    TooLong,
 }
 
 /// `SELECT pactum.…(…)`
@@ -127,6 +129,22 @@ pub fn scan(text: &[u8]) -> Option<Statement<'_>> {
     text.ends().then_some(statement)
 }
 
+/// The call with which a text begins whose end is not known.
+pub(super) fn beginning(text: &[u8]) -> Option<Statement<'static>> {
+    let mut text = Text(text);
+    let function = text.word("select").then(|| text.function())??;
+    Some(Statement::Call(Call { function, argument: Argument::TooLong, alias: None }))
+}
+
+/// The name as it was written, if the text is a DEALLOCATE of one statement and nothing else.
+pub(super) fn deallocated(text: &[u8]) -> Option<&[u8]> {
+    let mut text = Text(text);
+    text.word("deallocate").then_some(())?;
+    let _optional = text.word("prepare");
+    let name = text.identifier().filter(|name| !name.eq_ignore_ascii_case(b"all"))?;
+    text.ends().then_some(name)
+}
+
 /// Whether the text is one with which pools check a connection: `SELECT 1`, or no statement.
 pub(super) fn is_ping(text: &[u8]) -> bool {
     let mut text = Text(text);
@@ -171,10 +189,15 @@ impl<'a> Text<'a> {
         Some(Statement::Savepoint(verb, self.identifier()?))
     }
 
-    fn call(&mut self) -> Option<Call<'a>> {
+    /// A call up to its opening bracket.
+    fn function(&mut self) -> Option<Function> {
         (self.name("pactum") && self.sign(b".")).then_some(())?;
         let function = Function::ALL.into_iter().find(|function| self.name(function.name()))?;
-        self.sign(b"(").then_some(())?;
+        self.sign(b"(").then_some(function)
+    }
+
+    fn call(&mut self) -> Option<Call<'a>> {
+        let function = self.function()?;
         let mut argument = Argument::None;
         if !self.sign(b")") {
             argument = self.argument(0)?;
@@ -323,7 +346,7 @@ impl Call<'_> {
         let parameter: &[u8] = match (self.argument, self.function) {
             (Argument::Parameter, Function::Begin) => b" WHERE $1::int4 IS NULL OR true",
             (Argument::Parameter, _) => b" WHERE $1::text IS NULL OR true",
-            (Argument::None | Argument::Literal(_), _) => b"",
+            (Argument::None | Argument::Literal(_) | Argument::TooLong, _) => b"",
         };
         [b"SELECT ", value.as_bytes(), b" AS ", alias, parameter].concat()
     }

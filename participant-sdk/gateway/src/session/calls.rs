@@ -11,7 +11,8 @@ use pactum::resource::postgres::{JoinError, LentBranch};
 use pactum::{Context, Transaction};
 use pactum_proto::headers;
 
-use super::{Open, Session, Step};
+use super::{Open, Session, Step, origin};
+use crate::cancellable::cancellable;
 use crate::catch_up::catch_up;
 use crate::outcome::{list, outcome, receipt, why_aborted};
 use crate::protocol::scan::Function;
@@ -52,10 +53,14 @@ impl Session {
             Function::Begin => self.begin(argument).await,
             Function::Join => self.join(argument).await,
             Function::Include => self.include(argument).await.map_err(Failed::from),
-            Function::Outcome => outcome(&self.shared, argument).await.map_err(Failed::from),
+            Function::Outcome => {
+                let asking = outcome(&self.shared, argument);
+                cancellable(&self.cancel.requested, asking).await.flatten().map_err(Failed::from)
+            }
             Function::CatchUp => self.catch_up(argument).await.map_err(Failed::from),
             Function::Snapshot => {
-                snapshot(&self.shared, &self.served, &self.login, argument).await.map_err(Failed::from)
+                let taking = snapshot(&self.shared, &self.served, &self.login, argument);
+                cancellable(&self.cancel.requested, taking).await.flatten().map_err(Failed::from)
             }
         };
         match result {
@@ -86,7 +91,9 @@ impl Session {
             (joined, root) = (self.lend(other.context()).await, other);
         }
         let context = root.context().clone();
-        self.opened(joined?, context.clone(), Some(root));
+        let branch = joined?;
+        origin::describe(&mut root, &branch, &self.login, self.link.proxy.held_query());
+        self.opened(branch, context.clone(), Some(root));
         self.shared.neighbours.serve(&self.shared.pactum, context.id().incarnation);
         Ok(headers::format_context(&context.id(), context.time_left()))
     }
@@ -116,7 +123,7 @@ impl Session {
             Some(why_aborted(shared, &open.context).await)
         };
         let waited = tokio::select! {
-            waited = catch_up(&self.shared, &self.served, seen) => waited,
+            waited = cancellable(&self.cancel.requested, catch_up(&self.shared, &self.served, seen)) => waited?,
             // Its locks must be freed now.
             Some(error) = aborted => return Err(error),
         };

@@ -20,6 +20,7 @@ from ._context import BRANCHES_MAX, Context, active
 from ._coordinators import Coordinators
 from ._failure import Failure
 from ._log import log
+from ._origin import caller
 from ._participant import Participant
 from ._postgres import Postgres
 from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
@@ -91,7 +92,7 @@ class Pactum:
         commit_order: CommitOrder | None = None,
     ) -> Transaction:
         """See :func:`pactum.transaction`."""
-        request = t.BeginRequest(details=types.Details(name=name, labels=labels))
+        request = t.BeginRequest(details=types.Details(name=name or caller(), labels=labels))
         return Transaction(self, request, timeout, join, _checked(commit_order or self._commit_order))
 
     def snapshot(self, *databases: Postgres) -> Snapshot:
@@ -423,6 +424,8 @@ def connect(
     ``addresses`` look like ``http://127.0.0.1:7600``, or ``https://…`` with TLS. ``databases`` are those of this
     service that take part. ``token_file`` has a token, and is read again for each call.
 
+    A database that is down takes part once it is back. If all are down, or one refuses the login, this raises.
+
     New programs pass ``strict=True``. It refuses what would differ from nested local transactions: work in one database
     that is split between two processes, ``join=True`` without a transaction, a transaction inside another one
     without ``join``, and half of a task's work. ``commit_order`` is the default for :func:`transaction`.
@@ -446,6 +449,7 @@ def transaction(
 
     It commits when the block ends, in all databases or in none. If the block raises, it aborts, and the exception goes
     on. It also aborts if it is undecided after ``timeout`` seconds. ``name`` and ``labels`` are shown to operators.
+    The default name is that of the calling function.
 
     Within another transaction, ``join=True`` makes the block a part of that one: it commits with it, and an exception
     aborts all of it. With ``join=False`` it commits or aborts alone. Without ``join`` it is refused in strict mode,

@@ -22,6 +22,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from ._exchange import exchange, row_of
 from ._limit import limited
 from ._log import log
+from ._statistics import Statistics
 from ._survey import Primary, Survey, host_lists
 from .errors import Refused
 
@@ -200,6 +201,7 @@ class OwnConnections:
         #: The host that worked last.
         self._host: dict[str, str] = {}
         self.survey = Survey(name, _connect, self._look)
+        self.statistics = Statistics(name)
 
     def _look(self, connection: psycopg.Connection[Any]) -> Primary | None:
         """`None` for a standby. It leaves the session unchanged, since a pooler may share that."""
@@ -244,6 +246,11 @@ class OwnConnections:
     def conninfo(self) -> str:
         """The connection string, as it is now."""
         return make_conninfo(**self._in_order(self._parameters()))
+
+    def is_down(self) -> bool:
+        """Whether no server accepts connections. One that only refuses the login is up."""
+        answer = psycopg.pq.PGconn.ping(self.conninfo().encode())
+        return answer in (psycopg.pq.Ping.NO_RESPONSE, psycopg.pq.Ping.REJECT)
 
     def _refuse_pooler(self, which: str, connect: Callable[[], psycopg.Connection[Any]]) -> None:
         if _shares_sessions(connect):
@@ -297,6 +304,7 @@ class OwnConnections:
             if host_lists(parameters):
                 self.survey.note(self._look(connection))
             self.survey.refuse_former(row[2])
+            self.statistics.spare(connection, ANSWER_WAIT)
             ask(connection, sql.SQL(_SET_UP).format(self._role))
         except BaseException:
             connection.close()

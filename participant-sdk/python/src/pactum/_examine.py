@@ -25,12 +25,14 @@ WITH locks AS MATERIALIZED (
        SELECT *, ROW(locktype, database, relation, page, tuple, transactionid, classid, objid, objsubid)::text AS object
          FROM pg_catalog.pg_locks),
      held AS (
-       SELECT gid, age(prepared.transaction) AS pinned, locks.object
+       SELECT gid, age(prepared.transaction) AS pinned, locks.object, (
+                SELECT oid::regclass::text FROM pg_catalog.pg_class
+                 WHERE oid = locks.relation AND relkind IN ('r', 'p', 'm') AND locks.mode <> 'AccessShareLock') AS name
          FROM pg_catalog.pg_prepared_xacts AS prepared
          JOIN locks AS own ON own.transactionid = prepared.transaction AND own.pid IS NULL
          JOIN locks ON locks.virtualtransaction = own.virtualtransaction AND locks.pid IS NULL
         WHERE gid = ANY(%s) AND locks.mode <> 'SIReadLock')
-SELECT gid, count(*), greatest(max(pinned), 0), (
+SELECT gid, count(*), greatest(max(pinned), 0), string_agg(DISTINCT name, ', '), (
          SELECT json_agg(json_build_array(pid, usename, application_name,
                     greatest(extract(epoch FROM clock_timestamp() - waitstart), 0)) ORDER BY waitstart)
            FROM locks AS waits LEFT JOIN pg_catalog.pg_stat_activity USING (pid)
@@ -73,7 +75,11 @@ def examine(database: Postgres, prefix: str, asked: p.Examine) -> p.Examined:
     return answer
 
 
-def _describe(finding: p.BranchFinding, one: Prepared, locks: int, pinned: int, waiting: list[Any] | None) -> None:
+def _describe(
+    finding: p.BranchFinding, one: Prepared, locks: int, pinned: int, tables: str | None, waiting: list[Any] | None
+) -> None:
+    if tables:
+        finding.note = short(f"tables: {tables}")
     finding.presence, finding.locks, finding.pinned_transactions = p.BRANCH_PRESENCE_PREPARED, locks, pinned
     finding.evidence.CopyFrom(one.evidence)
     finding.prepared_for.FromMilliseconds(int(one.seconds * 1000))

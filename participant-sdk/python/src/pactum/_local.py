@@ -16,11 +16,11 @@ import psycopg
 from psycopg.pq import TransactionStatus
 
 from ._context import Context
-from ._exchange import literal, row_of
+from ._exchange import row_of
 from ._failure import Failure, is_conflict
 from ._guard import ADVICE, Guard
 from ._log import log
-from ._session import Session
+from ._session import Found, Session
 from ._tasks import Tasks
 from ._threads import Threads, result_of
 from ._turn import Turn
@@ -30,18 +30,16 @@ if TYPE_CHECKING:
     from ._postgres import Postgres
 
 
-_LIMITS = "SET LOCAL lock_timeout = {}; SET LOCAL statement_timeout = {}"
-_BEGIN = (
-    "SET LOCAL pactum.branch = {}; SET LOCAL application_name = {}; "
-    "SET LOCAL idle_in_transaction_session_timeout = {}; " + _LIMITS
-)
-
 #: How long after the deadline the server ends an abandoned session. This leaves time for an Abort on its way.
 _GRACE = 5
 
 
-def _milliseconds(*seconds: float) -> list[int]:
-    return [max(1, round(length * 1000)) for length in seconds]  # 0 means no limit.
+def _milliseconds(seconds: float) -> int:
+    return max(1, round(seconds * 1000))  # 0 means no limit.
+
+
+def _limits(lock: float, statement: float) -> dict[str, object]:
+    return {"lock_timeout": _milliseconds(lock), "statement_timeout": _milliseconds(statement)}
 
 
 class LocalWork:
@@ -152,9 +150,15 @@ class LocalWork:
             left = self.time_left
             # A lock timeout comes before the deadline, so that it is reported as such.
             limits = (left * 0.9, left)
-            names = literal(self.name), literal(self._session_name())
-            then = _BEGIN.format(*names, *_milliseconds(left + _GRACE, *limits))
-            found = await session.begin(then, patience or self.answer_wait)
+            settings: dict[str, object] = {
+                "pactum.branch": self.name,
+                "application_name": self._session_name(),
+                "idle_in_transaction_session_timeout": _milliseconds(left + _GRACE),
+                **_limits(*limits),
+            }
+            # In a transaction that the pool has begun, the look at the session takes the snapshot.
+            has_snapshot = session.connection.pgconn.transaction_status != TransactionStatus.IDLE
+            found = await self._begin_with(session, settings, has_snapshot, patience or self.answer_wait)
             survey = self.database.own.survey
             if patience and (not found.takes_writes or survey.is_former(found.place)):
                 return session.release(close=True)
@@ -162,13 +166,27 @@ class LocalWork:
             lock, statement = limits
             shorter = min(lock, found.lock_timeout or lock), min(statement, found.statement_timeout or statement)
             if shorter != limits:
-                await session.send(_LIMITS.format(*_milliseconds(*shorter)), self.answer_wait)
+                shorten = self.database.own.statistics.set_local(_limits(*shorter), has_snapshot=has_snapshot)
+                await session.send(shorten, self.answer_wait)
         except BaseException as error:
             session.release(close=True)
             if patience and isinstance(error, psycopg.OperationalError):
                 return
             raise
         self._use(session)
+
+    async def _begin_with(self, session: Session, values: dict[str, object], has_snapshot: bool, wait: float) -> Found:
+        statistics = self.database.own.statistics
+        pauses = statistics.may_pause and not has_snapshot
+        try:
+            return await session.begin(statistics.set_local(values, has_snapshot=has_snapshot), wait)
+        except psycopg.errors.InsufficientPrivilege:
+            if not pauses:
+                raise
+        # The pool has another role than our own connections.
+        statistics.refused()
+        await session.send("ROLLBACK", wait)
+        return await session.begin(statistics.set_local(values, has_snapshot=False), wait)
 
     def _session_name(self) -> str:
         _, gid, branch = self.name.rsplit(":", 2)

@@ -89,11 +89,11 @@ class Participant:
         ensure_real_threads()
         #: The branches that were prepared before this process started, as long as they can be expected to end.
         self._inherited: dict[str, set[str]] = {}
+        #: The databases that have been down since the start, so that their inherited branches are not known.
+        self._unlisted: set[str] = set()
         try:
             for database in databases:
-                database.own.survey.start()
-                database.check()
-                self._inherited[database.name] = {one.name for one in database.prepared("pactum:")}
+                self._inherited[database.name] = self._first_look(database)
         except BaseException:
             for database in databases:
                 if database._participant is None:
@@ -131,10 +131,27 @@ class Participant:
         for target in targets:
             self.follow(target, learned=False)
 
+    def _first_look(self, database: Postgres) -> set[str]:
+        """Checks a database, and lists its branches. One that is down must not keep those of the others prepared."""
+        database.own.survey.start()
+        try:
+            database.check()
+            return {one.name for one in database.prepared("pactum:")}
+        except psycopg.OperationalError as error:
+            self._unlisted.add(database.name)
+            if len(self._unlisted) == len(self.databases):
+                raise
+            if not isinstance(error, psycopg.errors.ConnectionTimeout) and not database.own.is_down():
+                raise
+            log.warning("database %s is down, and takes part once it is back: %s", database.name, error)
+            return set()
+
     def wait_for_prepared(self, seconds: float, *, own: bool) -> bool:
         """Waits for the inherited branches, and for its own if `own`. Returns whether they have ended."""
 
         def have_ended() -> bool:
+            if self._unlisted and not own:
+                return False
             return not any(self._inherited.values()) and not (
                 own and any(map(self._undecided, self.databases.values()))
             )
@@ -395,6 +412,9 @@ class Participant:
                 try:
                     prepared = database.prepared(self._prefix())
                     with self.changed:
+                        if database.name in self._unlisted:
+                            self._unlisted.remove(database.name)
+                            self._inherited[database.name] = {one.name for one in prepared}
                         self._inherited[database.name] &= {one.name for one in prepared}
                         self.changed.notify_all()
                     # Another process has the young ones, unless this one was just started.

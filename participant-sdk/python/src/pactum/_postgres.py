@@ -63,7 +63,7 @@ _NOT_THE_BRANCH = "pactum: this is not the branch"
 #: The wait of PREPARE for a synchronous standby must not be cancelled: it would then succeed with a warning.
 _PREPARE = (
     # A cursor WITH HOLD could not be prepared.
-    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; SET LOCAL ROLE {role}; SELECT pg_current_xact_id(), "
+    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; {pause}SET LOCAL ROLE {role}; {pause}SELECT pg_current_xact_id(), "
     "current_setting(CASE WHEN current_setting('pactum.branch', true) = {name} AND current_user = {owner} "
     f"THEN 'pactum.branch' ELSE '{_NOT_THE_BRANCH}' END), set_config('statement_timeout', '0', true), "
     f"set_config('client_min_messages', 'warning', true), {SYNCHRONOUS}true); "
@@ -271,6 +271,8 @@ class Postgres:
         settings = {"server_version": version, "max_prepared_transactions": str(room), "fsync": fsync}
         if is_declared_durable:
             settings["pactum.durable_storage"] = "on"
+        if cure := self.own.statistics.cure:
+            settings["pg_stat_statements"] = cure
         return f"postgresql:{system}/{database}", settings
 
     def prepare(self, name: str, session: Session, wait: float) -> Evidence:
@@ -278,7 +280,11 @@ class Postgres:
         owner = self._role_name or session.reported(b"session_authorization")
         self._ensure_can_end(owner, session.place)
         query = _PREPARE.format(
-            role=self._role_quoted, name=literal(name), owner=literal(owner), leaving=session.leaving()
+            pause=self.own.statistics.pause,
+            role=self._role_quoted,
+            name=literal(name),
+            owner=literal(owner),
+            leaving=session.leaving(),
         )
         try:
             with Warnings(session.connection) as warnings:

@@ -54,7 +54,7 @@ pub(crate) struct Exchange {
 pub(crate) struct Hold {
     pub(crate) row: RowId,
     pub(crate) why: String,
-    /// `None`: until an operator acts.
+    /// `None`: it is [rejected](crate::rejected).
     pub(crate) pause: Option<Duration>,
     /// To be added.
     pub(crate) attempts: i32,

@@ -14,9 +14,10 @@ use super::branch::probe::{self, Probe};
 use super::branch::{early_votes, last, manual_end, marker, prepare};
 use super::declared::{execute, in_transaction};
 use super::driver::Pooled;
-use super::recovery::{examine, listing, lost_commits};
-use super::sessions::{checks, lock_waits};
+use super::recovery::examine;
+use super::sessions::lock_waits;
 use super::state::{Finished, Handler, Inner};
+use super::tenants::visits;
 use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
@@ -86,7 +87,7 @@ impl Resource for Inner {
     }
 
     async fn check(&self) -> Result<Registration, HookError> {
-        checks::check(self)
+        visits::check(self)
             .await
             .map(Registration::with_ordered_operations)
             .map(Registration::with_nested_branches)
@@ -166,10 +167,7 @@ impl Resource for Inner {
     }
 
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        let found = listing::recover(self, &PreparedName::prefix_of(cluster)).await?;
-        // In a box, since the future is large.
-        Box::pin(lost_commits::report(self)).await;
-        Ok(found)
+        visits::recover(self, &PreparedName::prefix_of(cluster)).await
     }
 
     async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
@@ -185,7 +183,7 @@ impl Resource for Inner {
     }
 
     async fn examine_all(&self, cluster: &Cluster, limit: usize) -> Result<PreparedFindings, HookError> {
-        examine::all(self, &PreparedName::prefix_of(cluster), limit).await
+        visits::examine_all(self, &PreparedName::prefix_of(cluster), limit).await
     }
 
     async fn overrule(

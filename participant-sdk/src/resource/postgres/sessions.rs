@@ -3,6 +3,7 @@
 pub(super) mod backend;
 pub(super) mod checks;
 pub(super) mod connections;
+pub(super) mod hex;
 pub(super) mod lock_waits;
 pub(super) mod notices;
 pub(super) mod pooler;

@@ -20,6 +20,7 @@ use super::recovery::lookup;
 use super::recovery::lost_commits::Commits;
 use super::sessions::connections::{Connections, Control, Task};
 use super::sessions::sql::Identifier;
+use super::tenants::tenant::Tenant;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
@@ -54,6 +55,8 @@ pub(super) struct Inner {
     /// Statements that wait for their vote.
     pub(super) declared: Declared,
     pub(super) commits: Commits,
+    /// Set if it shares its server with the other databases of a gateway.
+    pub(super) tenant: OnceLock<Arc<Tenant>>,
     /// Pending look-ups of prepared transactions.
     pub(super) look_ups: lookup::LookUps,
     pub(super) backlog: Backlog,
@@ -120,6 +123,7 @@ impl Inner {
             working: OnceLock::new(),
             declared: Declared::default(),
             commits: Commits::default(),
+            tenant: OnceLock::new(),
             look_ups: lookup::LookUps::default(),
             backlog: Backlog::default(),
             #[cfg(feature = "outbox")]

@@ -324,6 +324,29 @@ impl Transaction {
         self.retry_at = None;
     }
 
+    pub(super) fn describe(&mut self, details: Arc<Details>, step: &mut Step<'_>) {
+        if self.is_active() && *self.details == Details::default() && self.details != details {
+            self.details = details;
+            if self.recorded_undecided {
+                self.record_undecided(step);
+            }
+        }
+    }
+
+    pub(super) fn prepares_early(&self) -> bool {
+        self.branches.work().any(|state| state.branch.id.is_withdrawable())
+    }
+
+    fn record_undecided(&mut self, step: &mut Step<'_>) {
+        self.recorded_undecided = true;
+        step.order(Command::RecordUndecided {
+            id: self.id,
+            branches: self.branches.work().map(|state| state.branch.clone()).collect(),
+            details: Arc::clone(&self.details),
+            age: step.now.since(self.began),
+        });
+    }
+
     // ---- time ------------------------------------------------------------------------------
 
     /// When this transaction must next act on its timer.
@@ -345,13 +368,7 @@ impl Transaction {
             && !self.recorded_undecided
             && self.began + step.config.undecided_record_after <= step.now
         {
-            self.recorded_undecided = true;
-            step.order(Command::RecordUndecided {
-                id: self.id,
-                branches: self.branches.work().map(|state| state.branch.clone()).collect(),
-                details: Arc::clone(&self.details),
-                age: step.now.since(self.began),
-            });
+            self.record_undecided(step);
         }
         if self.deadline <= step.now {
             self.deadline_passed(step);

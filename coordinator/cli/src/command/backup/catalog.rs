@@ -54,13 +54,17 @@ pub(super) enum Stage {
 }
 
 impl Catalog {
-    /// The session must be in a transaction.
-    pub(super) async fn read(session: &mut PgConnection, only_schema: Option<&str>) -> sqlx::Result<Self> {
+    /// The session must be in a transaction. The relations with the oids `without_rows` may be truncated.
+    pub(super) async fn read(
+        session: &mut PgConnection,
+        only_schema: Option<&str>,
+        without_rows: &[i64],
+    ) -> sqlx::Result<Self> {
         session.execute(BEFORE).await?;
         let catalogs: String = session.fetch_one(CATALOGS).await?.try_get(0)?;
         let definitions = sqlx::query(AssertSqlSafe(DEFINITIONS.replace("{catalogs}", &catalogs)));
         let mut catalog = Self::default();
-        for row in definitions.bind(only_schema).fetch_all(&mut *session).await? {
+        for row in definitions.bind(only_schema).bind(without_rows).fetch_all(&mut *session).await? {
             let object = catalog.objects.entry((row.try_get("object")?, row.try_get("class")?)).or_default();
             object.rows.insert((row.try_get("catalog")?, row.try_get("version")?), row.try_get("rows")?);
             object.is_unlocked = row.try_get("is_unlocked")?;

@@ -5,8 +5,9 @@ SELECT string_agg(format('SELECT %s::oid, %s::oid, %I::oid, %s, %s::text FROM %s
            coalesce(whole.pktable::oid, catalog.oid),
            first.attname,
            -- REINDEX and REFRESH write these rows anew, but a dump has no contents of indexes and materialized views.
+           -- The same holds for TRUNCATE and the relations $2, whose rows are not dumped.
            CASE catalog.relname WHEN 'pg_class'
-               THEN $$CASE WHEN relkind IN ('i', 'm') THEN relnamespace || '.' || relname ELSE xmin::text END$$
+               THEN $$CASE WHEN relkind IN ('i', 'm') OR oid::int8 = ANY ($2) THEN relnamespace || '.' || relname ELSE xmin::text END$$
                ELSE 'xmin::text' END,
            coalesce(quote_ident(label.attname), 'NULL'),
            catalog.oid::regclass), ' UNION ALL ')

@@ -7,10 +7,11 @@ use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::SnapshotError;
 use pactum_guards::address::{Address, explain};
 use pactum_guards::primary::locate_with_rivals;
+use pactum_guards::restore;
 use pactum_guards::session::{self, POOLER_CURE, Pooler, SharedSessions};
 use pactum_timers::command::BACKUP_CONNECT;
 use sqlx::postgres::{PgConnectOptions, PgRow};
-use sqlx::{ConnectOptions as _, Executor as _, PgConnection, Row as _};
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, PgConnection, Row as _};
 
 use super::folder::Origin;
 use crate::exit::Exit;
@@ -92,6 +93,30 @@ impl Database {
         }
     }
 
+    /// Opens a session in another database of its server, with the same login.
+    pub(super) async fn neighbour(&self, name: &str) -> sqlx::Result<PgConnection> {
+        in_time(open(&self.options.clone().database(name))).await
+    }
+
+    pub(super) async fn is_unfinished(&mut self) -> Result<bool, Failure> {
+        restore::is_unfinished(&mut self.session)
+            .await
+            .context(format!("cannot read the schemas of {}", self.name))
+    }
+
+    pub(super) async fn refuse_unfinished(&mut self) -> Result<(), Failure> {
+        if self.is_unfinished().await? {
+            return Err(Failure::new(Exit::Refused, format!("{}: {}", self.name, restore::UNFINISHED)));
+        }
+        Ok(())
+    }
+
+    /// Runs statements whose names and values are quoted already.
+    pub(super) async fn run(&mut self, sql: String) -> Result<(), Failure> {
+        let ran = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut self.session).await;
+        ran.map(drop).context(format!("a statement in {} has failed", self.name))
+    }
+
     pub(super) fn is(&self, other: &Self) -> bool {
         (&self.server, &self.name_at_server) == (&other.server, &other.name_at_server)
     }
@@ -107,11 +132,13 @@ impl Database {
 
     /// Whether its server has this database, and lets clients into it.
     pub(super) async fn is_beside(&mut self, other: &Origin) -> Result<bool, Failure> {
+        if self.system() != other.system {
+            return Ok(false);
+        }
         let is_open =
             sqlx::query_scalar("SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1 AND datallowconn)");
         let is_open = is_open.bind(&other.database).fetch_one(&mut self.session).await;
-        let is_open: bool = is_open.context(format!("cannot list the databases beside {}", self.name))?;
-        Ok(is_open && self.system() == other.system)
+        is_open.context(format!("cannot list the databases beside {}", self.name))
     }
 
     /// Runs statements, and returns the text with which their last row begins.
@@ -128,12 +155,12 @@ impl Database {
     }
 }
 
-async fn open(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
+pub(super) async fn open(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
     let mut session = session::open(&options.clone().disable_statement_logging(), Pooler::Refused).await?;
     session.execute("SET search_path = pg_catalog").await?;
     Ok(session)
 }
 
-async fn in_time<T>(work: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
+pub(super) async fn in_time<T>(work: impl Future<Output = sqlx::Result<T>>) -> sqlx::Result<T> {
     tokio::time::timeout(BACKUP_CONNECT.get(), work).await.map_err(std::io::Error::from)?
 }

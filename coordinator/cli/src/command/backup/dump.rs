@@ -13,8 +13,9 @@ use pactum_coordinator::decision_log::{Access, DecisionLog};
 
 use super::catalog::{Catalog, Stage};
 use super::database::Database;
-use super::folder::{self, Draft, Entry, FORMAT, Manifest};
+use super::folder::{self, Draft, Entry, FORMAT, Manifest, Origin};
 use super::program::Program;
+use super::settings;
 use super::system::{HELP, LOG, Places, System, at_one_moment};
 use crate::command::log::Opened;
 use crate::exit::Exit;
@@ -25,8 +26,31 @@ use crate::typed;
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 const EXPORT: &str = "ROLLBACK AND CHAIN; SELECT pg_export_snapshot()";
 
-/// The pauses before the repetitions of a dump that a migration has spoiled. A migration often has several steps.
-const PAUSES: [Duration; 2] = [Duration::ZERO, Duration::from_secs(2)];
+/// The pauses before the repetitions of a dump that a migration has spoiled. A migration often has several steps. A spoiled
+/// attempt usually ends before it has copied rows, so several quick ones look for a gap between frequent TRUNCATEs.
+const PAUSES: [Duration; 7] = {
+    let mut pauses = [Duration::ZERO; 7];
+    pauses[6] = Duration::from_secs(2);
+    pauses
+};
+
+/// `$1` table. It, its partitions and their sequences, each with its oid, and with its name if it is a table.
+const WITH_PARTS: &str = "\
+WITH tables AS (
+    SELECT oid FROM pg_class
+    WHERE oid IN (SELECT to_regclass($1) UNION SELECT relid FROM pg_partition_tree(to_regclass($1)))
+      AND relkind IN ('r', 'p') AND relnamespace::regnamespace::text NOT IN ('pactum', 'pactum_participant'))
+SELECT oid::int8, oid::regclass::text FROM tables
+UNION SELECT objid::int8, NULL FROM pg_depend JOIN pg_sequence ON seqrelid = objid
+      WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid IN (TABLE tables)";
+
+const AFTER_MIGRATION: &str = "run the command again when the migration has ended. For a table that is truncated all \
+                               the time, add --without-rows SCHEMA.TABLE";
+
+/// A part of the log that this login may not read. The log's own login then dumps it into a file of its own.
+const UNREADABLE_LOG: &str = "\
+SELECT relname::text FROM pg_class WHERE relnamespace = to_regnamespace('pactum') AND relkind IN ('r', 'S')
+AND NOT (has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT'))";
 
 const JOURNAL: &str = "SELECT to_regclass('pactum_participant.journal')::text";
 
@@ -38,31 +62,58 @@ pub(crate) struct Dump {
     /// A new or empty folder for the backup
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
+    /// Fail if transactions of the log have changed a resource that no --database names
+    #[arg(long)]
+    require_all: bool,
+    /// A resource that --require-all does not require; can be repeated
+    #[arg(long, value_name = "NAME", requires = "require_all")]
+    except: Vec<String>,
+    /// Dump this table without its rows, so that it may be truncated meanwhile; can be repeated
+    #[arg(long, value_name = "SCHEMA.TABLE")]
+    without_rows: Vec<String>,
 }
 
 impl Dump {
     pub(super) async fn run(self, output: &Output) -> Result<(), Failure> {
         let mut system = self.places.connect().await?;
         let log = system.open_log(Access::Read, output).await?;
-        let with_log = system.databases.iter().filter(|it| system.logs.iter().any(|log| log.is(it)));
-        let with_log: Vec<ResourceName> = with_log.map(|it| it.name.clone()).collect();
-        if system.logs.len() > 1 {
-            leave_out_the_log(&mut system, output).await?;
+        let omitted = system.omitted().await?;
+        if let Some(name) = omitted.iter().find(|name| self.require_all && !self.except.contains(name)) {
+            return Err(Failure::new(Exit::Refused, format!("the backup would be partial, without {name}"))
+                .next(format!("add --database {name}=URL, or --except {name}")));
         }
+        try_join_all(system.all().map(Database::revive)).await?;
+        let mut exports = Exports::new(system, &self.without_rows, output).await?;
         let to = typed::meant(&self.to);
         let draft = Draft::begin(&to)?;
-        let mut exports = Exports { system, with_log, ids: Vec::new() };
-        let manifest = exports.dump_until_unspoiled(log, &draft.incomplete, output).await?;
+        let mut manifest = exports.dump_until_unspoiled(log, &draft.incomplete, output).await?;
+        manifest.omitted = omitted;
         draft.complete(&manifest)?;
-        if !output.for_people() {
-            return output.document(&manifest);
+        if output.for_people() { output.text(manifest.summary(&to)) } else { output.document(&manifest) }
+    }
+}
+
+/// What is dumped of one database.
+#[derive(Default)]
+struct Selection {
+    /// For `pg_dump`.
+    arguments: Vec<OsString>,
+    /// The oids of the relations that may be truncated.
+    without_rows: Vec<i64>,
+}
+
+impl Selection {
+    /// Returns whether the database has this table.
+    async fn leave_out_rows(&mut self, database: &mut Database, table: &str) -> Result<bool, Failure> {
+        let parts = sqlx::query_as(WITH_PARTS).bind(table).fetch_all(&mut database.session).await;
+        let parts: Vec<(i64, Option<String>)> =
+            parts.context(format!("cannot look for the table {table}"))?;
+        for (oid, name) in &parts {
+            self.without_rows.push(*oid);
+            self.arguments
+                .extend(name.iter().map(|name| OsString::from(format!("--exclude-table-data={name}"))));
         }
-        let bytes: u64 = manifest.entries().map(|entry| entry.bytes).sum();
-        output.text(format_args!(
-            "the backup in {} is complete: {bytes} bytes, as of {}",
-            to.display(),
-            manifest.taken_at
-        ))
+        Ok(!parts.is_empty())
     }
 }
 
@@ -100,7 +151,8 @@ impl From<Failure> for Spoiled {
 /// The session must be in the transaction that has exported the snapshot.
 async fn dump(
     database: &mut Database,
-    mut arguments: Vec<OsString>,
+    snapshot: &str,
+    selection: &Selection,
     to: &Path,
     output: &Output,
 ) -> Result<Entry, Spoiled> {
@@ -108,16 +160,19 @@ async fn dump(
     // If `pg_dump` is a script, the program behind it outlives a spoiled attempt. It must not reach the next one's file.
     let own_folder = tempfile::tempdir_in(to).context(&not_written)?;
     let file = folder::file(own_folder.path(), database.name.as_str());
+    let mut arguments = selection.arguments.clone();
+    arguments.push(format!("--snapshot={snapshot}").into());
     arguments.extend(["--format=custom".into(), "--file".into(), file.clone().into()]);
     let mut program = Program::start("pg_dump", &arguments, database, output)?;
-    let at_snapshot = read_catalog(database).await?;
+    let at_snapshot = read_catalog(database, selection).await?;
     // It then has the snapshot and all definitions, and has locked all tables.
     program.next_table().await;
+    database.revive().await?;
     database.text("ROLLBACK").await?;
-    compare(database, &at_snapshot, Stage::Definitions).await?;
+    compare(database, selection, &at_snapshot, Stage::Definitions).await?;
 
     let finished = program.finish().await;
-    let compared = compare(database, &at_snapshot, Stage::Rows).await;
+    let compared = compare(database, selection, &at_snapshot, Stage::Rows).await;
     // A migration can also be why the program has failed.
     if !matches!(compared, Err(Spoiled::Migrated(_))) {
         finished?;
@@ -127,10 +182,15 @@ async fn dump(
     Ok(Entry::read(to, database.name.as_str()).await?)
 }
 
-async fn compare(database: &mut Database, at_snapshot: &Catalog, stage: Stage) -> Result<(), Spoiled> {
+async fn compare(
+    database: &mut Database,
+    selection: &Selection,
+    at_snapshot: &Catalog,
+    stage: Stage,
+) -> Result<(), Spoiled> {
     database.revive().await?;
     database.text(BEGIN).await?;
-    let now = read_catalog(database).await?;
+    let now = read_catalog(database, selection).await?;
     database.text("ROLLBACK").await?;
     match at_snapshot.changed(&now, stage) {
         Some(object) => Err(Spoiled::Migrated(format!(
@@ -141,21 +201,64 @@ async fn compare(database: &mut Database, at_snapshot: &Catalog, stage: Stage) -
     }
 }
 
-async fn read_catalog(database: &mut Database) -> Result<Catalog, Failure> {
+async fn read_catalog(database: &mut Database, selection: &Selection) -> Result<Catalog, Failure> {
     let only_schema = (database.name.as_str() == LOG).then_some("pactum");
-    let catalog = Catalog::read(&mut database.session, only_schema).await;
+    let catalog = Catalog::read(&mut database.session, only_schema, &selection.without_rows).await;
     catalog.context(format!("cannot read the catalog of {}", database.name))
 }
 
 struct Exports {
     system: System,
-    /// The databases that also contain the log.
-    with_log: Vec<ResourceName>,
-    /// In the order of [`all`](Self::all).
+    /// The database whose dump contains the log.
+    log_in: Option<String>,
+    log_origin: Option<Origin>,
+    /// These two are in the order of [`all`](Self::all).
+    selections: Vec<Selection>,
     ids: Vec<String>,
 }
 
 impl Exports {
+    async fn new(mut system: System, without_rows: &[String], output: &Output) -> Result<Self, Failure> {
+        let mut log_in = None;
+        let mut log_origin = None;
+        let shared = system.databases.iter().filter(|it| system.logs.iter().any(|log| log.is(it)));
+        let with_log: Vec<ResourceName> = shared.map(|it| it.name.clone()).collect();
+        if let [log] = &system.logs[..] {
+            log_origin = Some(log.origin());
+            // Objects of the user may depend on the log, and only one dump can put both in order.
+            if let Some(place) = system.databases.iter().position(|it| it.is(log))
+                && system.databases[place].text(UNREADABLE_LOG).await?.is_none()
+            {
+                system.databases[..=place].rotate_right(1);
+                log_in = Some(system.databases[0].name.to_string());
+                system.logs.clear();
+            }
+        } else {
+            leave_out_the_log(&mut system, output).await?;
+        }
+        let mut selections = Vec::new();
+        let mut unknown: Vec<&String> = without_rows.iter().collect();
+        for database in system.all() {
+            let mut selection = Selection::default();
+            if database.name.as_str() == LOG {
+                selection.arguments.push("--schema=pactum".into());
+            } else if log_in.is_none() && with_log.contains(&database.name) {
+                selection.arguments.push("--exclude-schema=pactum".into());
+            }
+            for table in without_rows {
+                if selection.leave_out_rows(database, table).await? {
+                    unknown.retain(|it| *it != table);
+                }
+            }
+            selections.push(selection);
+        }
+        if let Some(table) = unknown.first() {
+            return Err(Failure::usage(format!("--without-rows: no database has a table {table} of yours"))
+                .next("name it with its schema, like public.imports"));
+        }
+        Ok(Self { system, log_in, log_origin, selections, ids: Vec::new() })
+    }
+
     /// All databases are dumped again, since they agree only at one moment.
     async fn dump_until_unspoiled(
         &mut self,
@@ -171,8 +274,7 @@ impl Exports {
                 Err(Spoiled::Migrated(problem)) => problem,
             };
             let Some(pause) = pauses.next() else {
-                return Err(Failure::new(Exit::Refused, problem)
-                    .next("run the command again when the migration has ended"));
+                return Err(Failure::new(Exit::Refused, problem).next(AFTER_MIGRATION));
             };
             output.note(format_args!("{problem}; beginning again"));
             // The other dumps were cancelled, perhaps amid a statement.
@@ -188,6 +290,10 @@ impl Exports {
         to: &Path,
         output: &Output,
     ) -> Result<Manifest, Spoiled> {
+        let mut settings = Vec::new();
+        for database in &mut self.system.databases {
+            settings.extend(settings::read(database).await?);
+        }
         for database in self.all() {
             database.text(BEGIN).await?;
         }
@@ -196,25 +302,28 @@ impl Exports {
         let cluster = log.cluster().to_string();
         drop(log);
         output.hint(format_args!("took the snapshots; commits were held for {held} ms"));
-        let with_log = self.with_log.clone();
-        let dumps = std::mem::take(&mut self.ids).into_iter().zip(self.all()).map(|(id, database)| {
-            let mut arguments = vec![OsString::from(format!("--snapshot={id}"))];
-            if database.name.as_str() == LOG {
-                arguments.push("--schema=pactum".into());
-            } else if with_log.contains(&database.name) {
-                arguments.push("--exclude-schema=pactum".into());
-            }
-            dump(database, arguments, to, output)
-        });
+        let dumps = self.system.all().zip(&self.ids).zip(&self.selections);
+        let dumps = dumps.map(|((database, id), selection)| dump(database, id, selection, to, output));
         let (mut logs, databases): (Vec<_>, _) =
             try_join_all(dumps).await?.into_iter().partition(|it| it.name == LOG);
         let origins = self.system.databases.iter().map(Database::origin).collect();
-        Ok(Manifest { format: FORMAT, cluster, taken_at, log: logs.pop(), databases, origins })
+        Ok(Manifest {
+            format: FORMAT,
+            cluster,
+            taken_at,
+            log: logs.pop(),
+            log_in: self.log_in.clone(),
+            databases,
+            origins,
+            log_origin: self.log_origin.clone(),
+            omitted: Vec::new(),
+            settings,
+        })
     }
 
-    /// The log comes first. So it calls no commit finished of which a journal lacks the end.
+    /// The log, or the database that contains it, comes first. So it calls no commit finished of which a journal lacks the end.
     fn all(&mut self) -> impl Iterator<Item = &mut Database> {
-        self.system.logs.iter_mut().chain(&mut self.system.databases)
+        self.system.all()
     }
 }
 

@@ -17,24 +17,41 @@ const MANIFEST: &str = "manifest.json";
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 const INCOMPLETE: &str = "incomplete";
 
-/// The version of the manifest.
-pub(super) const FORMAT: u32 = 1;
+/// The version of the manifest. Version 1 has no `log_in`, so its readers would leave such a log unsettled.
+pub(super) const FORMAT: u32 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub(super) format: u32,
     pub(super) cluster: String,
     pub(super) taken_at: String,
-    /// A log on several servers is not dumped.
+    /// The log's own file. A log on several servers is not dumped.
     pub(super) log: Option<Entry>,
+    /// The database whose file contains the log instead.
+    pub(super) log_in: Option<String>,
     pub(super) databases: Vec<Entry>,
     /// Where the databases were.
     #[serde(default)]
     pub(super) origins: Vec<Origin>,
+    pub(super) log_origin: Option<Origin>,
+    /// The resources that the log's transactions change, and that were not dumped.
+    #[serde(default)]
+    pub(super) omitted: Vec<String>,
+    #[serde(default)]
+    pub(super) settings: Vec<Setting>,
+}
+
+/// One of Pactum's settings of a database, or of a role in it.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Setting {
+    pub(super) database: String,
+    pub(super) role: Option<String>,
+    pub(super) name: String,
+    pub(super) value: String,
 }
 
 /// A database, by its server's system identifier and its name there.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Origin {
     pub(super) system: String,
     pub(super) database: String,
@@ -78,9 +95,12 @@ impl Manifest {
             .map_err(|error| refused().cause(format!("{MANIFEST}: {error}")))?;
         let manifest: Self = serde_json::from_reader(io::BufReader::new(file.take(MANIFEST_BYTES_MAX)))
             .map_err(|error| refused().cause(format!("{MANIFEST}: {error}")))?;
-        if manifest.format != FORMAT {
+        if !(1..=FORMAT).contains(&manifest.format) {
             return Err(Failure::new(Exit::Refused, format!("the backup has format {}", manifest.format))
                 .next("use a newer pactum"));
+        }
+        if manifest.log_in.as_ref().is_some_and(|name| manifest.databases.iter().all(|it| it.name != *name)) {
+            return Err(refused().cause(format!("{MANIFEST} lacks the database with the log")));
         }
         for entry in manifest.entries() {
             pactum::ResourceName::new(&entry.name).map_err(|error| refused().because(&error))?;
@@ -93,6 +113,16 @@ impl Manifest {
             }
         }
         Ok(manifest)
+    }
+
+    pub(super) fn summary(&self, folder: &Path) -> String {
+        let bytes: u64 = self.entries().map(|entry| entry.bytes).sum();
+        let state = if self.omitted.is_empty() {
+            String::from("complete")
+        } else {
+            format!("partial, without {}", self.omitted.join(", "))
+        };
+        format!("the backup in {} is {state}: {bytes} bytes, as of {}", folder.display(), self.taken_at)
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::try_join_all;
 use pactum::ResourceName;
 use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError};
 use pactum_coordinator::decision_log::{
@@ -17,10 +18,12 @@ use pactum_core::snapshot::Standing;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
+use super::archive;
 use super::database::Database;
 use super::system::{HELP, Places, System, at_one_moment, refused};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::global::duration;
 use crate::output::Output;
 use crate::{act, server};
 
@@ -48,6 +51,9 @@ pub(crate) struct Point {
     name: String,
     #[command(flatten)]
     places: Places,
+    /// How long to wait until the servers have archived the point
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration)]
+    archive_timeout: Duration,
 }
 
 fn name(text: &str) -> Result<String, &'static str> {
@@ -99,7 +105,7 @@ impl Point {
             Err(Failure::new(Exit::Refused, format!("the name {name} was used before"))
                 .next("choose another: a recovery stops at the first point of a name"))
         } else {
-            points.make().await
+            points.make(self.archive_timeout).await
         };
         let (kind, result) = match (&held, &points.made) {
             (Ok(_), _) => (AuditKind::Done, String::from("made in each server")),
@@ -175,11 +181,14 @@ struct Points<'a> {
 }
 
 impl Points<'_> {
-    async fn make(&mut self) -> Result<u128, Failure> {
+    async fn make(&mut self, archive_timeout: Duration) -> Result<u128, Failure> {
         let held = at_one_moment(&Arc::clone(&self.log), self).await?;
         for server in &mut self.servers {
             server.text(SWITCH).await?;
         }
+        let points = self.servers.iter_mut().zip(self.made.iter().flatten());
+        try_join_all(points.map(|(server, made)| archive::wait_for(server, &made.wal_file, archive_timeout)))
+            .await?;
         Ok(held)
     }
 }

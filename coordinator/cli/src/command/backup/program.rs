@@ -1,16 +1,18 @@
-//! Runs `pg_dump` or `pg_restore` on one database, and shows its progress.
+//! Runs `pg_dump` or `pg_restore` on one database, and shows its messages and its progress.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use pactum_guards::tls::is_pem;
+use sqlx::Connection as _;
+use sqlx::postgres::PgConnectOptions;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Split};
 use tokio::process::{Child, ChildStderr, Command};
 
-use super::database::Database;
+use super::database::{self, Database};
 use crate::failure::{Context as _, Failure};
 use crate::output::Output;
 
@@ -19,64 +21,62 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// How the two programs say that they begin with the rows of a table.
 const NEXT_TABLE: [&str; 2] = ["dumping contents of table ", "processing data for table "];
 
+/// How their messages begin that are more than progress.
+const LEVELS: [&str; 5] = ["error:", "fatal:", "warning:", "detail:", "hint:"];
+
 /// The most lines of its messages that an error repeats.
 const LINES_MAX: usize = 8;
 
+/// For whose locks the programs in this database wait. A prepared transaction has the process id 0.
+const BLOCKERS: &str = "\
+SELECT string_agg(DISTINCT coalesce(l.relation::regclass::text, l.locktype) || ', behind '
+                           || CASE blocker WHEN 0 THEN 'a prepared transaction' ELSE 'process ' || blocker END, '; ')
+FROM pg_stat_activity a JOIN pg_locks l ON l.pid = a.pid AND NOT l.granted, unnest(pg_blocking_pids(a.pid)) blocker
+WHERE a.application_name = 'pactum-backup' AND a.datname = current_database()";
+
 /// Dropping it kills the program.
 pub(super) struct Program<'a> {
-    /// For people: `pg_dump of orders`.
-    title: String,
+    name: &'static str,
+    database: String,
+    options: PgConnectOptions,
     child: Child,
     _certificates: Vec<NamedTempFile>,
     lines: Split<BufReader<ChildStderr>>,
-    /// From its first error on; or else its last line.
+    /// Its last warnings and errors.
     messages: Vec<String>,
     tables: usize,
-    table: String,
+    /// What it is doing, in its own words.
+    step: String,
     began: Instant,
     ticks: tokio::time::Interval,
+    silent_ticks: u32,
     output: &'a Output,
 }
 
 impl<'a> Program<'a> {
     pub(super) fn start(
-        program: &str,
+        name: &'static str,
         arguments: &[OsString],
         database: &Database,
         output: &'a Output,
     ) -> Result<Self, Failure> {
-        let mut command = Command::new(program);
-        // Without --dbname, pg_restore would print its statements. The variables name the database.
-        command
-            .args([
-                "--verbose",
-                "--no-password",
-                "--dbname=application_name=pactum-backup connect_timeout=15",
-            ])
-            .args(arguments);
-        let certificates =
-            set_variables(&mut command, database).context("cannot write a certificate to a file")?;
-        let started = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn();
-        let mut child = started.map_err(|error| {
-            Failure::failed(format!("cannot start {program}")).because(&error).next(
-                "put PostgreSQL's client programs on the PATH, in the version of the server or a newer one",
-            )
-        })?;
+        let (mut command, certificates) = connected(name, database)?;
+        let mut child = spawn(command.arg("--verbose").args(arguments))?;
+        let mut ticks = tokio::time::interval(PROGRESS_EVERY);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         Ok(Self {
-            title: format!("{program} of {}", database.name),
+            name,
+            database: database.name.to_string(),
+            options: database.options.clone(),
             lines: BufReader::new(child.stderr.take().expect("it is piped")).split(b'\n'),
             child,
             _certificates: certificates,
             messages: Vec::new(),
             tables: 0,
-            table: String::from("the schema"),
+            step: String::from("starting"),
             began: Instant::now(),
-            ticks: tokio::time::interval(PROGRESS_EVERY),
+            ticks,
+            silent_ticks: 0,
             output,
         })
     }
@@ -87,50 +87,110 @@ impl<'a> Program<'a> {
             let line = tokio::select! {
                 line = self.lines.next_segment() => line,
                 _ = self.ticks.tick() => {
-                    self.show(&format!("at {}", self.table));
+                    self.tick().await;
                     continue;
                 }
             };
             let Ok(Some(line)) = line else { return false };
-            let line = String::from_utf8_lossy(&line).replace(char::is_control, " ");
-            if let Some((_, table)) = NEXT_TABLE.iter().find_map(|words| line.split_once(words)) {
-                (self.tables, self.table) = (self.tables + 1, table.to_owned());
-                return true;
-            }
-            if self.messages.first().is_none_or(|first| !first.contains("error:")) {
-                self.messages.clear();
-            }
-            if self.messages.len() < LINES_MAX && !line.trim().is_empty() {
+            self.silent_ticks = 0;
+            let line = printable(&String::from_utf8_lossy(&line));
+            // The lines of parallel jobs can run into each other, so a level counts anywhere.
+            let is_message = LEVELS.iter().any(|level| line.contains(&format!(": {level}")));
+            let step = line.strip_prefix(self.name).and_then(|rest| rest.strip_prefix(": "));
+            if let Some(step) = step.filter(|_| !is_message) {
+                step.clone_into(&mut self.step);
+                if NEXT_TABLE.iter().any(|words| step.starts_with(words)) {
+                    self.tables += 1;
+                    return true;
+                }
+            } else if !line.trim().is_empty() {
+                self.output.note(format_args!("{}: {line}", self.database));
+                if self.messages.len() == LINES_MAX {
+                    self.messages.remove(0);
+                }
                 self.messages.push(line);
             }
         }
     }
 
-    pub(super) async fn finish(mut self) -> Result<(), Failure> {
+    pub(super) async fn wait(&mut self) -> Result<ExitStatus, Failure> {
         while self.next_table().await {}
         let status = self.child.wait().await.context("cannot wait for a program")?;
-        if !status.success() {
-            let failure = Failure::failed(format!("{} has failed ({status})", self.title));
-            return Err(self.messages.into_iter().fold(failure, Failure::cause));
+        self.show(if status.success() { "done" } else { "ended with errors" });
+        Ok(status)
+    }
+
+    pub(super) async fn finish(mut self) -> Result<(), Failure> {
+        let status = self.wait().await?;
+        if status.success() { Ok(()) } else { Err(self.failure(status)) }
+    }
+
+    pub(super) fn failure(self, status: ExitStatus) -> Failure {
+        let failure = Failure::failed(format!("{} of {} has failed ({status})", self.name, self.database));
+        self.messages.into_iter().fold(failure, Failure::cause)
+    }
+
+    /// The programs do not say that they wait for a lock. The longer a silence lasts, the less often the server is asked.
+    async fn tick(&mut self) {
+        self.show(&self.step);
+        if self.silent_ticks.is_power_of_two()
+            && let Ok(Some(blockers)) = database::in_time(self.blockers()).await
+        {
+            let blockers = printable(&blockers);
+            self.output
+                .note(format_args!("{} of {} waits for a lock on {blockers}", self.name, self.database));
         }
-        self.show("done");
-        Ok(())
+        self.silent_ticks += 1;
+    }
+
+    async fn blockers(&self) -> sqlx::Result<Option<String>> {
+        let mut session = database::open(&self.options).await?;
+        let blockers = sqlx::query_scalar(BLOCKERS).fetch_one(&mut session).await?;
+        session.close().await?;
+        Ok(blockers)
     }
 
     fn show(&self, state: &str) {
-        self.output.hint(format_args!(
-            "{}: {state} (tables: {}, {} s)",
-            self.title,
-            self.tables,
-            self.began.elapsed().as_secs()
-        ));
+        let Self { name, database, tables, .. } = self;
+        let seconds = self.began.elapsed().as_secs();
+        self.output.hint(format_args!("{name} of {database}: {state} (tables: {tables}, {seconds} s)"));
     }
+}
+
+pub(super) fn printable(line: &str) -> String {
+    line.replace(char::is_control, " ")
+}
+
+pub(super) fn command(name: &str) -> Command {
+    let mut command = Command::new(name);
+    command.env("LC_ALL", "C").env("PG_COLOR", "never");
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    command
+}
+
+/// A command that connects to this database. The files must last until it has ended.
+pub(super) fn connected(name: &str, database: &Database) -> Result<(Command, Vec<NamedTempFile>), Failure> {
+    let mut command = command(name);
+    // Without --dbname, pg_restore would print its statements. The variables name the database.
+    command.args(["--no-password", "--dbname=application_name=pactum-backup connect_timeout=15"]);
+    let certificates =
+        set_variables(&mut command, database).context("cannot write a certificate to a file")?;
+    Ok((command, certificates))
+}
+
+pub(super) fn spawn(command: &mut Command) -> Result<Child, Failure> {
+    let started = command.spawn();
+    started.map_err(|error| {
+        Failure::failed(format!("cannot start {}", command.as_std().get_program().to_string_lossy()))
+            .because(&error)
+            .next("put PostgreSQL's client programs on the PATH, in the version of the server or a newer one")
+    })
 }
 
 /// Returns the private files of the certificates and keys that the URL has as text.
 fn set_variables(command: &mut Command, database: &Database) -> io::Result<Vec<NamedTempFile>> {
     // A service's parameters would replace the variables.
-    command.envs(&database.variables).env_remove("PGSERVICE").env("LC_ALL", "C");
+    command.envs(&database.variables).env_remove("PGSERVICE");
     let mut files = Vec::new();
     for (name, text) in
         database.variables.iter().filter(|(name, value)| name.starts_with("PGSSL") && is_pem(value))

@@ -1,158 +1,156 @@
-//! `pactum backup restore`. The log comes last, so that its presence shows that all databases are complete.
+//! `pactum backup restore`: `prepare`, `pg_restore` and `settle`.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::num::NonZeroU16;
+use std::path::Path;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use futures::future::try_join_all;
-use pactum::Cluster;
-use pactum_coordinator::decision_log::postgres::{Restored, settle_restored};
 
-use super::database::{A_TABLE, Database};
-use super::folder::{self, Manifest, Origin};
-use super::program::Program;
-use super::published;
-use super::system::{HELP, Places, System};
-use crate::exit::Exit;
-use crate::failure::{Context as _, Failure};
+use super::contents::Contents;
+use super::database::Database;
+use super::mark;
+use super::prepare::Prepare;
+use super::program::{self, Program};
+use super::settle::{Compared, settle};
+use super::system::HELP;
+use super::target::{BEGIN_AGAIN, Target};
+use crate::failure::Failure;
 use crate::output::Output;
-use crate::{server, typed};
 
-pub(super) const BEGIN_AGAIN: &str =
-    "the databases may be restored in part: drop and create them, and run the command again";
+/// With these options, `pg_restore` would write elsewhere than into the databases that were checked.
+const ELSEWHERE: [(char, &str); 5] =
+    [('C', "create"), ('d', "dbname"), ('f', "file"), ('h', "host"), ('p', "port")];
 
-const A_LOG: &str = "SELECT 'the schema ' || to_regnamespace('pactum')";
+const WITHOUT_RIGHTS: [(char, &str); 3] = [('O', "no-owner"), ('x', "no-acl"), ('x', "no-privileges")];
 
-/// Each message of a dump belongs to a transaction that is whole, so no relay has to ask a log. The holders of leases are
-/// processes of the original.
-const TAKE_OVER: &str = "\
-DO $$ BEGIN
-IF to_regclass('pactum_participant.outbox') IS NOT NULL THEN
-    UPDATE pactum_participant.outbox SET branch = NULL WHERE branch IS NOT NULL;
-END IF;
-IF to_regclass('pactum_participant.lease') IS NOT NULL THEN
-    UPDATE pactum_participant.lease SET until = now() WHERE until > now();
-END IF;
-END $$";
+/// The short options of `pg_restore` that take a value.
+const WITH_VALUE: &str = "dfFhIjLnNpPStTU";
 
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Restore {
-    /// The folder that `pactum backup dump` has written
-    #[arg(long, value_name = "DIR")]
-    from: PathBuf,
-    /// What the restored system is for
-    #[arg(long = "as", value_name = "PURPOSE")]
-    purpose: Purpose,
     #[command(flatten)]
-    places: Places,
+    prepare: Prepare,
     /// Give everything to the logins in the URLs, and restore no grants; for servers that lack the original's roles
     #[arg(long)]
     no_owner: bool,
-    /// Restore into databases that publish new tables by logical replication; their subscribers have the tables
-    #[arg(long)]
-    subscribers_ready: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Purpose {
-    /// The original is gone
-    Replacement,
-    /// For tests, while the original goes on
-    Copy,
+    /// How many sessions restore each database
+    #[arg(long, value_name = "NUMBER")]
+    jobs: Option<NonZeroU16>,
+    /// Options for each run of `pg_restore`
+    #[arg(last = true, value_name = "OPTION")]
+    options: Vec<String>,
 }
 
 impl Restore {
     pub(super) async fn run(self, output: &Output) -> Result<(), Failure> {
-        let from = typed::meant(&self.from);
-        let manifest = Manifest::verified(&from).await?;
-        let cluster = Cluster::new(&manifest.cluster).context("the manifest is invalid")?;
-        let mut system = self.places.connect().await?;
-        let names: Vec<String> = manifest.databases.iter().map(|entry| entry.name.clone()).collect();
-        check(&mut system, &names, manifest.log.is_some()).await?;
-        if self.purpose == Purpose::Replacement {
-            check_gone(&mut system, &manifest.origins).await?;
+        if let Some(option) = find(&self.options, &ELSEWHERE) {
+            return Err(Failure::usage(format!(
+                "with --{option}, pg_restore would not write to the given databases"
+            ))
+            .next("leave it out; or run pg_restore yourself, and then `pactum backup settle`"));
         }
-        if !self.subscribers_ready {
-            published::check(&mut system, &from, manifest.log.is_some()).await?;
+        let mut options: Vec<OsString> = self.options.iter().map(Into::into).collect();
+        options.extend(self.jobs.map(|jobs| format!("--jobs={jobs}").into()));
+        if self.no_owner {
+            options.extend(["--no-owner".into(), "--no-acl".into()]);
         }
-        let restore = async |database: &Database| {
-            // Only a superuser could restore grants on the server's own functions.
-            let options = ["--single-transaction", "--exclude-schema=pg_catalog"]
-                .into_iter()
-                .chain(["--no-owner", "--no-acl"].into_iter().filter(|_| self.no_owner));
-            let mut arguments: Vec<OsString> = options.chain(["--"]).map(Into::into).collect();
-            arguments.push(folder::file(&from, database.name.as_str()).into());
-            Program::start("pg_restore", &arguments, database, output)?.finish().await.map_err(in_part)
-        };
-        try_join_all(system.databases.iter().map(&restore)).await?;
-        for database in &mut system.databases {
-            database.text(TAKE_OVER).await.map_err(in_part)?;
+        let with_rights = !self.no_owner && find(&self.options, &WITHOUT_RIGHTS).is_none();
+
+        let mut target = self.prepare.check(output).await?;
+        // A mistyped option, or a program that is too old for the files, must not spoil the empty databases.
+        let mut trial = program::command("pg_restore");
+        trial.args(&options).args(["--list", "--"]).arg(target.file(&target.system.databases[0]));
+        Contents::printed_by(trial).await?;
+
+        mark::set(&mut target.system, output).await?;
+        let runs = Runs { options, with_rights, output };
+        let is_clean = runs.restore_all(&mut target).await.map_err(|failure| failure.next(BEGIN_AGAIN))?;
+        // An option can make the program leave something out, and still succeed.
+        let compared = if is_clean && self.options.is_empty() { Compared::Nothing } else { Compared::All };
+        settle(target, compared, with_rights, output).await
+    }
+}
+
+/// Returns the long name of one of the `wanted` options. They may be abbreviated, or joined as in `-cC`.
+fn find(options: &[String], wanted: &[(char, &'static str)]) -> Option<&'static str> {
+    let is = |given: &str, short: char, long: &str| {
+        if let Some(rest) = given.strip_prefix("--") {
+            let name = rest.split_once('=').map_or(rest, |(name, _)| name);
+            return !name.is_empty() && long.starts_with(name);
         }
-        let mut restored = None;
-        if let (Some(_), [log]) = (&manifest.log, &system.logs[..]) {
-            restore(log).await?;
-            let purpose = if self.purpose == Purpose::Copy { Restored::Copy } else { Restored::Replacement };
-            let settled = settle_restored(&log.options, &cluster, &names, purpose).await;
-            restored =
-                Some(settled.map_err(|error| in_part(server::log_failure(&system.url, &error)))?.to_string());
+        let letters = given.strip_prefix('-').unwrap_or_default();
+        letters.chars().find(|letter| *letter == short || WITH_VALUE.contains(*letter)) == Some(short)
+    };
+    wanted.iter().find(|(short, long)| options.iter().any(|given| is(given, *short, long))).map(|it| it.1)
+}
+
+/// The runs of `pg_restore`. Each function returns whether they have reported no error.
+struct Runs<'a> {
+    options: Vec<OsString>,
+    with_rights: bool,
+    output: &'a Output,
+}
+
+impl Runs<'_> {
+    async fn restore_all(&self, target: &mut Target) -> Result<bool, Failure> {
+        let Some(file) = target.separate_log() else { return self.restore_databases(target).await };
+        let mut selection = Vec::new();
+        if target.manifest.log_in.is_some() {
+            // With --schema, pg_restore creates only what is in the schema.
+            let contents = Contents::of_file(&file, &["--schema-only"]).await?;
+            let owner = contents.owner_of_schema("pactum").filter(|_| self.with_rights);
+            let owner =
+                owner.map_or(String::from("CURRENT_USER"), |it| format!("\"{}\"", it.replace('"', "\"\"")));
+            target.system.logs[0].run(format!("CREATE SCHEMA pactum AUTHORIZATION {owner}")).await?;
+            selection.push("--schema=pactum");
         }
-        if !output.for_people() {
-            return output.document(&serde_json::json!({ "databases": names, "taken_at": manifest.taken_at, "cluster": restored }));
-        }
-        let log = restored.map_or(String::from("the first coordinator makes a new log"), |name| {
-            format!("the cluster is {name}")
+        // A view of the user may need the log's tables, and a trigger on these may need a function of the user.
+        let tables = [&selection[..], &["--section=pre-data", "--section=data"]].concat();
+        let rest = [&selection[..], &["--section=post-data"]].concat();
+        let log = &target.system.logs[0];
+        let mut is_clean = self.restore(log, &file, &tables).await?;
+        is_clean &= self.restore_databases(target).await?;
+        is_clean &= self.restore(log, &file, &rest).await?;
+        Ok(is_clean)
+    }
+
+    async fn restore_databases(&self, target: &Target) -> Result<bool, Failure> {
+        let runs = target.system.databases.iter().map(|database| async move {
+            let loses_log = target.had_log(database) && target.separate_log().is_some();
+            let selection = loses_log.then_some("--exclude-schema=pactum");
+            self.restore(database, &target.file(database), selection.as_slice()).await
         });
-        output.text(format_args!("restored {} as of {}; {log}", names.join(", "), manifest.taken_at))?;
-        if self.purpose == Purpose::Copy {
-            output
-                .hint("A relay sends the messages that waited in the original. Give it a broker for tests.");
+        Ok(!try_join_all(runs).await?.contains(&false))
+    }
+
+    async fn restore(&self, database: &Database, file: &Path, selection: &[&str]) -> Result<bool, Failure> {
+        let mut arguments = self.options.clone();
+        arguments.extend(selection.iter().map(OsString::from));
+        arguments.extend(["--".into(), file.into()]);
+        let mut program = Program::start("pg_restore", &arguments, database, self.output)?;
+        let status = program.wait().await?;
+        match status.code() {
+            Some(0) => Ok(true),
+            // It has stopped, or has gone on after errors. Only the database shows which.
+            Some(1) => Ok(false),
+            _ => Err(program.failure(status)),
         }
-        Ok(())
     }
 }
 
-/// Refuses what does not fit the backup, before anything is changed.
-async fn check(system: &mut System, names: &[String], has_log: bool) -> Result<(), Failure> {
-    let given: BTreeSet<&str> = system.databases.iter().map(|database| database.name.as_str()).collect();
-    if given != names.iter().map(String::as_str).collect() {
-        return Err(Failure::usage(format!("the backup has the databases {}", names.join(", ")))
-            .next("give --database NAME=URL for exactly these: they agree only with each other"));
-    }
-    if has_log && system.logs.len() > 1 {
-        return Err(Failure::usage("the backup has a log for one server")
-            .next("give one --log, and run `pactum log found` afterwards"));
-    }
-    let logs = system.logs.iter_mut().map(|log| (log, A_LOG));
-    for (database, question) in system.databases.iter_mut().map(|database| (database, A_TABLE)).chain(logs) {
-        if let Some(found) = database.text(question).await? {
-            let problem = format!("the database for {} is not empty: it has {found}", database.name);
-            return Err(
-                Failure::new(Exit::Refused, problem).next("create new databases; nothing was changed")
-            );
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_is_found_in_each_spelling() {
+        for option in ["--create", "--cr", "-C", "-cC", "-dshop", "--dbname=shop"] {
+            assert!(find(&[option.to_owned()], &ELSEWHERE).is_some(), "{option}");
+        }
+        for option in ["--clean", "--data-only", "--filter=list", "-Nshop", "-j4", "shop"] {
+            assert_eq!(find(&[option.to_owned()], &ELSEWHERE), None, "{option}");
         }
     }
-    Ok(())
-}
-
-/// Refuses an original that is still open on one of these servers. A URL that was not changed would go on writing there.
-async fn check_gone(system: &mut System, origins: &[Origin]) -> Result<(), Failure> {
-    let targets: Vec<Origin> = system.databases.iter().map(Database::origin).collect();
-    for origin in origins.iter().filter(|origin| !targets.contains(origin)) {
-        for database in &mut system.databases {
-            if database.is_beside(origin).await? {
-                let problem = format!("the original database {} still accepts connections", origin.database);
-                return Err(Failure::new(Exit::Refused, problem)
-                    .next("rename it, so that an old URL fails; or use --as copy. Nothing was changed"));
-            }
-        }
-    }
-    Ok(())
-}
-
-fn in_part(failure: Failure) -> Failure {
-    let for_roles =
-        if failure.line().contains(" role ") { "; create the role first, or add --no-owner" } else { "" };
-    failure.next(format!("{BEGIN_AGAIN}{for_roles}"))
 }

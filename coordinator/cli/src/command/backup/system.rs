@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use futures::future::try_join_all;
@@ -12,12 +12,14 @@ use pactum::resource::postgres::{evidence, list_prepared};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError, Snapshots};
 use pactum_coordinator::decision_log::{Access, DecisionLog, ListPage, StoredState};
+use pactum_core::id::BranchId;
 
 use super::database::{A_TABLE, Database};
+use super::whereabouts::{self, XIDS_MAX};
 use crate::command::log::{Opened, Which};
 use crate::config::gateway::{named, read_databases};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Context as _, Failure};
 use crate::output::Output;
 use crate::{server, typed};
 
@@ -26,6 +28,13 @@ pub(super) const LOG: &str = "decision-log";
 
 pub(super) const HELP: &str =
     "To keep passwords out of the command line, use --log-file and --database-file.";
+
+/// When the log was last restored or put in doubt. Older transactions may have run in the databases of an original.
+const LAST_EVENT: &str = "SELECT coalesce(extract(epoch FROM max(at)) * 1000000, 0)::int8 FROM pactum.events";
+
+/// Each resource of the log's commits, with one of its branches.
+const RESOURCES: &str = "\
+SELECT b ->> 'resource', min(b ->> 'branch') FROM pactum.decisions, json_array_elements(branches::json) b GROUP BY 1 ORDER BY 1";
 
 #[derive(Debug, Args)]
 pub(super) struct Places {
@@ -83,12 +92,36 @@ impl Places {
 }
 
 impl System {
+    /// The log comes first.
+    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Database> {
+        self.logs.iter_mut().chain(&mut self.databases)
+    }
+
+    /// As [`all`](Self::all), but a database with both the log and data comes once.
+    pub(super) fn distinct(&mut self) -> Vec<&mut Database> {
+        let others: Vec<_> =
+            self.databases.iter_mut().filter(|it| !self.logs.iter().any(|log| log.is(it))).collect();
+        self.logs.iter_mut().chain(others).collect()
+    }
+
+    /// The resources that any commit in the log has changed, and that are not among the databases.
+    pub(super) async fn omitted(&mut self) -> Result<Vec<String>, Failure> {
+        let all = sqlx::query_as(RESOURCES).fetch_all(&mut self.logs[0].session).await;
+        let mut all: Vec<(String, String)> = all.context("cannot read the resources of the log")?;
+        all.retain(|(_, branch)| !branch.parse::<BranchId>().is_ok_and(BranchId::is_remote));
+        all.retain(|(name, _)| self.databases.iter().all(|it| it.name.as_str() != name));
+        Ok(all.into_iter().map(|(name, _)| name).collect())
+    }
+
     /// Opens the log, and compares it with the databases.
     pub(super) async fn open_log(
         &mut self,
         access: Access,
         output: &Output,
     ) -> Result<Arc<dyn DecisionLog>, Failure> {
+        for database in self.all() {
+            database.refuse_unfinished().await?;
+        }
         let log = Opened::at(self.url.clone(), access).await?.log;
         // Only a prepared branch tells which log a database uses, and it lasts for milliseconds.
         for _ in 0..40 {
@@ -105,17 +138,37 @@ impl System {
         if newest.is_empty() {
             output.note("warning: the log has no transactions. If the services use another log, these databases may not agree");
         }
+        let last_event = sqlx::query_scalar::<_, i64>(LAST_EVENT).fetch_one(&mut self.logs[0].session).await;
+        let last_event = last_event.context("cannot read the events of the log")?;
+        let last_event = UNIX_EPOCH + Duration::from_micros(last_event.unsigned_abs());
+        // For each resource, the server of its newest transaction, and its newest xids there.
         let mut changed = BTreeMap::new();
         for stored in newest {
-            let StoredState::Decided { record, .. } = stored.state else { continue };
+            let StoredState::Decided { record, decided_at, .. } = stored.state else { continue };
             for it in record.branches.iter().filter(|it| !it.branch.id.is_remote()) {
-                let system = || evidence::read(&it.evidence).map(|(_, anchor)| anchor.system);
-                changed.entry(it.branch.resource.clone()).or_insert_with(system);
+                let (xid, system) =
+                    evidence::read(&it.evidence).map(|(xid, anchor)| (xid, anchor.system)).unzip();
+                let (newest_system, xids) = changed
+                    .entry(it.branch.resource.clone())
+                    .or_insert_with(|| (system.clone(), Vec::<u64>::new()));
+                if *newest_system == system && decided_at > last_event && xids.len() < XIDS_MAX {
+                    xids.extend(xid);
+                }
             }
         }
-        for (resource, system) in changed {
-            self.compare(&resource, system.as_deref(), output).await?;
+        for (resource, (system, _)) in &changed {
+            self.compare(resource, system.as_deref(), output).await?;
         }
+        let mut doubtful = Vec::new();
+        for database in &mut self.databases {
+            if let Some((Some(system), xids)) = changed.get(&database.name)
+                && system == database.system()
+            {
+                let unseen = whereabouts::unseen(database, xids).await;
+                doubtful.push((database, unseen));
+            }
+        }
+        whereabouts::check(doubtful).await?;
         Ok(log)
     }
 

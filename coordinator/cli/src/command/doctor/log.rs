@@ -13,7 +13,7 @@ use pactum_coordinator::decision_log::{
 use pactum_core::majority::majority;
 use pactum_guards::address::{AddressError, explain};
 use pactum_guards::session::{self, POOLER_CURE, Pooler, SharedSessions};
-use pactum_guards::{is_declared_durable, rights};
+use pactum_guards::{is_declared_durable, maintenance, rights};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _};
 
@@ -148,10 +148,25 @@ async fn ask(options: &PgConnectOptions, is_member: bool) -> Result<Vec<Finding>
             .unless(!in_recovery),
     );
     findings.extend(clock_of(&mut connection).await?);
-    if !in_recovery {
+    // Without its standby, the write would not return, and no finding would be shown.
+    let shortage = pactum_guards::standbys::shortage(&mut connection).await?;
+    if let Some(shortage) = shortage.filter(|_| !in_recovery) {
+        findings.retain(|finding| finding.what != STANDBYS);
+        findings.push(
+            Finding::bad(ABOUT, STANDBYS, format!("it has {shortage}")).next(pactum_guards::standbys::CURE),
+        );
+    } else if !in_recovery {
         findings.push(latency("write latency, from here", force(&mut connection).await?));
     }
     findings.extend(read_only(&mut connection).await?);
+    if let Some(blocker) =
+        maintenance::blocker(&mut connection, &[maintenance::FENCE, maintenance::STATE]).await?
+    {
+        let found = format!("snapshots and the log's housekeeping wait: {blocker}");
+        findings.push(
+            Finding::warn(ABOUT, "maintenance", found).next(maintenance::CURE).more("docs/footprint.md"),
+        );
+    }
     findings.extend(schema(&mut connection, is_member).await?);
     connection.close().await?;
     Ok(findings)
@@ -249,7 +264,7 @@ pub(super) fn standbys(required: u32, confirmed: Option<u32>) -> Finding {
                 "commits wait for {required}, but only {confirmed} are streaming: all commits are blocked"
             ),
         )
-        .next("start the missing standby, or require fewer in synchronous_standby_names"),
+        .next(pactum_guards::standbys::CURE),
         Some(confirmed) if confirmed == required => Finding::warn(
             ABOUT,
             STANDBYS,

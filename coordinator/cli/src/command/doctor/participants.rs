@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pactum_guards::durability;
+use pactum_guards::{durability, statistics};
 use pactum_proto::v1;
 
 use super::finding::Finding;
@@ -99,6 +99,13 @@ fn of_settings(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding>
         findings.push(Finding::warn(about, "withheld", withheld).next(
             "grant these to its role, as its log output says: without them, deadlocks last until a time limit passes",
         ));
+    }
+    if let Some(cure) = text(statistics::SETTING) {
+        findings.push(
+            Finding::warn(about, statistics::SETTING, statistics::PROBLEM)
+                .next(format!("as a superuser, run: {cure}; then restart the participant"))
+                .more("docs/footprint.md"),
+        );
     }
     if let Some(outbox) = text("outbox") {
         findings.push(Finding::warn(about, "outbox", outbox).next(
@@ -216,6 +223,7 @@ mod tests {
             ("full_page_writes", "off", "full_page_writes"),
             ("synchronous_commit", "local", "synchronous_commit"),
             ("in_recovery", "true", "in recovery"),
+            ("pg_stat_statements", "ALTER ROLE shop", "pg_stat_statements"),
             ("autovacuum", "off", "autovacuum"),
             ("server_version", "13.2", "server version"),
         ] {

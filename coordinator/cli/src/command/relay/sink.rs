@@ -122,7 +122,7 @@ async fn nats(urls: &str, credentials: Option<&str>) -> Result<AnySink, Failure>
     let servers = urls.split(',').map(|url| url.trim().parse()).collect::<Result<Vec<ServerAddr>, _>>();
     let servers =
         servers.ok().ok_or_else(|| unusable().next("write its URL like nats://user:password@host:4222"))?;
-    let mut options = ConnectOptions::new().name("pactum-relay").retry_on_initial_connect();
+    let mut options = ConnectOptions::new().name("pactum-relay");
     // Also at the other servers of the cluster, whose addresses the client learns without a scheme.
     options = options.require_tls(servers.iter().all(ServerAddr::tls_required));
     let plain = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
@@ -142,7 +142,7 @@ async fn nats(urls: &str, credentials: Option<&str>) -> Result<AnySink, Failure>
     };
     let servers = servers.into_iter().map(without_login).collect::<Result<Vec<_>, _>>();
     let servers = servers.map_err(|error| refused(&error))?;
-    let client = options.connect(servers).await.map_err(|error| refused(&error))?;
+    let client = super::nats::connect(options, servers).await.map_err(|error| refused(&error))?;
     Ok(AnySink::Nats(Box::new(Nats::new(client))))
 }
 

@@ -81,7 +81,13 @@ async fn one(admin: &Admin, output: &Output, terms: &Terms, id: &str, is_named: 
         let mut findings = view.branches.iter().filter_map(|branch| branch.report.as_ref()?.finding.as_ref());
         let has_locks = findings.any(|finding| finding.presence == "prepared");
         let why = if has_locks { format!("{why}, but one still has its locks") } else { why };
-        if is_named || has_locks {
+        // One silent database is the usual cause. A second one may have a branch that waits for the first.
+        let unfinished = view.branches.iter().filter(|branch| branch.outcome.is_none());
+        let silent =
+            unfinished.filter(|branch| branch.report.as_ref().is_some_and(|it| it.finding.is_none()));
+        let is_unknown = silent.count() > 1;
+        let why = if is_unknown { format!("{why}; several of its databases do not answer") } else { why };
+        if is_named || has_locks || is_unknown {
             let next = format!("`pactum tx show {id}` says what it waits for");
             return Err(Failure::new(Exit::Refused, why).code(ErrorCode::NothingToDo).next(next));
         }

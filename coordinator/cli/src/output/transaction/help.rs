@@ -37,7 +37,11 @@ pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
                     &format!("commit out of order: {} {why}", branch.resource),
                 );
             }
-            for branch in unfinished.iter().filter(|branch| !branch.attached || is_stuck(branch)) {
+            if unfinished.iter().any(|branch| is_silent(branch)) {
+                add("pactum explain PACTUM-0028".to_owned(), "what to do if a database is lost for good");
+            }
+            // Only a participant that reaches its database can overrule a branch.
+            for branch in unfinished.iter().filter(|branch| is_stuck(branch) && !is_silent(branch)) {
                 let against = if transaction.state == "committing" { "--rollback" } else { "--commit" };
                 add(
                     format!(
@@ -74,6 +78,11 @@ pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
         );
     }
     next
+}
+
+/// Whether its database cannot be asked.
+fn is_silent(branch: &BranchView) -> bool {
+    !branch.attached || branch.report.as_ref().is_some_and(|report| report.finding.is_none())
 }
 
 /// Whether the branch has failed many times.
@@ -116,15 +125,11 @@ mod tests {
     }
 
     #[test]
-    fn an_unattached_branch_names_its_participant_and_overruling_comes_last() {
+    fn an_unattached_branch_names_its_participant_and_is_offered_no_overrule() {
         let commands = commands(&sample::transaction("committing"));
         assert_eq!(
             commands,
-            [
-                "pactum tx watch 0000004a7f2a",
-                "pactum participant show bank-b",
-                "pactum tx overrule 0000004a7f2a --resource bank-b --rollback --reason \"...\" --dry-run",
-            ]
+            ["pactum tx watch 0000004a7f2a", "pactum participant show bank-b", "pactum explain PACTUM-0028",]
         );
     }
 

@@ -3,6 +3,8 @@
 
 use std::fmt::Write as _;
 
+use pactum_terminal::text::one_line;
+
 use super::super::table::{aligned, render, table};
 use super::super::times::{Times, length};
 use super::super::view::{BranchView, FindingView, TransactionView};
@@ -26,8 +28,11 @@ pub(crate) fn page(transaction: &TransactionView, times: Times) -> String {
         write_to(&mut text, format_args!("\n\ncourse\n{}", course(transaction)));
     }
     if let Some(waits_for) = &transaction.waits_for {
-        write_to(&mut text, format_args!("\n\nwaits for {waits_for}"));
-        if let Some(next) = next_attempt(transaction.next_attempt_in_ms) {
+        write_to(&mut text, format_args!("\n\nwaits for {}", one_line(waits_for)));
+        // The sentence about a decided transaction has it already.
+        if let Some(next) = next_attempt(transaction.next_attempt_in_ms)
+            && !waits_for.contains("; next try ")
+        {
             write_to(&mut text, format_args!("; next try {next}"));
         }
     }
@@ -37,10 +42,10 @@ pub(crate) fn page(transaction: &TransactionView, times: Times) -> String {
 fn head(transaction: &TransactionView, times: Times) -> String {
     let mut text = transaction.gid.clone();
     if !transaction.name.is_empty() {
-        write_to(&mut text, format_args!("  {}", transaction.name));
+        write_to(&mut text, format_args!("  {}", one_line(&transaction.name)));
     }
     for (key, value) in &transaction.labels {
-        write_to(&mut text, format_args!("  {key}={value}"));
+        write_to(&mut text, format_args!("  {}={}", one_line(key), one_line(value)));
     }
     write_to(
         &mut text,
@@ -56,7 +61,7 @@ fn head(transaction: &TransactionView, times: Times) -> String {
         write_to(&mut text, format_args!("\n  driven by {driver}"));
     }
     if let Some(abort) = &transaction.abort {
-        write_to(&mut text, format_args!("\n  aborted: {} ({})", abort.message, abort.kind));
+        write_to(&mut text, format_args!("\n  aborted: {} ({})", one_line(&abort.message), abort.kind));
     }
     if let Some(heuristic) = &transaction.heuristic {
         write_to(&mut text, format_args!("\n  branches ended against the decision: {heuristic}"));
@@ -95,7 +100,7 @@ fn locks(transaction: &TransactionView, times: Times) -> String {
         vec![
             format!("  {}", lock.resource),
             what.to_owned(),
-            who.to_owned(),
+            one_line(who),
             format!("for {}", times.age(lock.known_for_ms)),
         ]
     });
@@ -119,7 +124,7 @@ fn there(branch: &BranchView) -> String {
 /// Further facts about a branch, one per line.
 fn details(branch: &BranchView, times: Times) -> Vec<Vec<String>> {
     let mut told = Vec::new();
-    let mut tell = |name: &str, value: String| told.push(vec![format!("  {name}"), value]);
+    let mut tell = |name: &str, value: String| told.push(vec![format!("  {name}"), one_line(&value)]);
     if let Some(error) = &branch.last_error {
         tell("last error", error.clone());
     }
@@ -185,7 +190,7 @@ fn course(transaction: &TransactionView) -> String {
             format!("  {}", length(step.at_ms)),
             step.step.clone(),
             step.branch.as_deref().map(resource).unwrap_or_default(),
-            step.detail.clone().unwrap_or_default(),
+            step.detail.as_deref().map(one_line).unwrap_or_default(),
         ]
     }))
 }

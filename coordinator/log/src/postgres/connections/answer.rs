@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pactum_guards::maintenance::CURE as MAINTENANCE_CURE;
 use pactum_guards::notices::with_warning;
 use pactum_guards::rights::WAL_LEVEL_CURE;
 
@@ -41,6 +42,16 @@ pub(crate) enum SessionError {
     /// Another connection found that a new era has begun.
     #[error("{OUTDATED}")]
     Outdated,
+    /// Maintenance has a lock that is needed. Nothing was begun, so the connection is still usable.
+    #[error("{0}: {MAINTENANCE_CURE}")]
+    Blocked(String),
+}
+
+impl DecisionLogError {
+    /// Whether the log works, but this change must wait for maintenance of its tables.
+    pub fn is_blocked(&self) -> bool {
+        matches!(self, Self::Database(error) if matches!(error.downcast_ref(), Some(SessionError::Blocked(_))))
+    }
 }
 
 impl SessionError {

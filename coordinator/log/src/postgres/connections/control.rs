@@ -74,6 +74,7 @@ impl Control {
         }
         match &result {
             Ok(_) => self.keep(session),
+            Err(error) if error.is_blocked() => self.keep(session),
             // The idle connections are probably broken too, for example after a restart of the server.
             Err(_) => self.idle().clear(),
         }

@@ -301,7 +301,7 @@ impl Session {
              SET enable_seqscan = off;
              SET jit = off;
              SET client_min_messages = notice;
-             SET pactum.session = '{}'",
+             SELECT set_config('pactum.session', '{}', false)",
             self.mark
         );
         let statement = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut self.connection);

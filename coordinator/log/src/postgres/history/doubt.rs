@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::ledger::Ledger;
 use crate::history::Stored;
 use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
 use crate::postgres::rows::{self, get};
 use crate::postgres::{sql, uuids};
@@ -70,8 +71,7 @@ impl Session {
             }
             return Ok(());
         }
-        self.begin_forced().await?;
-        self.execute(sql::LOCK_INCARNATIONS).await?;
+        self.begin_exclusive(Exclusive::Incarnations).await?;
         let statement = sqlx::query(sql::VOUCH).bind(*incarnation.as_uuid()).execute(&mut self.connection);
         let vouched = watch(self.limit, statement).await?.rows_affected();
         if vouched > 0 {
@@ -91,8 +91,7 @@ impl Session {
 
     /// See [`DecisionLog::release`](crate::DecisionLog::release).
     pub(crate) async fn release(&mut self, which: Release, reason: &str) -> Result<u64, DecisionLogError> {
-        self.begin_forced().await?;
-        self.execute(sql::LOCK_HISTORY).await?;
+        self.begin_exclusive(Exclusive::History).await?;
         let (statement, of) = match which {
             Release::One(incarnation) => {
                 (sqlx::query(sql::RELEASE_ONE).bind(*incarnation.as_uuid()), Some(incarnation))
@@ -133,8 +132,7 @@ impl Session {
 
     /// See [`DecisionLog::doubt_all`](crate::DecisionLog::doubt_all).
     pub(crate) async fn doubt_all(&mut self, ledger: &Ledger, reason: &str) -> Result<(), DecisionLogError> {
-        self.begin_forced().await?;
-        self.execute(sql::LOCK_HISTORY).await?;
+        self.begin_exclusive(Exclusive::History).await?;
         let doubted = self.doubt(None, 0, reason).await?;
         self.execute("COMMIT").await?;
         tracing::warn!(doubted, reason, "an operator put the log's history in doubt");
@@ -153,8 +151,7 @@ impl Session {
         if self.missed(told).await?.is_empty() {
             return Ok(Vec::new());
         }
-        self.begin_forced().await?;
-        self.execute(sql::LOCK_HISTORY).await?;
+        self.begin_exclusive(Exclusive::History).await?;
         let missed = self.missed(told).await?;
         if !missed.is_empty() {
             let owners: BTreeSet<Uuid> = missed.iter().map(|(id, _)| *id.incarnation.as_uuid()).collect();

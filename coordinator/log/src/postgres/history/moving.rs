@@ -8,9 +8,9 @@ use pactum_guards::publications::{self, Schema};
 use sqlx::{AssertSqlSafe, PgConnection};
 
 use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
 use crate::postgres::rows::get;
-use crate::postgres::sql;
 use crate::{DecisionLogError, LogEventKind, copy};
 
 pub(crate) const TABLE: &str = crate::schema::migration!("postgres/addresses.sql");
@@ -105,8 +105,7 @@ impl Session {
 
     /// See [`DecisionLog::fork`](crate::DecisionLog::fork).
     pub(crate) async fn fork(&mut self, from: &Cluster, reason: &str) -> Result<Cluster, DecisionLogError> {
-        self.begin_forced().await?;
-        self.execute(sql::LOCK_HISTORY).await?;
+        self.begin_exclusive(Exclusive::History).await?;
         if let Err(refused) = self.status(from.clone()).await?.check_fork() {
             self.execute("ROLLBACK").await?;
             return Err(refused);

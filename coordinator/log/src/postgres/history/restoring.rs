@@ -4,6 +4,7 @@
 //! still gone back in time: it is put in doubt and released, so that it calls no later transaction aborted.
 
 use pactum_core::id::Cluster;
+use pactum_guards::restore;
 use sqlx::postgres::PgConnectOptions;
 use uuid::Uuid;
 
@@ -43,6 +44,27 @@ pub enum Restored {
     Copy,
 }
 
+impl Session {
+    /// Refuses a database that is being restored. Its log may lack rows, or the key that admits only one decision.
+    pub(crate) async fn refuse_unfinished_restore(&mut self) -> Result<(), DecisionLogError> {
+        if watch(self.limit, restore::is_unfinished(&mut self.connection)).await? {
+            return Err(DecisionLogError::SchemaNotReady { problem: restore::UNFINISHED.to_owned() });
+        }
+        Ok(())
+    }
+}
+
+/// Whether nobody has used or settled this log since its tables were created. Either would have stored their identity.
+///
+/// # Errors
+/// The log cannot be read.
+pub async fn is_unused_since_restore(log: &PgConnectOptions) -> Result<bool, DecisionLogError> {
+    let mut session = Session::connect(log, Commits::Never, PostgresLogOptions::ANSWER_LIMIT).await?;
+    let seen = session.observe().await?;
+    let is_other_server = seen.stored.is_none_or(|stored| stored.system != seen.server.system);
+    Ok(is_other_server || seen.stored_objects.is_some_and(|stored| stored != seen.objects))
+}
+
 /// Makes a restored log of `cluster` ready for coordinators, and returns its cluster name. `resources` are the databases that
 /// were restored with it. Durable on return.
 ///
@@ -58,7 +80,7 @@ pub async fn settle_restored(
     session.begin_forced().await?;
     session.execute(sql::LOCK_HISTORY).await?;
     let seen = session.observe().await?;
-    session.doubt(Some(&seen), 0, "it was restored by `pactum backup restore`").await?;
+    session.doubt(Some(&seen), 0, "it was restored from a dump").await?;
     if seen.place != Place::Unchecked {
         session.execute(FORGET).await?;
     }

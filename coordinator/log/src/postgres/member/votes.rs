@@ -13,9 +13,9 @@ use uuid::Uuid;
 use super::healing::identity;
 use crate::codec::{DecisionColumns, FORMAT};
 use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
 use crate::postgres::rows::{self, get};
-use crate::postgres::sql;
 use crate::postgres::writer::PostgresWriter;
 use crate::{DecisionLogError, Proposal};
 
@@ -302,8 +302,7 @@ impl Session {
 
     /// Ends an incarnation, even if its start has not reached this server.
     pub(crate) async fn end_for_ever(&mut self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
-        self.begin_forced().await?;
-        self.execute(sql::LOCK_INCARNATIONS).await?;
+        self.begin_exclusive(Exclusive::Incarnations).await?;
         let statement = sqlx::query(END).bind(*incarnation.as_uuid()).execute(&mut self.connection);
         watch(self.limit, statement).await?;
         Ok(self.execute("COMMIT").await?)

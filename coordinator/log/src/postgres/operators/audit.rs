@@ -19,9 +19,11 @@ use crate::postgres::connections::session::Session;
 use crate::postgres::rows::get;
 use crate::{AuditDraft, AuditEntry, AuditHash, AuditPage, DecisionLogError};
 
-/// Waits for other writers. The lock's number is the table's object id, so that nothing else in this database uses it
-/// by chance.
-const LOCK: &str = "SELECT pg_advisory_xact_lock('pactum.audit'::regclass::oid::int8)";
+/// Waits for other writers.
+const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('pactum-audit', 0))";
+
+/// The lock of version 0.2.0, whose writers should not lose a race. An application may use this small number too.
+const TRY_RELEASED_LOCK: &str = "SELECT pg_try_advisory_xact_lock('pactum.audit'::regclass::oid::int8)";
 
 /// The last entry, if there is one, and the time. This is a separate statement, so that its snapshot is taken after the
 /// wait for the lock.
@@ -169,6 +171,7 @@ impl Session {
     /// Lets this transaction add entries. Returns the number and hash that the next one follows, and the time.
     async fn lock_audit(&mut self) -> Result<(Option<(u64, AuditHash)>, i64), DecisionLogError> {
         self.execute(LOCK).await?;
+        self.lock_if_possible(TRY_RELEASED_LOCK).await?;
         let statement = sqlx::query(LAST).fetch_one(&mut self.connection);
         let row = watch(self.limit, statement).await?;
         let last = match get::<Option<i64>>(&row, "number")? {

@@ -205,7 +205,11 @@ impl Subject {
     /// Its gid and name, for people.
     pub(super) fn name(&self) -> String {
         let name = self.shown.details.as_ref().map_or("", |details| details.name.as_str());
-        if name.is_empty() { self.gid() } else { format!("{} ({name})", self.gid()) }
+        if name.is_empty() {
+            self.gid()
+        } else {
+            format!("{} ({})", self.gid(), name.replace(char::is_control, " "))
+        }
     }
 }
 

@@ -109,7 +109,10 @@ pub(super) fn propose(
     }
     let evidence = match &seen.presence {
         Presence::Silent(why) => {
-            return Proposal::refused(title, ErrorCode::ParticipantSilent, why.clone());
+            let message = format!(
+                "{why}. If its database is lost for good, `pactum explain PACTUM-0028` has the steps"
+            );
+            return Proposal::refused(title, ErrorCode::ParticipantSilent, message);
         }
         Presence::Prepared(found) => found.clone(),
         Presence::Open | Presence::Committed | Presence::Aborted | Presence::Unknown => {

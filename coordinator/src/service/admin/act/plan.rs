@@ -253,6 +253,9 @@ pub(super) fn in_database(seen: &Seen) -> String {
                     let waiting = count(finding.blocked.len(), "session waits", "sessions wait");
                     let _written = write!(text, ", {waiting} for it");
                 }
+                if !finding.note.is_empty() {
+                    let _written = write!(text, "; {}", finding.note.replace(char::is_control, " "));
+                }
             }
             text
         }

@@ -7,10 +7,11 @@
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-use pactum_core::outcome::{Decision, HeuristicOutcome};
+use pactum_core::outcome::Decision;
 use pactum_core::vote::Evidence;
 
 use super::gather::{Presence, Seen, Subject, Verdict};
+pub(super) use crate::journal::forgotten::heuristic_name;
 
 /// The state. Its JSON is stored in the audit: keys may be added, but never renamed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -133,16 +134,6 @@ fn branch(subject: &Subject, seen: &Seen) -> BranchState {
         anchor: prepared.anchor.as_ref().to_owned(),
         decided: decided.map(|decided| decided.evidence.execution.as_ref().to_owned()).unwrap_or_default(),
         heuristic: kept.map(|record| heuristic_name(record.outcome)).unwrap_or_default(),
-    }
-}
-
-/// A heuristic outcome's name.
-pub(super) fn heuristic_name(outcome: HeuristicOutcome) -> &'static str {
-    match outcome {
-        HeuristicOutcome::Committed => "committed",
-        HeuristicOutcome::Aborted => "aborted",
-        HeuristicOutcome::Mixed => "mixed",
-        HeuristicOutcome::Hazard => "hazard",
     }
 }
 

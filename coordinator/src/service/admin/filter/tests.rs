@@ -49,7 +49,7 @@ fn open(phase: Phase, age: u64, outcome: Option<BranchOutcome>) -> Found {
 }
 
 fn holds(filter: &str) -> bool {
-    Conditions::parse(filter).unwrap().hold(&open(Phase::Committing, 600, None))
+    Conditions::parse(filter).unwrap().hold(&open(Phase::Committing, 600, None), false)
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn each_condition_holds_of_what_it_names_and_of_nothing_else() {
 fn a_heuristic_outcome_is_found_by_its_kind_and_by_any() {
     let rolled_back = BranchOutcome::Heuristic(HeuristicOutcome::Aborted);
     let found = open(Phase::Committing, 1, Some(rolled_back));
-    let holds = |filter: &str| Conditions::parse(filter).unwrap().hold(&found);
+    let holds = |filter: &str| Conditions::parse(filter).unwrap().hold(&found, false);
     assert!(holds("heuristic=mixed") && holds("heuristic=any"));
     assert!(!holds("heuristic=hazard") && !holds("heuristic=none"));
 }

@@ -13,6 +13,7 @@ use pactum_timers::coordinator::FINISHED_WITHIN;
 
 use super::super::blocked::{Blocked, InDatabase};
 use super::super::branches::Answer;
+use super::super::early::in_database;
 use super::super::find::Found;
 use super::super::{Admin, show};
 use super::{READ_MAX, judge};
@@ -133,22 +134,6 @@ fn is_only_a_record(found: &Found, answers: &[Answer]) -> bool {
         return false;
     };
     record.branches.iter().all(|branch| in_database(record.id.gid, branch, answers) == InDatabase::Ended)
-}
-
-/// What the lists of prepared branches say about this one.
-fn in_database(gid: Gid, branch: &Branch, answers: &[Answer]) -> InDatabase {
-    let lists = || answers.iter().filter(|(resource, _)| *resource == branch.resource).map(|(_, list)| list);
-    let is_it = |finding: &v1::BranchFinding| {
-        finding.branch == branch.id.number()
-            && finding.id.as_ref().is_some_and(|id| id.gid == gid.as_uuid().as_bytes())
-    };
-    if lists().flatten().any(|list| list.findings.iter().any(is_it)) {
-        InDatabase::Prepared
-    } else if lists().next().is_some() && lists().all(|list| list.as_ref().is_ok_and(|list| !list.more)) {
-        InDatabase::Ended
-    } else {
-        InDatabase::Unknown
-    }
 }
 
 /// How long a transaction of another living coordinator has waited, according to the log. If it is undecided, the log

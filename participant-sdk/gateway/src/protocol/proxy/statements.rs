@@ -1,23 +1,48 @@
 //! Finds out which statement a message of the client runs, and holds it if it needs the gateway.
 
-use super::{ALLOW_WRITES, Event, Held, Proxy};
+use super::{ALLOW_WRITES, CALL_MAX, Event, Held, Proxy};
 use crate::protocol::flow::Owner;
 use crate::protocol::message::{Backend, Frontend, Object, Status};
-use crate::protocol::names::{Meaning, Undo, Value};
+use crate::protocol::names::{Meaning, Names, Undo, Value};
 use crate::protocol::own;
-use crate::protocol::savepoints::Savepoints;
-use crate::protocol::scan::{Function, Statement, Verb, is_ping, isolation_level, scan};
+use crate::protocol::savepoints::{Name, Savepoints};
+use crate::protocol::scan::{
+    Function, Statement, Verb, beginning, deallocated, is_ping, isolation_level, scan,
+};
 use crate::protocol::snapshot::Snapshot;
 use crate::protocol::wire::{Reader, Report, put};
 
 /// What the server has instead of a call. It runs only if the gateway has missed the Execute, and then fails.
 const UNSEEN_CALL: &str = "pg_catalog.current_setting('pactum: the gateway did not see this call')";
 
+/// A longer call is parsed only after all earlier messages are answered. Each unanswered Parse may keep an argument in memory.
+const PIPELINED_MAX: usize = 8192;
+
 /// What became of a message of the client.
 pub(super) enum Taken {
     Passed,
     Waits,
     Held(Event),
+}
+
+/// Whether a message that begins like this has the argument of a call.
+pub(super) fn begins_call(kind: Frontend, start: &[u8], statements: &mut Names) -> bool {
+    if kind != Frontend::Bind {
+        return cut_call(kind, start).is_some();
+    }
+    let mut bind = Reader(start);
+    let _portal = bind.text();
+    matches!(bind.text().and_then(|statement| statements.get(statement)), Some(Meaning::Call(..)))
+}
+
+/// The call at the beginning of a Query or a Parse.
+fn cut_call(kind: Frontend, start: &[u8]) -> Option<Statement<'static>> {
+    let mut reader = Reader(start);
+    match kind {
+        Frontend::Query => beginning(start),
+        Frontend::Parse => reader.text().and_then(|_name| beginning(reader.0)),
+        _ => None,
+    }
 }
 
 impl Proxy {
@@ -49,7 +74,16 @@ impl Proxy {
                 return Taken::Held(Event::IsolationLevel(String::from_utf8_lossy(first).into()));
             }
         }
-        let statement = text.and_then(scan);
+        let statement = if is_whole { text.and_then(scan) } else { cut_call(kind, body) };
+        if kind == Frontend::Parse && matches!(statement, Some(Statement::Call(_))) {
+            if body.len() > PIPELINED_MAX && !self.flow.is_deaf() && !self.settle() {
+                return Taken::Waits;
+            }
+            if !is_whole {
+                // The types of its parameters have not arrived, so its stand-in gets none.
+                reader = Reader(&[0, 0]);
+            }
+        }
         if self.is_strict && !self.flow.is_deaf() && self.prepares_branch(kind, statement, reader) {
             if !self.settle() {
                 return Taken::Waits;
@@ -81,7 +115,35 @@ impl Proxy {
         if let Some(Meaning::Savepoint(_, name)) = runs {
             self.flow.is_about(name);
         }
+        if kind == Frontend::Query
+            && !self.flow.is_deaf()
+            && let Some(name) = text.and_then(deallocated)
+        {
+            self.flow.deallocates(Name::new(name));
+        }
         Taken::Passed
+    }
+
+    /// A statement of the client has ended with this tag. It may have freed prepared statements, also those of the gateway.
+    ///
+    /// The client's names are kept while a later Parse is under way, since that may have used one again.
+    pub(super) fn note_freed(&mut self, tag: &[u8]) {
+        match (tag, self.flow.deallocated()) {
+            (b"DEALLOCATE\0", Some(name)) => {
+                self.prepared.freed(name.as_bytes());
+                if !self.flow.is_parsing() {
+                    self.statements.set(name.as_bytes(), None);
+                }
+            }
+            (b"DEALLOCATE ALL\0" | b"DISCARD ALL\0", _) => {
+                self.prepared.forget();
+                if !self.flow.is_parsing() {
+                    self.statements.clear_named();
+                }
+            }
+            (b"DEALLOCATE\0" | b"DO\0" | b"CALL\0", _) => self.prepared.forget(),
+            _ => {}
+        }
     }
 
     /// Answers what drivers send after an Execute, since the server has just had the gateway's own Sync. Returns whether it did.
@@ -167,7 +229,10 @@ impl Proxy {
             Frontend::Close => {
                 let (object, name) = first.split_first()?;
                 match Object::from(*object) {
-                    Object::Statement => return self.statements.set(name, None),
+                    Object::Statement => {
+                        self.prepared.freed(name);
+                        return self.statements.set(name, None);
+                    }
                     Object::Portal => drop(self.portals.set(name, None)),
                     Object::Other(_) => {}
                 }
@@ -214,6 +279,11 @@ impl Proxy {
             Meaning::Savepoint(..) => self.complete(b"ROLLBACK\0"),
             Meaning::Call(_, Value::Parameter) => {
                 self.refuse(Report::error("42P02", "there is no parameter $1"));
+            }
+            Meaning::Call(function, Value::TooLong) => {
+                let problem =
+                    format!("a call of pactum.{} may have at most {CALL_MAX} bytes", function.name());
+                self.refuse(Report::error("54000", &problem));
             }
             Meaning::Call(function, Value::Known(ref argument)) => {
                 let Some(refusal) = self.block.refusal(function) else {

@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
+use pactum_guards::statistics::{PAUSE, RESUME, Tracking};
 use pactum_timers::sdk::{ABANDONED_GRACE, CANCEL_PATIENCE, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
 
 use super::guard::{AFTER_ROLLBACK, CURSOR, Cursor, Guard};
 use super::manual_end::is_busy_outside;
-use super::settings::{self, Before, Limits, Usual, milliseconds, shorter};
+use super::settings::{Before, Limits, Usual, milliseconds, rounded, shorter};
 use crate::context::Context;
 use crate::lone_commit::{Reporter, State};
 use crate::resource::ages::Age;
@@ -27,7 +28,7 @@ use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::{Pooled, ServicePool, Session, SqlFuture};
 use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::postgres::sessions::lock_waits::cancel_abandoned;
-use crate::resource::postgres::sessions::sql::{Sql, abort_reason, one_row, run};
+use crate::resource::postgres::sessions::sql::{Sql, abort_reason, code, one_row, run};
 use crate::resource::postgres::state::Inner;
 use crate::resource::waits::{Cancelling, SessionName};
 
@@ -41,16 +42,22 @@ fn statement(
     with_cursor: bool,
     name: &PreparedName,
     left: Duration,
-    usual: Limits,
+    before: Before,
 ) -> Sql {
+    let if_allowed =
+        |sql: Sql, command| if before.may_pause_tracking { sql.text("; ").text(command) } else { sql };
     let sql = Sql::default().text("BEGIN");
     let sql = match options.isolation {
         None => sql,
         Some(isolation) => sql.text(" ISOLATION LEVEL ").text(isolation.sql()),
     };
-    let sql = guard.set(sql.text(if options.may_write() { "" } else { " READ ONLY" }));
+    let sql = sql.text(if options.may_write() { "" } else { " READ ONLY" });
+    // If the pause is refused, that must happen before the guard has changed the session. The guard's commit ends it.
+    let sql = guard.set(if_allowed(sql, PAUSE));
+    let sql = if_allowed(sql, PAUSE);
     let sql = if with_cursor { sql.text("; ").text(CURSOR) } else { sql };
-    let sql = name_and_limit(sql, with_cursor, options, name, left, usual);
+    let sql = name_and_limit(sql, with_cursor, options, name, left, before.limits);
+    let sql = if_allowed(sql, RESUME);
     if options.read_only && options.may_write_later {
         sql.text("; SAVEPOINT pactum_part").text(READ_ONLY_PART)
     } else {
@@ -116,12 +123,14 @@ pub(crate) struct LocalTransaction {
     pub(crate) options: BeginOptions,
     /// When the server ends it at the latest.
     pub(crate) deadline: Instant,
-    /// The session's settings before the transaction. See [`settings`].
+    /// The session's settings before the transaction. See `settings.rs`.
     pub(crate) settings: i64,
     /// Why the branch must vote no, although the database may not know of it. See `required.rs`.
     pub(crate) unmet: Option<AbortReason>,
     /// The session's time limits before the transaction.
     limits: Limits,
+    /// Whether `pg_stat_statements` would keep an entry for each value of them.
+    tracking: Option<Tracking>,
     /// Statements of `at_commit` that run in it at its vote.
     pub(crate) declared: Vec<Statement>,
     /// See [`Local::is_placeholder`].
@@ -276,7 +285,11 @@ impl Local for LocalTransaction {
         self.end_part().await?;
         self.release_part().await?;
         self.options.read_only &= options.read_only;
-        let left = deadline.saturating_duration_since(Instant::now());
+        let mut left = deadline.saturating_duration_since(Instant::now());
+        if self.tracking.is_some() {
+            // The work may have changed its role, so a pause could fail. Few different values make few entries.
+            left = Duration::from_millis(rounded(milliseconds(left)).into());
+        }
         let sql = time_limits(Sql::default().text("SAVEPOINT pactum_part"), options, left, self.limits);
         let mut sql = sql.text(if options.read_only { READ_ONLY_PART } else { "" });
         let is_last_chance = !self.is_read_only() && !self.session.connection_ref().sends_at_once();
@@ -349,20 +362,29 @@ pub(crate) async fn begin_on(
         return Err(BranchError::DeadlinePassed);
     }
     let mut beginning = Doubtful::new(connection);
-    let Before { settings, limits, keeps_snapshot, writes_by_default } = match inner.usual.known() {
+    let before = match inner.usual.known() {
         Some(before) => before,
         None => ask_settings(&inner.usual, &mut **beginning.session(), left).await?,
     };
+    let Before { settings, limits, keeps_snapshot, writes_by_default, .. } = before;
     let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
     let keeps_snapshot = options.isolation.map_or(keeps_snapshot, |level| level != Isolation::ReadCommitted);
     let is_cursor_due =
         guard.commit && keeps_snapshot && (options.read_only || beginning.session().sends_at_once());
-    let statement = statement(options, guard, guard.commit && !is_cursor_due, &name, left, limits);
-    let begun = tokio::time::timeout(
-        left.saturating_add(ABANDONED_GRACE.get()),
-        beginning.session().begin(statement.as_str()),
-    )
-    .await;
+    let commands = |before| statement(options, guard, guard.commit && !is_cursor_due, &name, left, before);
+    let session = beginning.session();
+    let sending = async {
+        let begun = session.begin(commands(before).as_str()).await.map_err(sqlx::Error::from);
+        let is_denied = begun.as_ref().is_err_and(|error| code(error).as_deref() == Some("42501"));
+        if !(is_denied && before.may_pause_tracking) {
+            return begun;
+        }
+        // This connection has another role than the usual one, or the right was revoked.
+        inner.usual.doubt();
+        session.execute("ROLLBACK").await?;
+        Ok(session.begin(commands(Before { may_pause_tracking: false, ..before }).as_str()).await?)
+    };
+    let begun = tokio::time::timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await;
     let message = match begun {
         Ok(Ok(())) => {
             let how = PlainRollback {
@@ -383,6 +405,7 @@ pub(crate) async fn begin_on(
                 settings,
                 unmet: None,
                 limits,
+                tracking: inner.usual.tracking(),
                 declared: Vec::new(),
                 is_placeholder: false,
                 keeps_snapshot,
@@ -392,7 +415,7 @@ pub(crate) async fn begin_on(
                 _age: age,
             });
         }
-        Ok(Err(error)) => describe(&error.into()).into(),
+        Ok(Err(error)) => describe(&error).into(),
         Err(_) => Arc::from("the database did not answer in time"),
     };
     Err(BranchError::NotBegun { message })
@@ -404,7 +427,7 @@ async fn ask_settings(
     session: &mut dyn Session,
     left: Duration,
 ) -> Result<Before, BranchError> {
-    let ask = async { Before::read(&one_row(session, settings::ASK, &[]).await?) };
+    let ask = async { Before::read(&one_row(session, &usual.question(), &[]).await?) };
     let message = match tokio::time::timeout(left, ask).await {
         Ok(Ok(before)) => {
             usual.seen(before);

@@ -39,7 +39,7 @@ use crate::resource::errors::BranchError;
 use crate::resource::hooks::BranchContext;
 use crate::resource::options::Isolation;
 use crate::resource::postgres::driver::{ServicePool, Session};
-use crate::resource::postgres::sessions::primary::own_pool;
+use crate::resource::postgres::sessions::primary::tenant_pool;
 use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
 use crate::resource::postgres::state::Inner;
 
@@ -66,7 +66,7 @@ impl LentResource {
     pub fn new(name: &str, url: &str) -> Result<Self, StartError> {
         let resource = ResourceName::new(name)?;
         let (own, follower) =
-            own_pool(url).map_err(|problem| StartError::Check { resource: resource.clone(), problem })?;
+            tenant_pool(url).map_err(|problem| StartError::Check { resource: resource.clone(), problem })?;
         let inner = Inner::new(resource, ServicePool::new(own.clone()), own, true).following(follower);
         inner.settings().is_lent = true;
         Ok(Self { inner: Arc::new(inner) })
@@ -184,6 +184,16 @@ impl LentBranch {
     /// What the session's setting `pactum.commit_order` said when it joined.
     pub fn commit_order(&self) -> Option<CommitOrder> {
         self.admitted.commit_order
+    }
+
+    /// The session's `application_name` when it joined.
+    pub fn application(&self) -> &str {
+        &self.admitted.application
+    }
+
+    /// What the session's setting `pactum.name` said when it joined. It is empty if that is not set.
+    pub fn given_name(&self) -> &str {
+        &self.admitted.name
     }
 
     /// Whether all its statements see one snapshot, which the join has taken at the latest.

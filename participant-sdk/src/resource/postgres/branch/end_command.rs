@@ -53,6 +53,7 @@ type Answer = (Ended, Arc<str>);
 pub(crate) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
     // The semaphore is never closed.
     let _turn = inner.ending().turns.acquire().await;
+    let _at_server = inner.ending().connections.long_turn().await;
     // In a box, made only now: after an outage thousands of orders wait for their turn, and should need
     // little memory.
     let ended = Box::pin(attempt_now(inner, name, verb)).await?;

@@ -108,7 +108,8 @@ pub(crate) async fn run_deferred(
     probe: &Probe,
 ) -> Result<(), sqlx::Error> {
     if probe.may_have_deferred {
-        inner.ending().hear_out(probe.pid, run(session, hold(Sql::default(), branch))).await?;
+        let sql = hold(inner.usual.untracked(Sql::default()), branch);
+        inner.ending().hear_out(probe.pid, run(session, sql)).await?;
     }
     Ok(())
 }

@@ -230,7 +230,11 @@ pub(crate) fn prepare_message(
     name: &PreparedName,
     probe: &Probe,
 ) -> Sql {
-    let sql = as_owner(sql, inner, probe.other_role);
+    let mut sql = inner.usual.untracked(sql);
+    if probe.other_role {
+        // Either of the two roles may be the one with the right.
+        sql = inner.usual.untracked(as_owner(sql, inner, true));
+    }
     let sql = if inner.keeps_witness() && !probe.is_read_only {
         marker::insert(sql, name, "true").text("; ")
     } else {

@@ -19,6 +19,7 @@ use crate::resource::database::Local as _;
 use crate::resource::limits::limited;
 use crate::resource::postgres::driver::{Answer, Session};
 use crate::resource::postgres::sessions::backend::{Backend, kept_backend};
+use crate::resource::postgres::sessions::hex::{Hex, to_hex};
 use crate::resource::postgres::sessions::notices::{saw, waits_for_standby};
 use crate::resource::postgres::sessions::sql::{Sql, guarded_reason, one_row};
 use crate::resource::postgres::state::Inner;
@@ -97,7 +98,9 @@ macro_rules! probe {
     () => {
         concat!(
             before_the_end!(),
-            ", current_user::text, pg_current_xact_id_if_assigned()::text, current_setting('transaction_read_only'), \
+            ", ",
+            to_hex!("current_user::text"),
+            ", pg_current_xact_id_if_assigned()::text, current_setting('transaction_read_only'), \
              current_setting('transaction_isolation'), ",
             kept_backend!()
         )
@@ -197,7 +200,7 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             is_read_only: still_read_only,
             pid,
             server,
-            other_role: !row.is(2, owner.name()),
+            other_role: row.get::<Hex>(2)?.0 != owner.name(),
             settings_changed: row.get::<i64>(0)? != work.settings,
         };
         Ok((probe, place, is_stale))
@@ -247,13 +250,15 @@ pub(crate) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
 ///
 /// `other_role`: whether the transaction now runs as another one.
 pub(crate) fn as_owner(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
-    match inner.ending().connections.known_role() {
-        Some(owner) if other_role => sql
-            .text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL SESSION AUTHORIZATION DEFAULT; SET LOCAL ROLE ")
-            .splice(owner)
-            .text("; "),
-        Some(_) | None => sql,
+    let Some(owner) = inner.ending().connections.known_role().filter(|_| other_role) else { return sql };
+    let sql = sql.text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL SESSION AUTHORIZATION DEFAULT; ");
+    if owner.name().is_ascii() {
+        return sql.text("SET LOCAL ROLE ").splice(owner).text("; ");
     }
+    // This means the same in every encoding, and returns no row either. But the server must plan it.
+    sql.text("SELECT WHERE set_config('role', convert_from(decode('")
+        .splice(&Hex(owner.name().to_owned()))
+        .text("', 'hex'), 'UTF8'), true) IS NULL; ")
 }
 
 /// Adds the session's settings to the last query of a message, which runs after the transaction has ended. Those that

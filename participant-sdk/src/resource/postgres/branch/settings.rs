@@ -16,10 +16,12 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use pactum_guards::statistics::Tracking;
 use pactum_timers::sdk::SETTINGS_TRUSTED;
 
 use super::guard::writes_by_default;
 use crate::resource::postgres::driver::Row;
+use crate::resource::postgres::sessions::sql::Sql;
 
 /// A hash of the settings that change what statements mean or may do. It leaves out those that only affect
 /// speed or names, and the service's own (`app.tenant`), which the server does not list.
@@ -75,8 +77,14 @@ pub(crate) fn milliseconds(length: Duration) -> u32 {
     u32::try_from(length.as_millis()).map_or(longest, |length| length.clamp(1, longest))
 }
 
-/// Reads only the columns of [`Before`].
-pub(crate) const ASK: &str = concat!(
+/// Rounds down by at most a sixteenth. So sessions mostly keep their time limits from one branch to the next.
+pub(crate) fn rounded(millis: u32) -> u32 {
+    let low_bits = (32 - millis.leading_zeros()).saturating_sub(5);
+    (millis >> low_bits) << low_bits
+}
+
+/// The columns of [`Before`], except for the last.
+const ASK: &str = concat!(
     "SELECT ",
     session_settings!(),
     ", ",
@@ -95,16 +103,19 @@ pub(crate) struct Before {
     pub(crate) keeps_snapshot: bool,
     /// See `guard.rs`.
     pub(crate) writes_by_default: bool,
+    /// See [`Tracking::may_pause`].
+    pub(crate) may_pause_tracking: bool,
 }
 
 impl Before {
-    /// Reads the answer to [`ASK`].
+    /// Reads the answer to [`Usual::question`].
     pub(crate) fn read(row: &Row) -> Result<Self, sqlx::Error> {
         Ok(Self {
             settings: row.get(0)?,
             limits: Limits::read(row, 1)?,
             keeps_snapshot: row.is(4, "repeatable read") || row.is(4, "serializable"),
             writes_by_default: row.get(5)?,
+            may_pause_tracking: row.is(6, "true"),
         })
     }
 }
@@ -121,9 +132,32 @@ struct State {
     settled: bool,
     /// Whether connections have had different time limits.
     limits_vary: bool,
+    /// What the last check of the database has found.
+    tracking: Option<Tracking>,
 }
 
 impl Usual {
+    /// The query for [`Before`].
+    pub(crate) fn question(&self) -> String {
+        format!("{ASK}, {}::text", self.tracking().map_or("false", Tracking::may_pause))
+    }
+
+    pub(crate) fn tracking(&self) -> Option<Tracking> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).tracking
+    }
+
+    pub(crate) fn set_tracking(&self, tracking: Option<Tracking>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).tracking = tracking;
+    }
+
+    /// Keeps the rest of a transaction out of `pg_stat_statements`, if its present role may. This returns no row.
+    pub(in crate::resource) fn untracked(&self, sql: Sql) -> Sql {
+        let Some(tracking) = self.tracking() else { return sql };
+        sql.text("SELECT 1 WHERE CASE WHEN ")
+            .text(tracking.may_pause())
+            .text(" THEN set_config('pg_stat_statements.track_utility', 'off', true) IS NULL END; ")
+    }
+
     /// How a connection is before its branch. `None` if that must be read.
     pub(crate) fn known(&self) -> Option<Before> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -148,6 +182,17 @@ impl Usual {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn time_limits_are_rounded_down_and_never_to_nothing() {
+        assert_eq!(rounded(1), 1);
+        assert_eq!(rounded(31), 31);
+        assert_eq!(rounded(29_990), rounded(29_800));
+        for millis in [33, 999, 30_000, u32::MAX] {
+            let rounded = rounded(millis);
+            assert!(rounded <= millis && rounded >= millis - millis / 16, "{millis}: {rounded}");
+        }
+    }
 
     /// H12: every wait has a limit. PostgreSQL takes zero for unlimited.
     #[test]

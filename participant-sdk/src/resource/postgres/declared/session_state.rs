@@ -6,7 +6,7 @@ use super::plans::{Message, Plans};
 use crate::resource::hooks::BranchContext;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::branch::settings::{
-    Limits, milliseconds, session_limits, session_settings, shorter,
+    Limits, milliseconds, rounded, session_limits, session_settings, shorter,
 };
 use crate::resource::postgres::driver::Answer;
 use crate::resource::postgres::sessions::sql::synchronous;
@@ -95,27 +95,5 @@ impl Known {
         message
             .command(|sql| sql.text("SET lock_timeout = ").splice(&lock))
             .command(|sql| sql.text("SET statement_timeout = ").splice(&statement))
-    }
-}
-
-/// Rounds down by at most a sixteenth. So sessions mostly keep their time limits from one branch to the next.
-fn rounded(millis: u32) -> u32 {
-    let low_bits = (32 - millis.leading_zeros()).saturating_sub(5);
-    (millis >> low_bits) << low_bits
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn time_limits_are_rounded_down_and_never_to_nothing() {
-        assert_eq!(rounded(1), 1);
-        assert_eq!(rounded(31), 31);
-        assert_eq!(rounded(29_990), rounded(29_800));
-        for millis in [33, 999, 30_000, u32::MAX] {
-            let rounded = rounded(millis);
-            assert!(rounded <= millis && rounded >= millis - millis / 16, "{millis}: {rounded}");
-        }
     }
 }

@@ -31,6 +31,7 @@ use crate::resource::postgres::branch::marker;
 use crate::resource::postgres::sessions::connections::Control;
 use crate::resource::postgres::sessions::sql::{Sql, code, conflicts, is_lost};
 use crate::resource::postgres::state::Inner;
+use crate::resource::waits::SessionName;
 
 /// The most waiting sessions that one question reads, for all its branches together.
 const WAITING_MAX: i64 = 4096;
@@ -62,8 +63,30 @@ const HELD: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_lock
      held AS (SELECT own.xid, locks.* FROM own JOIN locks ON locks.virtualtransaction = own.vxid \
                WHERE locks.pid IS NULL AND locks.granted AND locks.mode <> 'SIReadLock') ";
 
-/// Counts the locks of each.
-const COUNTED: &str = "SELECT xid, count(*) FROM held GROUP BY xid";
+/// Names the tables among some locks that were changed, or have locked rows. Reading the catalog waits for none of them.
+macro_rules! tables {
+    () => {
+        "string_agg(DISTINCT (SELECT oid::regclass::text FROM pg_catalog.pg_class \
+             WHERE oid = relation AND relkind IN ('r', 'p', 'm') AND mode NOT IN ('AccessShareLock', 'SIReadLock')), ', ')"
+    };
+}
+
+/// Counts the locks of each, and names its tables.
+const COUNTED: &str = concat!("SELECT xid, count(*), ", tables!(), " FROM held GROUP BY xid");
+
+/// The note about an open branch, whose session has the name `$1`.
+const OPEN: &str = concat!(
+    "SELECT concat('pid ', pid, ' of ', usename, '; tables: ' || ",
+    tables!(),
+    ") FROM pg_catalog.pg_stat_activity JOIN pg_catalog.pg_locks USING (pid) \
+     WHERE application_name = $1 AND datname = current_database() AND granted GROUP BY pid, usename"
+);
+
+/// The locks of a prepared branch.
+struct Locks {
+    count: u32,
+    tables: Option<String>,
+}
 
 /// Sessions that wait for one of these locks: for the same object, in a conflicting mode.
 const WAITING: &str = concat!(
@@ -215,7 +238,7 @@ async fn findings(
         finding.prepared_for = Some(held.prepared_for);
         finding.pinned_transactions = held.pinned;
         match &counted {
-            Ok(counted) => finding.locks = counted.get(&xid).copied().unwrap_or(0),
+            Ok(counted) => finding.locks = counted.get(&xid).map_or(0, |locks| locks.count),
             Err(why) => finding = finding.with_note(format!("its locks could not be counted: {why}")),
         }
         match &waiting {
@@ -225,7 +248,10 @@ async fn findings(
                     .with_note(format!("the sessions that wait for its locks could not be read: {why}"));
             }
         }
-        finding
+        match counted.as_ref().ok().and_then(|counted| counted.get(&xid)?.tables.as_ref()) {
+            Some(tables) => finding.with_note(format!("tables: {tables}")),
+            None => finding,
+        }
     };
     Ok(prepared.into_iter().map(finding).collect())
 }
@@ -247,12 +273,13 @@ fn seen<T>(read: Result<T, sqlx::Error>) -> Result<Result<T, String>, sqlx::Erro
     }
 }
 
-async fn counted(session: &mut PgConnection, xids: &[String]) -> Result<HashMap<String, u32>, sqlx::Error> {
+async fn counted(session: &mut PgConnection, xids: &[String]) -> Result<HashMap<String, Locks>, sqlx::Error> {
     let sql = Sql::default().text(HELD).text(COUNTED);
     let rows = sqlx::query(sql.trusted()).bind(xids).fetch_all(session).await?;
     let count = |row: &PgRow| {
         let count: i64 = row.try_get(1)?;
-        Ok((row.try_get(0)?, u32::try_from(count).unwrap_or(u32::MAX)))
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        Ok((row.try_get(0)?, Locks { count, tables: row.try_get(2)? }))
     };
     rows.iter().map(count).collect()
 }
@@ -302,7 +329,11 @@ async fn mind_other(
         "another execution ({}) is prepared, not the one that voted ({}), which {became}",
         found.execution, asked.execution
     );
-    *prepared = prepared.clone().with_note(note);
+    // It comes first, since a long list of tables is cut.
+    let rest = std::mem::replace(&mut prepared.note, note);
+    if !rest.is_empty() {
+        *prepared = prepared.clone().with_note(rest);
+    }
     Ok(())
 }
 
@@ -314,7 +345,9 @@ async fn gone(
 ) -> Result<BranchFinding, sqlx::Error> {
     let found = |presence| BranchFinding::new(question.name.clone(), presence);
     if inner.begun.contains(&question.name) || inner.early.contains(&question.name) {
-        return Ok(found(BranchPresence::Open));
+        let query = sqlx::query_scalar::<_, String>(OPEN).bind(SessionName::new(&question.name).to_string());
+        let note = seen(query.fetch_optional(session).await)?.ok().flatten();
+        return Ok(found(BranchPresence::Open).with_note(note.unwrap_or_default()));
     }
     if let Some(evidence) = &question.evidence {
         return by_evidence(inner, session, question, evidence).await;

@@ -76,6 +76,11 @@ impl Commits {
         of(false).filter(|(name, _)| !again.contains(name)).cloned().collect()
     }
 
+    /// Whether commits are remembered.
+    pub(crate) fn has_any(&self) -> bool {
+        !self.lock().servers.is_empty()
+    }
+
     /// Forgets commits whose fate is known.
     fn settle(&self, known: &BTreeSet<PreparedName>, lost: Vec<(PreparedName, HeuristicOutcome)>) {
         let mut state = self.lock();
@@ -104,11 +109,17 @@ fn push<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
     queue.push_back(item);
 }
 
-/// Looks for lost commits, and reports them to a coordinator. This sends no statement while the server stays the same.
-pub(crate) async fn report(inner: &Inner) {
-    if let Err(error) = find(inner).await {
+/// Looks for lost commits, and returns whether that has worked. This sends no statement while the server stays the same.
+pub(crate) async fn look(inner: &Inner) -> bool {
+    let found = find(inner).await;
+    if let Err(error) = &found {
         tracing::warn!(resource = %inner.name, %error, "it is not known yet whether the database has lost commits");
     }
+    found.is_ok()
+}
+
+/// Reports those that were found to a coordinator.
+pub(crate) async fn report(inner: &Inner) {
     let enlister = inner.settings().enlister.clone();
     let Some(enlister) = enlister.filter(crate::participant::Enlister::is_attached) else { return };
     for (name, outcome) in inner.commits.reports() {

@@ -5,6 +5,7 @@
 
 use std::str::FromStr;
 
+use super::hex::{Hex, to_hex};
 use super::sql::one_row;
 use crate::resource::postgres::driver::Session;
 
@@ -20,7 +21,7 @@ pub(crate) use kept_backend;
 const ASK: &str = concat!(
     "SELECT set_config('pactum.backend', concat_ws(' ', pg_backend_pid(), CASE WHEN standby THEN '-' ELSE \
          (pg_control_system()).system_identifier::text || '/' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8) END, ",
-    pactum_guards::place!(),
+    to_hex!(pactum_guards::place!()),
     "), standby) FROM pg_is_in_recovery() standby"
 );
 
@@ -51,6 +52,6 @@ impl FromStr for Backend {
         let (server, place) = rest.split_once(' ').ok_or(())?;
         let server =
             server.split_once('/').map(|(system, timeline)| (system.to_owned(), timeline.to_owned()));
-        Ok(Self { pid: pid.parse().or(Err(()))?, server, place: place.to_owned() })
+        Ok(Self { pid: pid.parse().or(Err(()))?, server, place: place.parse::<Hex>()?.0 })
     }
 }

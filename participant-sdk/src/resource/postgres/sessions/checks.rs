@@ -6,7 +6,9 @@ use std::fmt::Display;
 use pactum_core::id::PreparedName;
 use pactum_guards::durability::{self, POSTGRES_CURE, Protection};
 use pactum_guards::is_declared_durable;
+use pactum_guards::restore;
 use pactum_guards::rights::{self, WAL_LEVEL_CURE};
+use pactum_guards::statistics::{self, Tracking};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
@@ -102,6 +104,9 @@ async fn ask(
             inner.name
         ))));
     }
+    if restore::is_unfinished(session).await? {
+        return Ok(Err(HookError::new(format!("resource {}: {}", inner.name, restore::UNFINISHED))));
+    }
     let needed = if inner.settings().is_journal { rights::OF_JOURNAL } else { rights::OF_BRANCHES };
     if let Some(withheld) = rights::withheld(session, needed).await? {
         let (name, names, cure) = (&inner.name, &withheld.names, withheld.cure());
@@ -156,6 +161,9 @@ async fn ask(
     if super::problems::may_read_outbox(session).await? == Some(false) {
         settings.insert("outbox".to_owned(), "cannot be read".to_owned());
     }
+    if let Some(cure) = check_statistics(inner, session).await? {
+        settings.insert(statistics::SETTING.to_owned(), cure);
+    }
     let is_lent = inner.settings().is_lent;
     let mut registration = Registration::new(identity(&system, &database)).with_marker(marker && !is_lent);
     registration.settings = settings;
@@ -164,6 +172,21 @@ async fn ask(
         registration.settings.insert("pool_connections".to_owned(), inner.pool.status().max.to_string());
     }
     Ok(Ok(registration))
+}
+
+/// Notes whether the server has `pg_stat_statements`. Returns what a superuser must run to protect its entries.
+async fn check_statistics(inner: &Inner, session: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
+    let tracking = Tracking::of(session).await?;
+    inner.usual.set_tracking(tracking);
+    let Some(tracking) = tracking else { return Ok(None) };
+    let has_clients = inner.settings().is_lent;
+    let cure = tracking.cure(session, has_clients).await?;
+    if let Some(cure) = &cure
+        && inner.passed.get().is_none()
+    {
+        tracing::warn!(resource = %inner.name, "{}. As a superuser, run: {cure}", statistics::PROBLEM);
+    }
+    Ok(cure)
 }
 
 /// The identity by which coordinators distinguish databases. Without a database: its beginning.

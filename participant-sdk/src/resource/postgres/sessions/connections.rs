@@ -121,6 +121,7 @@ impl connections::Purpose for Purpose {
     }
 
     async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
+        pactum_guards::statistics::spare(connection).await?;
         let mut statements = session_state::Known::default();
         let sql = match &self.task {
             Task::Ending { owner: None } => Some(Sql::default().text(SET_UP_ENDING)),

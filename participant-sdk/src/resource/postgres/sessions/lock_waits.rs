@@ -95,6 +95,11 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid, 1500) FROM pg_catalog.
 /// The hook `lock_waits`.
 pub(crate) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
     let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
+    if let Some(tenant) = inner.tenant.get()
+        && !tenant.may_have_waits().await
+    {
+        return Ok(Vec::new());
+    }
     let mut control = inner.looking().acquire().await?;
     let asked = prompt(ask(control.session(), &look)).await;
     let (edges, pools) = control.conclude(asked, "looking for lock waits")?;

@@ -1,5 +1,6 @@
 //! Pools for an address that may list several hosts.
 
+use pactum_guards::address::AddressError;
 use pactum_guards::primary::Follower;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
@@ -35,9 +36,21 @@ pub async fn follow_primary(options: PgPoolOptions, url: &str) -> Result<PgPool,
 
 /// A pool for a resource's own connections. The error does not quote the URL, which may contain a password.
 pub(crate) fn own_pool(url: &str) -> Result<(PgPool, Follower), String> {
+    own_pool_by(url, Follower::start)
+}
+
+/// The same for a database of a gateway, which may have hundreds on one server.
+pub(crate) fn tenant_pool(url: &str) -> Result<(PgPool, Follower), String> {
+    own_pool_by(url, Follower::start_shared)
+}
+
+fn own_pool_by(
+    url: &str,
+    start: impl FnOnce(PgPoolOptions, &str) -> Result<(PgPool, Follower), AddressError>,
+) -> Result<(PgPool, Follower), String> {
     let url = url.trim();
     if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
         return Err(String::from("its address must be a URL such as postgres://user:password@host/database"));
     }
-    Follower::start(PgPoolOptions::new(), url).map_err(|error| format!("its URL is invalid: {error}"))
+    start(PgPoolOptions::new(), url).map_err(|error| format!("its URL is invalid: {error}"))
 }

@@ -1,8 +1,9 @@
-//! What operators should know of a database besides its branches: a second primary, and messages that wait in its outbox.
+//! What operators should know of a database besides its branches: a second primary, a missing standby, and waiting messages.
 
 use std::time::Duration;
 
 use pactum_core::id::ResourceName;
+use pactum_guards::standbys;
 use pactum_guards::survey::{RIVALS_CURE, Survey};
 use pactum_proto::v1;
 use sqlx::PgConnection;
@@ -42,6 +43,9 @@ pub(crate) async fn find(
     let rivals = Survey::rivals_of(options)
         .map(|rivals| of_database(name, format!("{name} has {rivals}"), RIVALS_CURE));
     let mut all = Vec::from_iter(rivals);
+    if let Some(shortage) = standbys::shortage(session).await? {
+        all.push(of_database(name, format!("{name} has {shortage}"), standbys::CURE));
+    }
     if may_read_outbox(session).await? == Some(true) {
         match sqlx::query_as(WAITING).fetch_all(session).await {
             Ok(rows) => all.extend(rows.into_iter().map(|row| messages(name, row))),

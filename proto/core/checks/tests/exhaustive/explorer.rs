@@ -27,6 +27,8 @@ pub struct Trouble {
     pub participant_crashes: u8,
     /// A coordinator wrongly considers another one dead and ends its incarnation.
     pub suspicions: u8,
+    /// A coordinator considers another one dead, and cannot end its incarnation yet.
+    pub lapses: u8,
     /// A log write whose answer is lost, before or after it was carried out.
     pub lost_answers: u8,
     pub timeouts: u8,
@@ -85,6 +87,7 @@ pub enum Action {
     CrashCoordinator(usize),
     StartCoordinator(usize),
     EndIncarnation(usize, usize),
+    Lapse(usize, usize),
     Timeout(usize),
     ParticipantTimeout(usize),
     CrashParticipant(usize),
@@ -278,6 +281,9 @@ impl State {
         // It ends the incarnation of a run that has died, or that it considers dead.
         for run in 0..world.runs {
             let live = world.log.live.contains(&incarnation(run));
+            if live && run != node.run && left.lapses > 0 {
+                actions.push(Action::Lapse(run, place));
+            }
             if live && run != node.run && (!self.is_running(run) || left.suspicions > 0) {
                 actions.push(Action::EndIncarnation(run, place));
             }
@@ -338,6 +344,12 @@ impl State {
             Action::EndIncarnation(run, by) => {
                 left.suspicions -= u8::from(suspects);
                 world.end_incarnation(run, by, NOW);
+            }
+            Action::Lapse(run, at) => {
+                left.lapses -= 1;
+                let mut live = world.log.live.clone();
+                live.remove(&incarnation(run));
+                world.tell_coordinator(at, coordinator::Event::LiveIncarnationsRead { live }, NOW);
             }
             Action::Unblock(transaction, place) => {
                 left.unblocks -= 1;

@@ -16,6 +16,7 @@ pub const NONE: Trouble = Trouble {
     coordinator_crashes: 0,
     participant_crashes: 0,
     suspicions: 0,
+    lapses: 0,
     lost_answers: 0,
     timeouts: 0,
     repeats: 0,
@@ -416,6 +417,21 @@ fn branches_commit_in_order() {
         .with(nested)
         .sees(&sights)
         .explore("nested branches, an operator unblocks");
+}
+
+/// Maintenance of the log delays the fence. The owner may still run, and may commit in a last branch.
+#[test]
+fn inquiries_are_answered_before_the_owner_is_fenced() {
+    let trouble = Trouble { lapses: 1, scans: 1, ..NONE };
+    let explorer = || {
+        Explorer::new(2, PAIR, sized(trouble, Trouble { floor_raises: 1, ..trouble }))
+            .with(nested)
+            .sees(&[Sight::CommittedReported])
+    };
+    explorer().explore("an owner that is not fenced");
+    explorer()
+        .with(|scope| scope.log_home = Some(1))
+        .explore("an owner that is not fenced, with a last branch");
 }
 
 /// D20, B19: only the innermost branch commits with the decision.

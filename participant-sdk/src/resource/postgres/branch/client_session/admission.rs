@@ -14,6 +14,7 @@ use crate::resource::postgres::branch::same_database;
 use crate::resource::postgres::branch::settings::{milliseconds, session_settings};
 use crate::resource::postgres::driver::{Message, Row, Session};
 use crate::resource::postgres::sessions::backend::{Backend, kept_backend};
+use crate::resource::postgres::sessions::hex::{Hex, to_hex};
 use crate::resource::postgres::sessions::sql::Sql;
 use crate::resource::postgres::state::Inner;
 use crate::resource::waits::SessionName;
@@ -36,11 +37,15 @@ macro_rules! limit {
 /// Reads the session's login, whether that may act as the role `$1`, and its settings. Then gives the transaction its names and
 /// time limits, as `begin.rs` does. The last column is [`Admitted::may_claim`].
 const MARK: &str = concat!(
-    "SELECT quote_ident(session_user), pg_has_role(session_user, $1::name, 'MEMBER')::text, ",
+    "SELECT ",
+    to_hex!("quote_ident(session_user)"),
+    ", pg_has_role(session_user, convert_from(decode($1, 'hex'), 'UTF8')::name, 'MEMBER')::text, ",
     session_settings!(),
     ", nullif(current_setting('pactum.commit_order', true), ''), current_setting('transaction_isolation'), \
      current_setting('transaction_read_only'), ",
     kept_backend!(),
+    ", current_setting('application_name'), ",
+    to_hex!("coalesce(current_setting('pactum.name', true), '')"),
     ", concat(set_config('pactum.branch', $2, true), set_config('application_name', $3, true)",
     limit!("lock_timeout", "$4"),
     limit!("idle_in_transaction_session_timeout", "$5"),
@@ -76,6 +81,10 @@ pub(super) struct Admitted {
     /// If it has already written to the outbox: whether it has the rights to claim these messages.
     pub(super) may_claim: Option<bool>,
     pub(super) backend: Backend,
+    /// Its `application_name`, before the branch has replaced that.
+    pub(super) application: String,
+    /// Its setting `pactum.name`.
+    pub(super) name: String,
 }
 
 /// Gives the transaction its name, time limits and guard.
@@ -88,8 +97,11 @@ pub(super) async fn mark(
     let limits = [BeginOptions::new().lock_time_max(left), left.saturating_add(ABANDONED_GRACE.get()), left]
         .map(|it| milliseconds(it).to_string());
     let names = [branch.name.to_string(), SessionName::new(&branch.name).to_string()];
-    let values: Vec<_> =
-        [owner].into_iter().chain(names.iter().chain(&limits).map(|it| Some(it.as_str()))).collect();
+    let owner = owner.map(|name| Hex(name.to_owned()).to_string());
+    let values: Vec<_> = [owner.as_deref()]
+        .into_iter()
+        .chain(names.iter().chain(&limits).map(|it| Some(it.as_str())))
+        .collect();
     let guard = Sql::default().text(forbid_commit!("send COMMIT as a statement of its own"));
     session
         .query_and_run(MARK, &values, Message::new(&guard, false))
@@ -118,10 +130,12 @@ pub(super) async fn admit(
                 .find(|it| it.is(&level))
                 .unwrap_or(Isolation::ReadCommitted),
             is_read_only: row.is(5, "on"),
-            may_claim: row.optional(8)?,
+            may_claim: row.optional(10)?,
+            application: row.get(7)?,
+            name: row.get::<Hex>(8)?.0,
             backend: Backend::of(session, row.optional(6)?).await?,
         };
-        Ok((admitted, row.get::<String>(0)?, row.is(1, "true"), row.optional::<String>(3)?))
+        Ok((admitted, row.get::<Hex>(0)?.0, row.is(1, "true"), row.optional::<String>(3)?))
     };
     let (admitted, login, is_member, order) = in_time(branch, asked).await?;
     same_database::check(inner.ending(), &admitted.backend.place)

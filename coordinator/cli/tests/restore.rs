@@ -1,0 +1,250 @@
+//! Restores on a server as a provider gives it, and restores that stop half-way.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Output};
+
+use pactum_postgres_server::PostgresServer;
+use tempfile::TempDir;
+
+use crate::support::{assert_exit, first, pactum, stderr, stdout};
+
+const SHOP: &str = "SET ROLE dba;
+CREATE TABLE items (id serial PRIMARY KEY, note text); INSERT INTO items (note) VALUES ('lamp'), ('\\.');
+GRANT SELECT ON items TO web; SELECT lo_from_bytea(7, 'picture')";
+
+const DUMP: &str = "backup dump --to=backup --log=@shop --database=shop=@shop";
+const INTO_NEW: &str = "--from=backup --as=copy --log=@fresh --database=shop=@fresh";
+
+/// The database `shop` has data, an outbox and the log. `fresh` and `other` are empty. Their owner is no superuser.
+struct Site {
+    server: PostgresServer,
+    home: TempDir,
+}
+
+impl Site {
+    fn start(settings: &[(&str, &str)]) -> Self {
+        let server = PostgresServer::start_with(settings).unwrap();
+        let site = Self { server, home: tempfile::tempdir().unwrap() };
+        site.sql("postgres", "CREATE ROLE dba LOGIN PASSWORD 'secret'; CREATE ROLE web");
+        for name in ["shop", "fresh", "other"] {
+            site.create(name);
+        }
+        site.sql("shop", SHOP);
+        site.expect("log migrate --log=@shop", 0, "");
+        site.expect("outbox install --database=@shop", 0, "");
+        site
+    }
+
+    fn create(&self, name: &str) {
+        self.sql("postgres", &format!("DROP DATABASE IF EXISTS {name} (FORCE)"));
+        self.server.create_database(name).unwrap();
+        self.sql("postgres", &format!("ALTER DATABASE {name} OWNER TO dba"));
+    }
+
+    fn sql(&self, database: &str, sql: &str) -> String {
+        self.server.psql(database, sql).unwrap()
+    }
+
+    /// `@NAME` stands for the URL of a database.
+    fn run(&self, mut command: Command, line: &str) -> Output {
+        let line = line.replace('@', &format!("postgres://dba:secret@127.0.0.1:{}/", self.server.port()));
+        let folders = format!("{}:{}", self.home.path().display(), self.server.bin().display());
+        command.env("PATH", format!("{folders}:{}", std::env::var("PATH").unwrap()));
+        command.args(line.split(' ')).current_dir(&self.home).output().unwrap()
+    }
+
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, words: &str) {
+        let output = self.run(pactum(&[]), line);
+        assert_exit(&output, code);
+        let text = stdout(&output) + &stderr(&output);
+        assert!(text.contains(words), "{line}: {text}");
+    }
+
+    /// The script stands in for the program when that dumps or restores. It can call `real`.
+    fn wrap(&self, program: &str, script: &str) {
+        let real = self.server.bin().join(program).display().to_string();
+        let text = format!(
+            "#!/bin/sh\nreal() {{ '{real}' \"$@\"; }}\ncase \"$*\" in *--verbose*) {script};; *) real \"$@\";; esac\n"
+        );
+        let path = self.home.path().join(program);
+        std::fs::write(&path, text).unwrap();
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    }
+}
+
+#[test]
+fn what_belongs_to_the_provider_stops_no_restore() {
+    let site = Site::start(&[]);
+    for database in ["shop", "fresh"] {
+        site.sql(database, "CREATE EXTENSION pg_stat_statements; CREATE PUBLICATION sales");
+        site.sql(database, "ALTER DEFAULT PRIVILEGES FOR ROLE dba GRANT ALL ON TABLES TO web");
+    }
+    site.sql(
+        "shop",
+        "ALTER DATABASE shop SET pactum.commit_order = 'none'; GRANT EXECUTE ON FUNCTION pg_switch_wal TO web;
+         SET ROLE dba; GRANT SELECT ON pactum.decisions TO web;
+         CREATE VIEW outcomes AS SELECT gid, decision FROM pactum.decisions GROUP BY gid",
+    );
+    site.expect(DUMP, 0, "is complete");
+    site.expect("backup verify --from=backup", 0, "with the log");
+    site.expect(&format!("backup restore {INTO_NEW} -- -cC"), 2, "--create");
+    site.expect(&format!("backup restore {INTO_NEW} -- --mistyped"), 1, "--mistyped");
+
+    // As a proxy does with idle sessions.
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = user AND pid <> pg_backend_pid()";
+    site.wrap("pg_restore", &format!("psql -Xc '{end}'; real \"$@\""));
+    site.expect(&format!("backup restore {INTO_NEW} --jobs=2"), 0, "must be owner of extension");
+    let state = "TABLE outcomes; TABLE items; SELECT privilege_type, table_name FROM information_schema.table_privileges \
+                 WHERE grantee = 'web' AND table_schema ~ '^pactum'";
+    assert_eq!(site.sql("fresh", state), site.sql("shop", state));
+    site.expect("log status --log=@fresh", 0, "");
+
+    let url = site.server.url("other");
+    let mut as_superuser = pactum(&["backup", "restore", "--log", &url]);
+    as_superuser.arg(format!("--database=shop={url}"));
+    assert_exit(&site.run(as_superuser, "--from=backup --as=copy"), 0);
+    let kept = "SELECT current_setting('pactum.commit_order'), has_function_privilege('web', 'pg_switch_wal()', 'EXECUTE')";
+    assert_eq!(site.sql("other", kept), "none|t");
+}
+
+#[test]
+fn nobody_takes_half_a_restore_for_a_whole_one() {
+    let site = Site::start(&[]);
+    site.expect(DUMP, 0, "");
+    let restore = format!("backup restore {INTO_NEW}");
+    let listen = "--listen=127.0.0.1:0 --admin-listen=127.0.0.1:0 --monitor-listen=127.0.0.1:0";
+    let hook = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let hook = hook.local_addr().unwrap();
+    let users = [
+        restore.clone(),
+        format!("gateway --log=@fresh --database=shop=@other {listen}"),
+        format!("gateway --log=@shop --database=shop=@fresh {listen}"),
+        format!(
+            "relay --destination=hook --database=@fresh --log=@shop --to=http://{hook} --monitor-listen=127.0.0.1:0"
+        ),
+        String::from("log migrate --log=@fresh"),
+        String::from("backup dump --to=second --log=@shop --database=shop=@fresh"),
+    ];
+    for end in first(2, ["kill -9 $PPID", "exit 1", "kill -9 $$"]) {
+        site.create("fresh");
+        site.wrap("pg_restore", &format!("real --section=pre-data --section=data \"$@\"; {end}"));
+        assert!(!site.run(pactum(&[]), &restore).status.success(), "{end}");
+        site.expect(&format!("backup settle {INTO_NEW} --accept-missing"), 1, "decisions_pkey");
+        for line in &users {
+            let output = site.run(pactum(&[]), line);
+            assert!(!output.status.success(), "{line}");
+            assert!(stderr(&output).contains("is unfinished"), "{line}: {}", stderr(&output));
+        }
+    }
+}
+
+#[test]
+fn a_restore_by_another_tool_is_compared_and_settled_once() {
+    let site = Site::start(&[]);
+    site.sql("shop", "SET pactum.branch = 'old'; SELECT pactum_participant.publish('hook', 'sold', 'lamp')");
+    site.expect(DUMP, 0, "");
+    assert_exit(&site.run(Command::new("pg_restore"), "--dbname=@fresh backup/shop.dump"), 0);
+    let settle = format!("backup settle {INTO_NEW}");
+
+    site.sql("fresh", "DELETE FROM items WHERE id = 1; SELECT setval('items_id_seq', 1), lo_put(7, 7, 's')");
+    site.sql("fresh", "REVOKE ALL ON items FROM web");
+    site.expect(&settle, 1, "differences: 4");
+    site.sql(
+        "fresh",
+        "INSERT INTO items VALUES (1); SELECT setval('items_id_seq', 2), lo_truncate(lo_open(7, 131072), 7)",
+    );
+    site.expect(&settle, 1, "only owners and grants differ");
+    site.expect(&format!("{settle} --no-owner"), 0, "restored shop");
+    assert_eq!(site.sql("fresh", "SELECT count(*), count(branch) FROM pactum_participant.outbox"), "1|0");
+    site.expect(&settle, 6, "settled already");
+
+    site.expect(&format!("backup prepare {}", INTO_NEW.replace("fresh", "other")), 0, "");
+    site.expect("log migrate --log=@other", 1, "is unfinished");
+}
+
+#[test]
+fn an_option_that_leaves_rows_out_needs_consent() {
+    let site = Site::start(&[]);
+    site.sql("shop", "SET ROLE dba; CREATE SCHEMA old; CREATE TABLE old.sales ()");
+    site.expect(DUMP, 0, "");
+    let apart = INTO_NEW.replace("--log=@fresh", "--log=@other");
+    site.expect(
+        &format!("backup restore {apart} -- --exclude-schema=old"),
+        1,
+        "TABLE sales in old is missing",
+    );
+    site.expect(&format!("backup settle {apart} --accept-missing"), 0, "restored shop");
+    assert_eq!(site.sql("fresh", "SELECT to_regnamespace('pactum')"), "");
+    site.expect("log status --log=@other", 0, "");
+}
+
+#[test]
+fn a_replacement_is_refused_beside_a_separate_old_log() {
+    let site = Site::start(&[]);
+    site.expect("backup dump --to=backup --log=@shop --database=shop=@other", 0, "");
+    site.sql("postgres", "DROP DATABASE other (FORCE)");
+    let restore = format!("backup restore {}", INTO_NEW.replace("copy", "replacement"));
+    site.expect(&restore, 6, "the original log in shop");
+    site.sql("shop", "DROP SCHEMA pactum CASCADE");
+    site.expect(&restore, 0, "");
+}
+
+#[test]
+fn a_dump_notices_a_wrong_database_and_a_missing_one() {
+    let site = Site::start(&[]);
+    site.sql("fresh", SHOP);
+    let xid =
+        site.sql("other", "SET ROLE dba; CREATE TABLE items AS SELECT 1 AS id; SELECT pg_current_xact_id()");
+    let commit = format!(
+        "INSERT INTO pactum.decisions (gid, incarnation, number, decision, branches)
+         SELECT id, id, 1, 'commit', json_build_array(json_build_object(
+             'branch', '6a7e3a5134eaf0d9', 'resource', 'stock', 'instance', id, 'marker', false,
+             'execution', '{xid}', 'anchor', system_identifier || '/00000001/0/1'))
+         FROM pg_control_system(), CAST('01a2c91c-0503-7768-84de-98580628cb13' AS uuid) id"
+    );
+    site.sql("shop", &commit);
+    site.expect(&format!("{DUMP} --database=stock=@fresh"), 6, "ran in the database other");
+    site.expect(&format!("{DUMP} --require-all"), 6, "without stock");
+    site.expect(&format!("{DUMP} --require-all --except=stock"), 0, "is partial");
+    site.expect("backup verify --from=backup", 0, "is partial");
+    let elsewhere = DUMP.replace("--to=backup", "--to=second");
+    site.expect(&format!("{elsewhere} --require-all --database=stock=@other"), 0, "is complete");
+}
+
+#[test]
+fn a_table_that_is_always_truncated_can_be_dumped_without_rows() {
+    let site = Site::start(&[]);
+    site.wrap(
+        "pg_dump",
+        "psql -Xc 'TRUNCATE items RESTART IDENTITY'; echo pg_dump: warning: odd >&2; real \"$@\"",
+    );
+    site.expect(&format!("{DUMP} --without-rows=pactum.decisions"), 2, "pactum.decisions");
+    site.expect(&format!("{DUMP} --without-rows=public.items"), 0, "shop: pg_dump: warning: odd");
+}
+
+#[test]
+fn a_dump_that_waits_for_a_lock_names_the_holder() {
+    use std::io::{BufRead as _, BufReader};
+
+    let site = Site::start(&[]);
+    site.sql("shop", "BEGIN; LOCK items; PREPARE TRANSACTION 'migration'");
+    let mut dump = pactum(&[]);
+    dump.args(DUMP.replace("@shop", &site.server.url("shop")).split(' '));
+    dump.env("PATH", site.server.bin()).current_dir(&site.home).stderr(std::process::Stdio::piped());
+    let mut dump = dump.spawn().unwrap();
+    let is_named = BufReader::new(dump.stderr.as_mut().unwrap())
+        .lines()
+        .take(60)
+        .any(|line| line.unwrap().contains("public.items, behind a prepared transaction"));
+    site.sql("shop", "ROLLBACK PREPARED 'migration'");
+    assert_exit(&dump.wait_with_output().unwrap(), 0);
+    assert!(is_named);
+}
+
+#[test]
+fn a_restore_point_fails_unless_it_is_archived() {
+    let site = Site::start(&[("wal_level", "replica"), ("archive_mode", "on"), ("archive_command", "false")]);
+    site.sql("shop", "GRANT EXECUTE ON FUNCTION pg_create_restore_point, pg_switch_wal TO dba");
+    site.expect("backup point monday --log=@shop --database=shop=@shop", 1, "has not archived");
+}

@@ -1,0 +1,68 @@
+//! What the gateway does with its tenants. None of it is part of the SDK's interface.
+
+use futures::future::BoxFuture;
+use pactum_core::id::Cluster;
+use pactum_timers::sdk::VISIT_TRUSTED;
+
+use super::servers::Servers;
+use super::tenant::Tenant;
+use crate::resource::hooks::HookError;
+use crate::resource::postgres::branch::client_session::LentResource;
+
+#[doc(hidden)]
+impl LentResource {
+    /// Lets it share its server with the others of these. Call this after its settings.
+    pub fn share(&self, servers: &Servers) {
+        let inner = &self.inner;
+        let ending = inner.ending().connections.clone();
+        inner.tenant.get_or_init(|| {
+            Tenant::new(servers, &inner.own.connect_options(), ending, inner.looking().clone())
+        });
+    }
+
+    /// Waits until its first check can begin at once, since that has a time limit.
+    pub fn first_turn(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(tenant) = self.inner.tenant.get() else { return };
+            let turn = tenant.turn(false).await;
+            tenant.state().turn = turn;
+        })
+    }
+
+    /// Tries its own login, if it is a database that is seldom visited and was not lately.
+    pub fn try_login(&self) -> BoxFuture<'_, Result<(), HookError>> {
+        Box::pin(async move {
+            let Some(tenant) = self.inner.tenant.get().filter(|it| it.server().has_many()) else {
+                return Ok(());
+            };
+            let is_recent = tenant.state().visited.is_some_and(|at| at.elapsed() < VISIT_TRUSTED.get());
+            if is_recent && tenant.home().is_some() { Ok(()) } else { tenant.try_login().await }
+        })
+    }
+
+    /// Makes the next scan visit it, as after a new login.
+    pub fn visit_soon(&self) {
+        if let Some(tenant) = self.inner.tenant.get() {
+            tenant.state().place = "".into();
+        }
+    }
+
+    /// Whether it is known to have no prepared branch of this cluster. An overview shows that also after its login was dropped.
+    pub fn is_cleared<'a>(&'a self, cluster: &'a Cluster) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            if let Some(tenant) = self.inner.tenant.get() {
+                let place = tenant.place();
+                let overview = tenant.server().overview().await;
+                let state = tenant.state();
+                if let (Some(overview), Some(home)) = (overview, &state.home)
+                    && state.place == place
+                    && overview.run == home.run
+                    && !overview.prepared.contains(&home.database)
+                {
+                    return true;
+                }
+            }
+            self.hooks().recover(cluster).await.is_ok_and(|found| found.is_empty())
+        })
+    }
+}

@@ -1,0 +1,226 @@
+//! Groups the databases of a gateway by their servers, and has what each group shares.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use futures::future::{BoxFuture, join_all};
+use pactum_guards::hosting::WANTED;
+use pactum_timers::sdk::{OVERVIEW_GAP, READ_TIME_MAX, TIDY_PERIOD_MAX};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::overview::{Overview, Run};
+use super::tenant::Tenant;
+use crate::resource::connections::Budget;
+use crate::resource::postgres::sessions::connections::Purpose;
+
+/// So many databases keep two sessions each. With those of a log and of the searches for the primary, that makes ten.
+const FEW: usize = 3;
+
+/// Two gateways with their logs then leave a quarter of PostgreSQL's default of 100 connections, even at their peaks.
+const ENDING_MAX: usize = 16;
+const LOOKING_MAX: usize = 6;
+
+/// The visits at a time that nobody waits for. They leave most connections to the branches.
+const VISITS_MAX: usize = 4;
+const RETRIES_MAX: usize = 2;
+
+/// Through how many databases an overview is tried.
+const GUIDES_MAX: usize = 3;
+
+/// How many outboxes are read for one question of an operator, who waits for 2 s.
+const OUTBOXES_MAX: usize = 16;
+
+/// The servers of one gateway. Cheap to clone. No part of the SDK's interface.
+#[derive(Clone, Default)]
+pub struct Servers {
+    all: Arc<Mutex<BTreeMap<Key, Weak<Server>>>>,
+    /// The names of the databases in which the newest overview has found branches. These are visited first.
+    pub(super) prepared: watch::Sender<BTreeSet<String>>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    /// For the databases that were never reached. They get no overview, since an address may lead to several servers.
+    Address(String, u16),
+    Run(Run),
+}
+
+pub(super) struct Server {
+    pub(super) key: Key,
+    pub(super) ending: Arc<Budget<Purpose>>,
+    pub(super) looking: Arc<Budget<Purpose>>,
+    /// The turns for visits. Databases with branches, and those whose last visit has failed, have their own.
+    pub(super) visits: Arc<Semaphore>,
+    pub(super) urgent_visits: Arc<Semaphore>,
+    pub(super) retries: Arc<Semaphore>,
+    members: Mutex<Vec<Weak<Tenant>>>,
+    /// Locked while the next one is read.
+    newest: tokio::sync::Mutex<Option<Reading>>,
+    tidying: Arc<Semaphore>,
+}
+
+struct Reading {
+    began: Instant,
+    overview: Option<Arc<Overview>>,
+}
+
+impl Servers {
+    pub(super) fn get(&self, key: Key) -> Arc<Server> {
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(server) = all.get(&key).and_then(Weak::upgrade) {
+            return server;
+        }
+        let server = Arc::new(Server {
+            key: key.clone(),
+            ending: Budget::new(ENDING_MAX),
+            looking: Budget::new(LOOKING_MAX),
+            visits: Arc::new(Semaphore::new(VISITS_MAX)),
+            urgent_visits: Arc::new(Semaphore::new(VISITS_MAX)),
+            retries: Arc::new(Semaphore::new(RETRIES_MAX)),
+            members: Mutex::default(),
+            newest: tokio::sync::Mutex::default(),
+            tidying: Arc::new(Semaphore::new(1)),
+        });
+        all.retain(|_, server| server.strong_count() > 0);
+        all.insert(key, Arc::downgrade(&server));
+        server
+    }
+
+    fn all(&self) -> Vec<Arc<Server>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Begins to close the sessions that are surplus, or in the way of a DROP DATABASE. A silent server delays no other.
+    pub fn tidy(&self) {
+        for server in self.all() {
+            if let Ok(tidying) = Arc::clone(&server.tidying).try_acquire_owned() {
+                tokio::spawn(async move {
+                    server.tidy().await;
+                    drop(tidying);
+                });
+            }
+        }
+    }
+
+    /// Visits one database of each server, in rotation. No overview shows a new password, or a new route in a pooler.
+    pub fn visit_next(&self) -> BoxFuture<'static, ()> {
+        let mut visits = Vec::new();
+        for server in self.all().into_iter().filter(|server| server.has_many()) {
+            let working = server.tenants().into_iter().filter(|tenant| tenant.home().is_some());
+            if let Some(next) = working.min_by_key(|tenant| tenant.state().visited) {
+                visits.push(async move { next.try_login().await });
+            }
+        }
+        Box::pin(async move { drop(join_all(visits).await) })
+    }
+}
+
+impl fmt::Debug for Servers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Servers").finish_non_exhaustive()
+    }
+}
+
+impl Server {
+    pub(super) fn members(&self) -> MutexGuard<'_, Vec<Weak<Tenant>>> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn tenants(&self) -> Vec<Arc<Tenant>> {
+        let mut members = self.members();
+        members.retain(|member| member.strong_count() > 0);
+        members.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    pub(super) fn has_many(&self) -> bool {
+        self.members().len() > FEW
+    }
+
+    /// An overview that was begun after this call. After a restart it is one of the new run.
+    pub(super) async fn overview(&self) -> Option<Arc<Overview>> {
+        let Key::Run(run) = &self.key else { return None };
+        let asked = Instant::now();
+        let mut newest = self.newest.lock().await;
+        if let Some(Reading { began, overview }) = &*newest {
+            if *began > asked {
+                return overview.clone();
+            }
+            sleep_until(*began + OVERVIEW_GAP.get()).await;
+        }
+        let began = Instant::now();
+        let overview = Box::pin(self.read(run)).await.map(Arc::new);
+        *newest = Some(Reading { began, overview: overview.clone() });
+        overview
+    }
+
+    async fn read(&self, run: &Run) -> Option<Overview> {
+        let mut guides = self.tenants();
+        guides.sort_by_cached_key(|guide| {
+            let needs_login = !guide.looking.has_idle();
+            let state = guide.state();
+            (state.failure.is_some(), state.misled, needs_login)
+        });
+        guides.truncate(GUIDES_MAX);
+        for guide in guides {
+            // Set first, since the caller may give up.
+            guide.state().misled = Some(Instant::now());
+            let reading = async {
+                let mut control = guide.looking.acquire_unless_down().await.ok()?;
+                let read = Overview::read(control.session()).await;
+                control.conclude(read, "reading the overview").ok()
+            };
+            let Ok(Some(overview)) = timeout(READ_TIME_MAX.get(), reading).await else { continue };
+            if overview.run == *run {
+                guide.state().misled = None;
+            }
+            guide.servers.prepared.send_if_modified(|names| {
+                std::mem::replace(names, overview.prepared_names.clone()) != overview.prepared_names
+            });
+            self.choose_outboxes(&overview);
+            // It has a session anyway, and tells of the problems of the whole server, such as a second primary.
+            guide.state().outbox.is_next = true;
+            return Some(overview);
+        }
+        None
+    }
+
+    /// Of those that may have changed, the ones that were read longest ago are next.
+    fn choose_outboxes(&self, overview: &Overview) {
+        let mut stale = self.tenants();
+        stale.retain(|tenant| tenant.state().is_outbox_stale(overview));
+        stale.sort_by_cached_key(|tenant| tenant.state().outbox.read);
+        for (rank, tenant) in stale.iter().enumerate() {
+            tenant.state().outbox.is_next = rank < OUTBOXES_MAX;
+        }
+    }
+
+    async fn tidy(&self) {
+        let tenants = self.tenants();
+        let is_reached = matches!(self.key, Key::Run(_));
+        if !is_reached {
+            return self.ending.trim(0, std::time::Duration::ZERO).await;
+        }
+        if self.has_many() {
+            self.ending.trim(FEW, TIDY_PERIOD_MAX.get()).await;
+            self.looking.trim(1, TIDY_PERIOD_MAX.get()).await;
+        }
+        let wanted = timeout(READ_TIME_MAX.get(), wanted(&tenants)).await.ok().flatten().unwrap_or_default();
+        for tenant in tenants {
+            let database = tenant.state().home.as_ref().map(|home| home.database);
+            if wanted.iter().any(|(wanted, _)| Some(*wanted) == database) {
+                tenant.close_idle().await;
+            }
+        }
+    }
+}
+
+/// Asks on any session that is open. Without one, none is in the way.
+async fn wanted(tenants: &[Arc<Tenant>]) -> Option<Vec<(i64, bool)>> {
+    let looking = tenants.iter().map(|tenant| &tenant.looking).find(|it| it.has_idle());
+    let open = looking.or_else(|| tenants.iter().map(|tenant| &tenant.ending).find(|it| it.has_idle()))?;
+    let mut control = open.acquire().await.ok()?;
+    let read = sqlx::query_as(WANTED).fetch_all(control.session()).await;
+    control.conclude(read, "looking for commands that wait for our sessions").ok()
+}

@@ -1,0 +1,225 @@
+//! What is known of one database between its visits, and its turn for the next.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use pactum_proto::v1;
+use pactum_timers::sdk::{OUTBOX_SETTLED, VISIT_FAILED_PAUSE};
+use sqlx::postgres::PgConnectOptions;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::overview::{Home, Overview};
+use super::servers::{Key, Server, Servers};
+use crate::resource::hooks::{HookError, Registration};
+use crate::resource::limits::prompt;
+use crate::resource::postgres::sessions::connections::Connections;
+use crate::resource::postgres::sessions::problems::may_read_outbox;
+
+pub(crate) struct Tenant {
+    pub(super) servers: Servers,
+    pub(super) ending: Connections,
+    pub(super) looking: Connections,
+    name_at_server: String,
+    server: Mutex<Arc<Server>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) home: Option<Home>,
+    /// The [place](pactum_guards::place) of the session that has found `home`.
+    pub(super) place: Arc<str>,
+    pub(super) visited: Option<Instant>,
+    /// Why the last visit has failed.
+    pub(super) failure: Option<HookError>,
+    /// When an overview through it has failed, or has shown another server.
+    pub(super) misled: Option<Instant>,
+    /// The result of its last check, and where that was.
+    pub(super) checked: Option<(Home, Registration)>,
+    /// The place at which it was last searched for lost commits.
+    pub(super) compared: Option<Arc<str>>,
+    /// A turn that was taken for the next visit.
+    pub(super) turn: Option<OwnedSemaphorePermit>,
+    pub(super) outbox: Outbox,
+}
+
+/// No overview shows an outbox, and a server cannot open hundreds of sessions while an operator waits.
+#[derive(Default)]
+pub(super) struct Outbox {
+    exists: bool,
+    inserted: Option<i64>,
+    changed: Option<Instant>,
+    pub(super) read: Option<Instant>,
+    /// All that was found for operators then.
+    pub(super) problems: Vec<v1::Waiting>,
+    pub(super) is_next: bool,
+}
+
+impl State {
+    pub(super) fn is_outbox_stale(&mut self, overview: &Overview) -> bool {
+        let outbox = &mut self.outbox;
+        let inserted = self.home.as_ref().and_then(|home| overview.inserted.get(&home.database)).copied();
+        if std::mem::replace(&mut outbox.inserted, inserted) != inserted {
+            outbox.changed = Some(Instant::now());
+        }
+        let has_news = outbox.exists && outbox.read < outbox.changed.map(|at| at + OUTBOX_SETTLED.get());
+        self.failure.is_none() && (has_news || !outbox.problems.is_empty())
+    }
+}
+
+impl Tenant {
+    pub(super) fn new(
+        servers: &Servers,
+        options: &PgConnectOptions,
+        ending: Connections,
+        looking: Connections,
+    ) -> Arc<Self> {
+        let server = servers.get(Key::Address(options.get_host().to_owned(), options.get_port()));
+        let tenant = Arc::new(Self {
+            servers: servers.clone(),
+            ending,
+            looking,
+            name_at_server: options.get_database().unwrap_or(options.get_username()).to_owned(),
+            server: Mutex::new(Arc::clone(&server)),
+            state: Mutex::default(),
+        });
+        tenant.move_to(&server);
+        tenant
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn server(&self) -> Arc<Server> {
+        Arc::clone(&self.server.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn move_to(self: &Arc<Self>, server: &Arc<Server>) {
+        let own = Arc::downgrade(self);
+        let mut current = self.server.lock().unwrap_or_else(PoisonError::into_inner);
+        current.members().retain(|member| !member.ptr_eq(&own));
+        *current = Arc::clone(server);
+        server.members().push(own);
+        self.ending.count_against(&server.ending);
+        self.looking.count_against(&server.looking);
+    }
+
+    /// Where its newest session leads.
+    pub(super) fn place(&self) -> Arc<str> {
+        Arc::clone(&self.ending.purpose().place())
+    }
+
+    /// Where it was found, unless a visit has failed or a session has led elsewhere since.
+    pub(super) fn home(&self) -> Option<Home> {
+        let place = self.place();
+        let state = self.state();
+        state.home.clone().filter(|_| state.failure.is_none() && state.place == place)
+    }
+
+    /// A new overview that shows this database. Without one it needs a visit.
+    pub(super) async fn overview(&self) -> Option<(Home, Arc<Overview>)> {
+        let server = Some(self.server()).filter(|server| server.has_many())?;
+        let overview = server.overview().await?;
+        let home = self.home().filter(|home| overview.shows(home))?;
+        Some((home, overview))
+    }
+
+    /// Whether it is worth a session to look for waits for locks.
+    pub(crate) async fn may_have_waits(&self) -> bool {
+        if self.looking.has_idle() {
+            return true;
+        }
+        let Some((home, overview)) = self.overview().await else { return true };
+        overview.run != home.run || overview.waiting.as_ref().is_none_or(|all| all.contains(&home.database))
+    }
+
+    pub(super) async fn turn(&self, is_urgent: bool) -> Option<OwnedSemaphorePermit> {
+        let server = Some(self.server()).filter(|server| server.has_many())?;
+        let has_failed = self.state().failure.is_some();
+        let queue = if has_failed { &server.retries } else { &server.visits };
+        let urgent = async {
+            if has_failed || !is_urgent {
+                let mut prepared = self.servers.prepared.subscribe();
+                drop(prepared.wait_for(|names| names.contains(&self.name_at_server)).await);
+            }
+            Arc::clone(&server.urgent_visits).acquire_owned().await
+        };
+        tokio::select! {
+            turn = Arc::clone(queue).acquire_owned() => turn.ok(),
+            turn = urgent => turn.ok(),
+        }
+    }
+
+    /// Waits for a turn, but leaves the caller time to use it. Otherwise the first of a long queue would always be about to give up.
+    pub(super) async fn turn_within(
+        &self,
+        patience: Duration,
+        is_urgent: bool,
+    ) -> Result<Option<OwnedSemaphorePermit>, HookError> {
+        if let Some(turn) = self.state().turn.take() {
+            return Ok(Some(turn));
+        }
+        timeout(patience, self.turn(is_urgent)).await.map_err(|_elapsed| {
+            let waits =
+                || HookError::new("it waits behind other databases of its server, which is busy or down");
+            self.state().failure.clone().unwrap_or_else(waits)
+        })
+    }
+
+    /// Runs a hook on the database's own sessions, and notes where they lead.
+    pub(super) async fn visit<T>(
+        self: &Arc<Self>,
+        turn: Option<OwnedSemaphorePermit>,
+        hook: BoxFuture<'_, Result<T, HookError>>,
+    ) -> Result<T, HookError> {
+        let mut result = hook.await;
+        if result.is_ok() && (self.server().has_many() || self.home().is_none()) {
+            let located = Box::pin(self.locate()).await;
+            result = located.and(result);
+        }
+        let before = std::mem::replace(&mut self.state().failure, result.as_ref().err().cloned());
+        if before.is_some() && result.is_err() && turn.is_some() {
+            sleep(VISIT_FAILED_PAUSE.get()).await;
+        }
+        result
+    }
+
+    /// A visit without a hook or a turn.
+    pub(super) async fn try_login(self: &Arc<Self>) -> Result<(), HookError> {
+        self.visit(None, Box::pin(std::future::ready(Ok(())))).await
+    }
+
+    async fn locate(self: &Arc<Self>) -> Result<(), HookError> {
+        let mut control = self.ending.acquire().await?;
+        let place = Arc::clone(&control.known().place);
+        let read = prompt(async {
+            let home = Home::read(control.session()).await?;
+            Ok((home, may_read_outbox(control.session()).await?))
+        });
+        let read = read.await;
+        let (home, outbox) = control.conclude(read, "asking which server has the database")?;
+        drop(control);
+        let server = self.servers.get(Key::Run(home.run.clone()));
+        {
+            let mut state = self.state();
+            state.home = Some(home);
+            state.place = place;
+            state.visited = Some(Instant::now());
+            state.outbox.exists = outbox == Some(true);
+        }
+        if self.server().key != server.key {
+            self.move_to(&server);
+            server.ending.make_room().await;
+            server.looking.make_room().await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn close_idle(&self) {
+        self.ending.close_idle().await;
+        self.looking.close_idle().await;
+    }
+}

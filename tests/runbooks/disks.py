@@ -1,0 +1,60 @@
+"""Small file systems that a test can fill. Only this process and its children see them, so none is ever left behind."""
+
+import ctypes
+import errno
+import os
+import sys
+import unittest
+from pathlib import Path
+
+from .support import postgres, processes
+
+CLONE_NEWNS = 0x20000
+
+MEBIBYTES = 96
+
+
+class Disk:
+    """Make it before the processes that use it. If the machine does not allow it, the test is skipped and says so."""
+
+    def __init__(self) -> None:
+        self.path: Path = postgres.temporary_directory()
+        self._ballast = self.path / "ballast"
+        try:
+            _mount(self.path)
+        except (OSError, processes.Failure) as error:
+            reason = f"a full disk needs Linux and the right to mount: {' '.join(str(error).split())}"
+            print(f"skipped on this machine: {reason}", flush=True)
+            raise unittest.SkipTest(reason) from error
+        processes.cleanup.callback(processes.run, ["umount", "--lazy", self.path])
+
+    def take(self, directory: Path) -> None:
+        """Moves a directory here, and leaves a link."""
+        processes.run(["mv", directory, self.path])
+        directory.symlink_to(self.path / directory.name)
+
+    def fill(self, but: int = 0) -> None:
+        """Leaves so many bytes free."""
+        with open(self._ballast, "ab", buffering=0) as ballast:
+            try:
+                for _ in range(MEBIBYTES + 1):
+                    ballast.write(bytes(2**20))
+                raise AssertionError("the disk does not get full")
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+            ballast.truncate(ballast.tell() - but)
+
+    def free(self) -> None:
+        self._ballast.unlink()
+
+
+def _mount(path: Path) -> None:
+    if sys.platform != "linux":
+        raise OSError(f"this is {sys.platform}")
+    # Python has os.unshare only from version 3.12 on.
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS) != 0:
+        raise OSError(os.strerror(ctypes.get_errno()))
+    # Otherwise the new namespace would pass its mounts on to the old one.
+    processes.run(["mount", "--make-rprivate", "/"])
+    processes.run(["mount", "-t", "tmpfs", "-o", f"size={MEBIBYTES}m,mode=711", "pactum-test", path])
