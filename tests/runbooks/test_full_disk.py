@@ -59,6 +59,7 @@ class FullDisk(Stage):
     def test_under_the_wal_of_the_log(self) -> None:
         self.commit_without_room_for_wal(self.log)
 
+    @repetition
     def test_under_the_wal_of_a_participant(self) -> None:
         self.commit_without_room_for_wal(self.stock)
 

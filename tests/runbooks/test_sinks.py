@@ -144,7 +144,7 @@ class Sinks(Stage):
         stranger = certificate(self.home / "stranger")
         self.publish("one", "two")
         self.refuses(sink, certificate(self.home / "unknown", "IP:127.0.0.1", stranger), "UnknownIssuer").stop()
-        self.refuses(sink, certificate(self.home / "misnamed", "DNS:other.test", self.authority), "not valid for name")
+        self.refuses(sink, certificate(self.home / "misnamed", "DNS:other.test", self.authority), "other.test")
         sink.present(self.right)
         until("the same relay has sent both", sink.bodies, lambda arrived: arrived == ["one", "two"])
 

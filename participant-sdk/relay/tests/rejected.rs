@@ -12,7 +12,10 @@ use crate::stand::{Memory, Shop, message};
 /// Publishes a message for each of 120 keys, which are more than two rounds have.
 async fn publish_to_all_keys(shop: &Shop, body: &str) {
     let publish = format!("pactum_participant.publish('events', 't', '{body}', n::text)");
-    shop.sql(&format!("SELECT {publish} FROM generate_series(1, 120) n")).await.unwrap();
+    // One transaction cannot use so many keys.
+    for keys in ["1, 60", "61, 120"] {
+        shop.sql(&format!("SELECT {publish} FROM generate_series({keys}) n")).await.unwrap();
+    }
 }
 
 /// Leaves all rows as a relay of version 0.2.0 does after a rejection.
