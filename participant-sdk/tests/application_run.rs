@@ -158,3 +158,13 @@ async fn a_transaction_can_be_spawned_and_use_what_is_around_it() {
     });
     assert!(tokio::spawn(handler).await.unwrap().unwrap().starts_with("order 7 in "));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_name_is_the_function() {
+    let coordinator = Coordinator::simulated(|_, _| committed());
+    let pactum = connect(&coordinator).await;
+    pactum.atomic(async |tx| with_one_branch(tx).await).await.unwrap();
+    let calls = coordinator.calls();
+    let [Call::Commit(commit)] = &calls[..] else { panic!("{calls:?}") };
+    assert!(commit.details.as_ref().unwrap().name.ends_with("::the_name_is_the_function"), "{commit:?}");
+}

@@ -127,7 +127,7 @@ class Steps(Stage):
         self.log.sql(f"UPDATE pactum.decisions SET branches = '?' || branches WHERE gid = '{damaged.gid}'")
         finish = "branch", "finish", f"--database={self.urls['stock']}", f"--log={self.urls['log']}", "--reason=stuck"
         pactum(*finish, "--yes", later.gid)
-        self.one.start(*self.options())
+        self.start_gateways()
         until("recovery stops", lambda: "recovery of an incarnation has stopped" in self.one.output.read_text())
         self.assertEqual(self.stock.rows(), {later.number})
 

@@ -20,7 +20,7 @@ class Messages(Stage):
         self.receiver.status = 200
         self.nothing_waits()
 
-    def test_a_rejected_one_needs_an_operator(self) -> None:
+    def test_a_rejected_one_fails_the_checks_until_it_is_sent(self) -> None:
         self.start()
         self.receiver.status = 422
         self.sell()

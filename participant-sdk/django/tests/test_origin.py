@@ -11,7 +11,7 @@ from pactum_django import atomic, origin
 
 
 def last_details():
-    [(details,)] = sql("log", "SELECT details FROM pactum.decisions ORDER BY decided_at DESC LIMIT 1")
+    [(details,)] = sql("default", "SELECT details FROM pactum.decisions ORDER BY decided_at DESC LIMIT 1")
     return json.loads(details)
 
 

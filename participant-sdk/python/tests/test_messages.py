@@ -86,6 +86,7 @@ def test_operators_see_the_locks_of_a_branch(script: Script, orders: Database) -
         try:
             eventually(lambda: bool(script.examine().findings[0].blocked))
             examined = script.examine()
+            assert examined.findings[0].note == "tables: accounts, ledger"
         finally:
             script.abort()
             orders.run(f"rollback prepared '{other}'")

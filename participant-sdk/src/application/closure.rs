@@ -131,7 +131,7 @@ async fn repeat<T, E, W: Future<Output = Result<T, E>>, F: FnMut(Context) -> W>(
     mut work: F,
     judge: fn(&E) -> Failure,
 ) -> Result<Result<T, E>, TransactionError> {
-    let mut runs = Runs::new(begin, max, Site::of::<F, W>())?;
+    let mut runs = Runs::new(begin.named_after::<W>(), max, Site::of::<F, W>())?;
     loop {
         let transaction = runs.begin().await?;
         let result = tokio::select! {

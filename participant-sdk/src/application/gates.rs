@@ -48,11 +48,6 @@ impl Site {
     pub(super) fn of<F, W>() -> Self {
         Self(type_name::<F>(), size_of::<W>())
     }
-
-    /// The path of the function that contains the closure.
-    pub(super) fn function(self) -> &'static str {
-        self.0.trim_end_matches("::{{closure}}")
-    }
 }
 
 /// The gates of one application. A program has a fixed number of sites.

@@ -97,11 +97,7 @@ type Begun = Result<Transaction, BeginError>;
 
 impl Runs {
     /// Allows 1 to `max` runs.
-    pub(super) fn new(mut begin: Begin, max: usize, site: Site) -> Result<Self, BeginError> {
-        // A closure of the SDK, which wraps the program's, says nothing about the program.
-        if !site.function().starts_with("pactum::") {
-            begin.details.or_name(site.function());
-        }
+    pub(super) fn new(begin: Begin, max: usize, site: Site) -> Result<Self, BeginError> {
         let running = begin.shared.admit(&begin.details)?;
         let outer = Context::current();
         let ticket = outer.is_none().then(|| begin.shared.gates.ticket(site));

@@ -52,6 +52,17 @@ impl Begin {
         self
     }
 
+    /// Unless it has a name, it gets that of the function in which the future `W` is written.
+    pub(crate) fn named_after<W>(mut self) -> Self {
+        let path = std::any::type_name::<W>();
+        let function = path.trim_end_matches("::{{closure}}");
+        // A boxed future, or one of the SDK, says nothing about the program.
+        if function != path && !function.starts_with("pactum::") {
+            self.details.or_name(function);
+        }
+        self
+    }
+
     async fn begin(mut self) -> Result<Transaction, BeginError> {
         self.details.timeout = self.details.timeout.min(self.total_timeout.unwrap_or(Duration::MAX));
         let running = self.shared.admit(&self.details)?;

@@ -102,7 +102,7 @@ def _visible(message: str) -> str:
     return re.sub("[^ -~]", "?", message).strip()[:_MESSAGE_BYTES_MAX].rstrip()
 
 
-def read_stand_in(branch: Branch) -> Failure | None:
+def read_stand_in(branch: types.Branch) -> Failure | None:
     """The failure of a Rust service whose transport can send only branches. Its id says which kind it is."""
     is_conflict = {0xAB07ED0000: False, 0xAB07ED0001: True}.get(branch.id >> 24)
     return None if is_conflict is None else Failure("the work of a called service failed", is_conflict=is_conflict)

@@ -121,7 +121,7 @@ impl Begin {
                 .map_err(Failure::<E>::Key)?;
             Ok(value)
         };
-        let failure = match self.atomic::<T, Failure<E>, _, Around<Kind>>(once).await {
+        let failure = match self.named_after::<W>().atomic::<T, Failure<E>, _, Around<Kind>>(once).await {
             Ok(value) => return Ok(value),
             Err(failure) => failure,
         };
