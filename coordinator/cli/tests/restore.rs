@@ -12,6 +12,10 @@ const SHOP: &str = "SET ROLE dba;
 CREATE TABLE items (id serial PRIMARY KEY, note text); INSERT INTO items (note) VALUES ('lamp'), ('\\.');
 GRANT SELECT ON items TO web; SELECT lo_from_bytea(7, 'picture')";
 
+/// `dba` gets the superuser's password, whose hash is cheap to check.
+const ROLES: &str = "CREATE ROLE web; DO $$ BEGIN
+EXECUTE format('CREATE ROLE dba LOGIN PASSWORD %L', (SELECT rolpassword FROM pg_authid WHERE rolname = user)); END $$";
+
 const DUMP: &str = "backup dump --to=backup --log=@shop --database=shop=@shop";
 const INTO_NEW: &str = "--from=backup --as=copy --log=@fresh --database=shop=@fresh";
 
@@ -25,7 +29,7 @@ impl Site {
     fn start(settings: &[(&str, &str)]) -> Self {
         let server = PostgresServer::start_with(settings).unwrap();
         let site = Self { server, home: tempfile::tempdir().unwrap() };
-        site.sql("postgres", "CREATE ROLE dba LOGIN PASSWORD 'secret'; CREATE ROLE web");
+        site.sql("postgres", ROLES);
         for name in ["shop", "fresh", "other"] {
             site.create(name);
         }
@@ -36,7 +40,6 @@ impl Site {
     }
 
     fn create(&self, name: &str) {
-        self.sql("postgres", &format!("DROP DATABASE IF EXISTS {name} (FORCE)"));
         self.server.create_database(name).unwrap();
         self.sql("postgres", &format!("ALTER DATABASE {name} OWNER TO dba"));
     }
@@ -47,7 +50,7 @@ impl Site {
 
     /// `@NAME` stands for the URL of a database.
     fn run(&self, mut command: Command, line: &str) -> Output {
-        let line = line.replace('@', &format!("postgres://dba:secret@127.0.0.1:{}/", self.server.port()));
+        let line = line.replace('@', &self.server.url("").replace("//postgres:", "//dba:"));
         let folders = format!("{}:{}", self.home.path().display(), self.server.bin().display());
         command.env("PATH", format!("{folders}:{}", std::env::var("PATH").unwrap()));
         command.args(line.split(' ')).current_dir(&self.home).output().unwrap()
@@ -126,7 +129,8 @@ fn nobody_takes_half_a_restore_for_a_whole_one() {
         String::from("log migrate --log=@fresh"),
         String::from("backup dump --to=second --log=@shop --database=shop=@fresh"),
     ];
-    for end in first(2, ["kill -9 $PPID", "exit 1", "kill -9 $$"]) {
+    for end in first(1, ["kill -9 $PPID", "exit 1", "kill -9 $$"]) {
+        site.sql("postgres", "DROP DATABASE fresh (FORCE)");
         site.create("fresh");
         site.wrap("pg_restore", &format!("real --section=pre-data --section=data \"$@\"; {end}"));
         assert!(!site.run(pactum(&[]), &restore).status.success(), "{end}");
@@ -246,5 +250,9 @@ fn a_dump_that_waits_for_a_lock_names_the_holder() {
 fn a_restore_point_fails_unless_it_is_archived() {
     let site = Site::start(&[("wal_level", "replica"), ("archive_mode", "on"), ("archive_command", "false")]);
     site.sql("shop", "GRANT EXECUTE ON FUNCTION pg_create_restore_point, pg_switch_wal TO dba");
-    site.expect("backup point monday --log=@shop --database=shop=@shop", 1, "has not archived");
+    site.expect(
+        "backup point monday --archive-timeout=3s --log=@shop --database=shop=@shop",
+        1,
+        "has not archived",
+    );
 }

@@ -21,8 +21,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// How the two programs say that they begin with the rows of a table.
 const NEXT_TABLE: [&str; 2] = ["dumping contents of table ", "processing data for table "];
 
-/// How their messages begin that are more than progress.
-const LEVELS: [&str; 5] = ["error:", "fatal:", "warning:", "detail:", "hint:"];
+/// What marks a line as more than progress. The last two are the server's.
+const LEVELS: [&str; 7] = ["error: ", "fatal: ", "warning: ", "detail: ", "hint: ", "ERROR: ", "WARNING: "];
 
 /// The most lines of its messages that an error repeats.
 const LINES_MAX: usize = 8;
@@ -42,6 +42,7 @@ pub(super) struct Program<'a> {
     child: Child,
     _certificates: Vec<NamedTempFile>,
     lines: Split<BufReader<ChildStderr>>,
+    lines_begun: LinesBegun,
     /// Its last warnings and errors.
     messages: Vec<String>,
     tables: usize,
@@ -71,6 +72,7 @@ impl<'a> Program<'a> {
             lines: BufReader::new(child.stderr.take().expect("it is piped")).split(b'\n'),
             child,
             _certificates: certificates,
+            lines_begun: LinesBegun(0),
             messages: Vec::new(),
             tables: 0,
             step: String::from("starting"),
@@ -94,10 +96,7 @@ impl<'a> Program<'a> {
             let Ok(Some(line)) = line else { return false };
             self.silent_ticks = 0;
             let line = printable(&String::from_utf8_lossy(&line));
-            // The lines of parallel jobs can run into each other, so a level counts anywhere.
-            let is_message = LEVELS.iter().any(|level| line.contains(&format!(": {level}")));
-            let step = line.strip_prefix(self.name).and_then(|rest| rest.strip_prefix(": "));
-            if let Some(step) = step.filter(|_| !is_message) {
+            if let Some(step) = self.lines_begun.progress(self.name, &line) {
                 step.clone_into(&mut self.step);
                 if NEXT_TABLE.iter().any(|words| step.starts_with(words)) {
                     self.tables += 1;
@@ -157,6 +156,20 @@ impl<'a> Program<'a> {
     }
 }
 
+/// A program begins each line with its name. Parallel jobs can write several names before the first of them writes its text, so
+/// this counts the texts that are still to come.
+struct LinesBegun(usize);
+
+impl LinesBegun {
+    /// Returns the text of a line that only reports progress.
+    fn progress<'a>(&mut self, program: &str, line: &'a str) -> Option<&'a str> {
+        let name = format!("{program}:");
+        self.0 = (self.0 + line.matches(&name).count()).checked_sub(1)?;
+        let is_message = LEVELS.iter().any(|level| line.contains(level));
+        line.rsplit(&name).next().map(str::trim_start).filter(|_| !is_message)
+    }
+}
+
 pub(super) fn printable(line: &str) -> String {
     line.replace(char::is_control, " ")
 }
@@ -201,4 +214,16 @@ fn set_variables(command: &mut Command, database: &Database) -> io::Result<Vec<N
         files.push(file);
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mingled_progress_is_no_message() {
+        let lines = ["p:p: one", " two", "p: error: three", "Command was: four", "p: WARNING:  five"];
+        let mut begun = LinesBegun(0);
+        assert_eq!(lines.map(|line| begun.progress("p", line)), [Some("one"), Some("two"), None, None, None]);
+    }
 }

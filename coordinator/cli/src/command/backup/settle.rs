@@ -145,10 +145,12 @@ async fn check_whole(
         let target = &*target;
         let comparisons = target.system.databases.iter().map(|database| async move {
             let with_log = target.had_log(database) || database.is(&target.system.logs[0]);
-            let selection = with_log.then_some("--exclude-schema=pactum");
+            // Without the log, pg_dump would divide a view of it into other entries than the file has.
+            let is_apart = with_log && (!target.had_log(database) || target.separate_log().is_some());
+            let selection = is_apart.then_some("--exclude-schema=pactum");
             let mut found = compare(database, &target.file(database), selection.as_slice(), output).await?;
-            // Unlike pg_dump, pg_restore keeps the excluded schema itself.
-            found.retain(|it| selection.is_none() || it.schema != "pactum");
+            // The log was compared above.
+            found.retain(|it| !with_log || it.schema != "pactum");
             Ok::<_, Failure>(found)
         });
         found.extend(try_join_all(comparisons).await?.into_iter().flatten());
