@@ -108,8 +108,7 @@ async fn branches_add_no_entries_to_pg_stat_statements_and_the_statements_of_the
         });
         command.await.unwrap();
     }
-    let named =
-        "SELECT query FROM pg_stat_statements WHERE query ~ '[0-9a-f]{32}|statement_timeout = [0-9]{5}'";
+    let named = "SELECT query FROM pg_stat_statements WHERE query ~ '[[:<:]][0-9a-f]{32}|statement_timeout = [0-9]{5}'";
     assert_eq!(server.psql("postgres", named).unwrap().trim(), "");
     let mut watcher = PgConnection::connect(&server.superuser_url()).await.unwrap();
     let counted =

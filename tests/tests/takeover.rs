@@ -13,6 +13,7 @@ use pactum_tests::history::{TIMEOUT, Told, Transfer, check, definite_outcome, fr
 use pactum_tests::postgres;
 use pactum_tests::process::{At, BankProcess, Role, coordinator};
 use pactum_tests::wait::eventually;
+use sqlx::{Connection as _, PgConnection};
 
 /// A bank that is given several coordinators.
 async fn bank(name: &str, coordinators: &[&Role], at: Option<At>) -> BankProcess {
@@ -99,6 +100,27 @@ async fn another_coordinator_finishes_the_commit_of_a_stopped_one() {
     let stored = log.list(&ListPage { limit: 10, ..ListPage::default() }).await.unwrap();
     let [one] = &stored[..] else { panic!("{stored:?}") };
     assert_eq!(one.id, id, "the record is that of the first coordinator");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commit_of_a_stopped_coordinator_ends_although_maintenance_delays_its_fence() {
+    let log = postgres::database(postgres::shared(), "log");
+    let owner = coordinator(&log, Some(At::Pause("decision-durable", 1))).await;
+    let other = coordinator(&log, None).await;
+    let a = bank("bank-a", &[&owner, &other], None).await;
+    let b = bank("bank-b", &[&owner, &other], None).await;
+    let mut dba = PgConnection::connect(&log).await.unwrap();
+    sqlx::raw_sql("BEGIN; ANALYZE pactum.incarnations").execute(&mut dba).await.unwrap();
+    let pactum = application_of(&owner).await;
+    let suspending = async {
+        owner.paused().await;
+        for books in [&a.books, &b.books] {
+            eventually("the commit", || async { (entries(books).await? == 1).then_some(()) }).await;
+        }
+        owner.resume();
+    };
+    let (done, ()) = futures::join!(transfer(&pactum, &a, &b, "1", 5), suspending);
+    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
