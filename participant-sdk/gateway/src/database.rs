@@ -44,6 +44,7 @@ pub struct Database {
     address: Arc<Address>,
     /// Cancelled when the gateway no longer serves it.
     retired: CancellationToken,
+    pub(crate) is_optional: bool,
 }
 
 /// A database cannot be used. The text never has its URL, which may contain a password.
@@ -87,6 +88,7 @@ impl Database {
             resource,
             tls,
             retired: CancellationToken::new(),
+            is_optional: false,
         })
     }
 
@@ -100,6 +102,13 @@ impl Database {
     #[must_use]
     pub fn replaces(self, system_identifier: u64) -> Self {
         Self { resource: self.resource.replaces(system_identifier), ..self }
+    }
+
+    /// Lets the gateway be ready without this database, if it can use another. One broken tenant then does not take the
+    /// gateways of all others out of their balancer.
+    #[must_use]
+    pub fn optional(self) -> Self {
+        Self { is_optional: true, ..self }
     }
 
     /// Uses the login in this URL for the gateway's next connections of its own.

@@ -208,7 +208,7 @@ impl Gateway {
         self.shared.problems()
     }
 
-    /// Why a new transaction would fail now in all databases. Empty if the gateway is ready.
+    /// Why a new transaction would fail now, apart from [optional](Database::optional) databases. Empty if the gateway is ready.
     pub fn not_ready(&self) -> Vec<String> {
         self.shared.not_ready()
     }
@@ -365,9 +365,10 @@ impl Monitored for Shared {
         }
         let reasons = self.coordinators_not_ready.borrow().clone();
         let reasons = reasons.into_iter().map(|why| format!("its coordinator is not ready: {why}"));
-        // One broken database must not take the gateways of all others out of their balancer.
-        let of_all: Option<Vec<String>> = self.members().values().map(Member::problem).collect();
-        reasons.chain(of_all.unwrap_or_default()).collect()
+        let members = self.members();
+        let can_use_any = members.values().any(|member| member.problem().is_none());
+        let needed = members.values().filter(|member| !(can_use_any && member.served.database.is_optional));
+        reasons.chain(needed.filter_map(Member::problem)).collect()
     }
 
     fn problems(&self) -> Vec<String> {

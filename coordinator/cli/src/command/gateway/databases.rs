@@ -178,6 +178,8 @@ fn twice(name: &str) -> Failure {
 fn database(name: &str, url: &LogUrl, settings: &Settings) -> Result<Database, Failure> {
     let database = Database::new(name, url.reveal())
         .map_err(|error| Failure::usage(format!("database {name} cannot be used")).because(&error))?;
+    let is_of_file = settings.databases.iter().all(|(given, _)| given != name);
+    let database = if is_of_file { database.optional() } else { database };
     let database = settings.replaces.iter().copied().fold(database, Database::replaces);
     Ok(settings.branch_owner.iter().fold(database, |database, role| database.branch_owner(role)))
 }
