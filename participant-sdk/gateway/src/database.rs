@@ -104,7 +104,7 @@ impl Database {
         Self { resource: self.resource.replaces(system_identifier), ..self }
     }
 
-    /// Lets the gateway be ready without this database, if it can use another. One broken tenant then does not take the
+    /// Lets the gateway start and be ready without this database, if it can use another. One broken tenant then does not take the
     /// gateways of all others out of their balancer.
     #[must_use]
     pub fn optional(self) -> Self {

@@ -74,11 +74,12 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Checks the databases, and makes them participants at the coordinators of `pactum`. One that is down or fails its check
-    /// takes part once it is repaired, and is among the [problems](Self::problems) until then.
+    /// Checks the databases, and makes them participants at the coordinators of `pactum`. One that is down takes part once
+    /// it is back, and so does an [optional](Database::optional) one that fails its check.
     ///
     /// # Errors
-    /// No database can take part, or two have the same name. Nothing is running.
+    /// No database can take part, one that is not optional refuses the login or fails its check, or two have the same name.
+    /// Nothing is running.
     pub async fn start(
         pactum: Pactum,
         databases: Vec<Database>,

@@ -89,7 +89,12 @@ impl Shared {
         let problem = tokio::select! {
             biased;
             started = Box::pin(self.start(database, None)) => match started {
-                Err(StartError::Check { problem, .. }) => problem,
+                Err(StartError::Check { resource, problem }) => {
+                    if !database.is_optional && Box::pin(database.why_down()).await.is_none() {
+                        return Err(StartError::Check { resource, problem });
+                    }
+                    problem
+                }
                 started => return started.map(|()| First::Passed),
             },
             Some(why) = down => format!("no connection to the database: {why}"),

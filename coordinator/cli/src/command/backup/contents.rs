@@ -126,7 +126,7 @@ impl Contents {
                 "SEQUENCE SET" => entry.value.extend(line.rsplit_once("', ").map(|(_, value)| value)),
                 "BLOBS" if line.contains(".lo_open(") => entry.count += 1,
                 "BLOBS" if line.contains(".lowrite(") => {
-                    entry.digits += quoted.trim_start_matches(['\\', 'x']).len()
+                    entry.digits += quoted.trim_start_matches(['\\', 'x']).len();
                 }
                 "ACL" if line.starts_with("GRANT ") => entry.grants.push_str(&line),
                 _ => {}
@@ -157,7 +157,7 @@ impl Contents {
             let weight = match key.weight() {
                 // These are grants on objects of the server or of an extension.
                 Weight::Rights if !owners.contains(&(&key.schema, &dumped.owner)) => Weight::Surroundings,
-                weight => weight,
+                weight @ (Weight::Data | Weight::Rights | Weight::Surroundings) => weight,
             };
             let (weight, problem) = match restored.entries.get(key) {
                 None => (weight, String::from("is missing")),

@@ -19,7 +19,7 @@ CREATE TABLE pactum_participant.outbox (
     body        bytea       NOT NULL,
     created_at  timestamptz NOT NULL DEFAULT clock_timestamp(),
     attempts    integer     NOT NULL DEFAULT 0,
-    -- Set once it was held back: it then holds its key. 'infinity': it was rejected, and waits for an operator.
+    -- Set once it was held back: it then holds its key. 'infinity': it was rejected, and is tried again only slowly.
     retry_at    timestamptz,
     error       text,
     PRIMARY KEY (destination, position)
