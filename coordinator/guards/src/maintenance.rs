@@ -1,6 +1,9 @@
 //! Names the sessions that keep the log's tables from being locked.
 
-use sqlx::PgConnection;
+use sqlx::{AssertSqlSafe, PgConnection};
+
+const DENIED: &str = "42501";
+const LOCK_NOT_AVAILABLE: &str = "55P03";
 
 /// The table whose lock fences coordinators.
 pub const FENCE: &str = "incarnations";
@@ -33,23 +36,43 @@ const OF_MAINTENANCE: [&str; 3] = ["ShareUpdateExclusiveLock", "ShareLock", "Sha
 /// Describes maintenance on one of these tables. The session must be outside of a transaction.
 ///
 /// # Errors
-/// The statement failed. A role that may not see locks finds none.
+/// The statement failed. A role that may neither see nor take locks finds none.
 pub async fn blocker(session: &mut PgConnection, tables: &[&str]) -> sqlx::Result<Option<String>> {
-    holder(session, tables, &OF_MAINTENANCE).await
+    match holder(session, tables, &OF_MAINTENANCE).await {
+        Err(error) if has_code(&error, DENIED) => unseen_holder(session, tables).await,
+        found => found,
+    }
 }
 
 /// Describes what a change of the schema waits for. That may also be a reader, such as `pg_dump`.
 ///
 /// # Errors
-/// As [`blocker`].
+/// The statement failed. A role that may not see locks finds none.
 pub async fn blocker_of_migration(session: &mut PgConnection) -> sqlx::Result<Option<String>> {
     let modes = [OF_MAINTENANCE.as_slice(), &["AccessShareLock"]].concat();
-    holder(session, &[FENCE, STATE, "decisions", "audit"], &modes).await
+    match holder(session, &[FENCE, STATE, "decisions", "audit"], &modes).await {
+        Err(error) if has_code(&error, DENIED) => Ok(None),
+        found => found,
+    }
 }
 
 async fn holder(session: &mut PgConnection, tables: &[&str], modes: &[&str]) -> sqlx::Result<Option<String>> {
-    match sqlx::query_scalar(HOLDER).bind(tables).bind(modes).fetch_optional(session).await {
-        Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some("42501") => Ok(None),
-        found => found,
+    sqlx::query_scalar(HOLDER).bind(tables).bind(modes).fetch_optional(session).await
+}
+
+/// Tries the lock of maintenance, for which no commit waits.
+async fn unseen_holder(session: &mut PgConnection, tables: &[&str]) -> sqlx::Result<Option<String>> {
+    for table in tables {
+        let sql = format!("BEGIN; LOCK TABLE pactum.{table} IN SHARE UPDATE EXCLUSIVE MODE NOWAIT");
+        let tried = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *session).await;
+        sqlx::raw_sql("ROLLBACK").execute(&mut *session).await?;
+        if tried.is_err_and(|error| has_code(&error, LOCK_NOT_AVAILABLE)) {
+            return Ok(Some(format!("pactum.{table} is locked by a process that this role may not see")));
+        }
     }
+    Ok(None)
+}
+
+fn has_code(error: &sqlx::Error, code: &str) -> bool {
+    error.as_database_error().is_some_and(|error| error.code().as_deref() == Some(code))
 }

@@ -17,7 +17,7 @@
 //!
 //! The log does not know votes, sessions or participants.
 
-mod connections;
+pub(crate) mod connections;
 mod heartbeat;
 pub(crate) mod history;
 pub(crate) mod hold;

@@ -7,6 +7,7 @@ use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act;
+use pactum_timers::coordinator::HEURISTICS_ECHO;
 use uuid::Uuid;
 use v1::BranchOutcome::{HeuristicAborted, HeuristicCommitted, HeuristicMixed, Unspecified};
 use v1::BranchPresence as Presence;
@@ -290,6 +291,11 @@ async fn a_slow_coordinator_does_not_bring_a_forgotten_outcome_back() {
     other.b.report(&forgotten, 3, v1::BranchOutcome::HeuristicHazard).await;
     until("the news", async || kept(&scene, &forgotten).await.contains(&HeuristicOutcome::Hazard)).await;
     assert_eq!(kept(&scene, &forgotten).await, [HeuristicOutcome::Hazard]);
+
+    // Later the same outcome is news too, as after a restore.
+    HEURISTICS_ECHO.set(std::time::Duration::ZERO);
+    other.b.report(&forgotten, 2, HeuristicAborted).await;
+    until("its return", async || kept(&scene, &forgotten).await.contains(&HeuristicOutcome::Aborted)).await;
     other.end().await;
     scene.end().await;
 }

@@ -1,11 +1,13 @@
 //! The log beside maintenance, and beside the advisory locks of an application.
 
-use pactum_coordinator::decision_log::contract::{beginning, commit, gid};
-use pactum_coordinator::decision_log::{DecisionLog as _, postgres};
+use std::time::Duration;
+
+use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
+use pactum_coordinator::decision_log::{DecisionLog as _, Release, postgres};
 use pactum_core::outcome::ProposalResult;
 use sqlx::{Connection as _, PgConnection};
 
-use crate::decision_log_postgres::fixture::{Fixture, LIMIT, execute, new_database, open};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, execute, new_database, open, results, write};
 
 #[tokio::test]
 async fn what_waits_for_maintenance_names_it() {
@@ -15,9 +17,13 @@ async fn what_waits_for_maintenance_names_it() {
     let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut dba).await.unwrap();
     execute(&mut dba, "BEGIN; ANALYZE pactum.incarnations, pactum.log_state").await;
     let log = &fixture.log;
-    let (ended, raised, doubted, held) =
-        tokio::join!(log.end_incarnation(own), log.raise_floor(gid(1)), log.doubt_all("a test"), log.hold());
-    for error in [ended.err(), raised.err(), doubted.err(), held.err()].map(Option::unwrap) {
+    let (ended, raised, released, held) = tokio::join!(
+        log.end_incarnation(own),
+        log.raise_floor(gid(1)),
+        log.release(Release::All, "a test"),
+        log.hold()
+    );
+    for error in [ended.err(), raised.err(), released.err(), held.err()].map(Option::unwrap) {
         assert!(error.is_blocked() && format!("{error:?}").contains(&format!("process {pid} ")), "{error:?}");
     }
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
@@ -26,9 +32,45 @@ async fn what_waits_for_maintenance_names_it() {
     assert_eq!(writer.write(own, &[commit(own, gid(2), 2)]).await, [ProposalResult::Fenced]);
 }
 
-/// This is also what happens if maintenance begins just after the look for it.
 #[tokio::test]
-async fn no_commit_queues_behind_a_fence_that_cannot_see_the_maintenance() {
+async fn maintenance_lets_no_abort_pass_a_doubt() {
+    for source in ["participant", "operator", "connection"] {
+        let fixture = Fixture::new().await;
+        let (owner, _) = fixture.started().await;
+        let (own, writer) = fixture.started().await;
+        let limit = Duration::from_secs(3);
+        let options = postgres::PostgresLogOptions::from_url(&fixture.url).unwrap().with_answer_limit(limit);
+        let other = postgres::PostgresLog::open(options).await.unwrap();
+        let mut dba = fixture.connection().await;
+        if source == "connection" {
+            execute(&mut dba, "UPDATE pactum.log_state SET objects = 'before a restore'").await;
+        }
+        execute(&mut dba, "BEGIN; ANALYZE pactum.incarnations, pactum.log_state").await;
+        let doubting = tokio::spawn(async move {
+            match source {
+                "participant" => {
+                    other.hear_committed(&[commit(owner, gid(1), 1).record.id], "bank-a").await.map(drop)
+                }
+                "operator" => other.doubt_all("restored").await,
+                _ => other.open_writer().await.map(drop),
+            }
+        });
+        fixture.until_waiting(1).await;
+        let closing = write(writer, own, vec![abort(owner, gid(1))]);
+        fixture.until_waiting(2).await;
+        // The doubt outlasts its caller, and the time limits of its session.
+        doubting.abort();
+        if source == "participant" {
+            tokio::time::sleep(limit + limit / 6).await;
+            assert!(fixture.log.doubt_all("a second one").await.unwrap_err().is_blocked());
+        }
+        execute(&mut dba, "COMMIT").await;
+        assert_eq!(results(closing).await, [ProposalResult::Doubted], "{source}");
+    }
+}
+
+#[tokio::test]
+async fn a_role_that_sees_no_locks_notices_maintenance() {
     let fixture = Fixture::new().await;
     let (own, _writer) = fixture.started().await;
     let mut dba = fixture.connection().await;
@@ -36,7 +78,21 @@ async fn no_commit_queues_behind_a_fence_that_cannot_see_the_maintenance() {
     execute(&mut dba, "REVOKE EXECUTE ON FUNCTION pg_lock_status FROM PUBLIC").await;
     let blind = open(&format!("{}?options=-crole%3Dblind", fixture.url)).await;
     execute(&mut dba, "BEGIN; ANALYZE pactum.incarnations").await;
-    let ending = tokio::spawn(async move { blind.end_incarnation(own).await });
+    assert!(blind.end_incarnation(own).await.unwrap_err().is_blocked());
+    execute(&mut dba, "COMMIT").await;
+    blind.end_incarnation(own).await.unwrap();
+}
+
+/// This is what happens if maintenance begins just after the look for it.
+#[tokio::test]
+async fn no_commit_queues_behind_a_fence_that_cannot_see_the_maintenance() {
+    let fixture = Fixture::new().await;
+    let (own, _writer) = fixture.started().await;
+    let mut dba = fixture.connection().await;
+    // With the first lock, it passes for a session of the log.
+    execute(&mut dba, "BEGIN; LOCK pactum.events IN EXCLUSIVE MODE; ANALYZE pactum.incarnations").await;
+    let log = fixture.log();
+    let ending = tokio::spawn(async move { log.end_incarnation(own).await });
     fixture.until_waiting(1).await;
     let as_a_commit = "BEGIN; LOCK pactum.incarnations IN ROW SHARE MODE NOWAIT; COMMIT";
     execute(&mut fixture.connection().await, as_a_commit).await;

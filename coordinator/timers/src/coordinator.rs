@@ -6,6 +6,9 @@ timers! {
     /// The pause between attempts to store heuristic outcomes.
     HEURISTICS_RETRY = Duration::from_secs(1);
 
+    /// For how long after it was forgotten the same heuristic outcome counts as a repetition. A later one is stored again.
+    HEURISTICS_ECHO = Duration::from_mins(1);
+
     /// How long recovery may take before it counts as behind. A takeover of a few thousand commits takes less, so readiness
     /// does not change with each.
     BEHIND_AFTER = Duration::from_secs(10);

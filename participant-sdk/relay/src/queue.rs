@@ -1,5 +1,6 @@
 //! The rows of one destination, as its relay reads and changes them.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use pactum_guards::no_time_limits;
@@ -9,7 +10,7 @@ use sqlx::{PgConnection, Row as _};
 
 use crate::encoding::{self, REJECT_UNREADABLE, unreadable};
 use crate::progress::{Progress, why_unfinished};
-use crate::rejected::{ROUND_MAX, Round};
+use crate::rejected::{LINE_MAX, ROUND_MAX, Round};
 use crate::scheduler::rows::{BYTES_MAX, Due, Exchange, Hold, Obstacle, ROWS, Read, Rows, Source};
 use crate::sink::Outgoing;
 use crate::statement::{Statement, in_time, run};
@@ -106,15 +107,33 @@ const READ_HELD: &str = read!("retry_at", "retry_at <= now() AND NOT ", is_left_
 
 /// Each try updates its row, so the oldest `xmin` is that of the message which has waited longest. Its age turns negative after
 /// two billion transactions. The innermost order makes the planner use the index of held messages.
-const READ_REJECTED: &str = read!(
-    "abs(age(xmin)::bigint) DESC",
-    "position = ANY (ARRAY(SELECT position FROM (\
-         SELECT position, abs(age(xmin)::bigint) AS waited FROM pactum_participant.outbox \
-          WHERE destination = $1 AND retry_at >= 'infinity' AND error <> ",
+macro_rules! longest_rejected {
+    () => {
+        concat!(
+            "ARRAY(SELECT position FROM (\
+                 SELECT position, abs(age(xmin)::bigint) AS waited FROM pactum_participant.outbox \
+                  WHERE destination = $1 AND retry_at >= 'infinity' AND error <> ",
+            unreadable!(),
+            " AND ",
+            is_asked!(),
+            " ORDER BY retry_at) rejected ORDER BY waited DESC LIMIT $2)"
+        )
+    };
+}
+
+const READ_REJECTED: &str =
+    read!("abs(age(xmin)::bigint) DESC", "position = ANY (", longest_rejected!(), ")");
+
+/// It has the parameters of a read, and does not use `$3`.
+const LINE_UP: &str = concat!("SELECT ", longest_rejected!());
+
+/// `$6` positions. `coalesce` keeps the planner from the index of held messages.
+const READ_LINED_UP: &str = read!(
+    "position",
+    "position = ANY ($6::bigint[]) AND coalesce(retry_at = 'infinity', false) AND error <> ",
     unreadable!(),
     " AND ",
-    is_asked!(),
-    " ORDER BY retry_at) rejected ORDER BY waited DESC LIMIT $2))"
+    is_asked!()
 );
 
 /// `$2` is sorted, so `width_bucket` finds a row's place in the arrays. The id is compared since positions come again after
@@ -144,6 +163,8 @@ pub(crate) struct Queue {
     round: Round,
     /// Whether the latest read of held messages takes the rejected ones instead.
     begins_round: bool,
+    /// The positions for the next rounds, as long as each round delivers. This spares them a sort of all rejected rows.
+    line: VecDeque<i64>,
 }
 
 impl Queue {
@@ -157,6 +178,7 @@ impl Queue {
             sight: NEAR,
             round: Round::begin(&[]),
             begins_round: false,
+            line: VecDeque::new(),
         })
     }
 
@@ -173,6 +195,9 @@ impl Queue {
             self.begins_round = !self.begins_round && self.round.is_over();
             if self.begins_round {
                 read.rows_max = ROUND_MAX;
+                if !self.round.has_delivered() {
+                    self.line = VecDeque::new();
+                }
             }
         }
         let began = Instant::now();
@@ -185,7 +210,9 @@ impl Queue {
             }
             found => found?,
         };
-        let (Some(Read { source, rows_max, .. }), took) = (exchange.read, began.elapsed()) else {
+        let (Some(Read { source, rows_max, mut positions, keys, .. }), took) =
+            (exchange.read, began.elapsed())
+        else {
             return Ok(None);
         };
         let mut due = found.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
@@ -201,9 +228,30 @@ impl Queue {
             due.sort_by_key(|due| due.row);
             self.sight = if is_full { NEAR } else { FAR };
         } else if self.begins_round {
+            // Large messages may have filled the read before it had all. The others of these come in the next line.
+            self.line.drain(..self.line.len().min(ROUND_MAX.into()));
+            if self.line.is_empty() && is_full && self.round.has_delivered() {
+                positions.extend(due.iter().map(|due| due.row.0));
+                self.line_up(keys, positions).await?;
+            }
             self.round = Round::begin(&due);
         }
         Ok(Some(Rows { source, due, is_full, took }))
+    }
+
+    /// Lines up the rejected messages, except those with these keys or positions.
+    async fn line_up(&mut self, keys: Vec<String>, mut positions: Vec<i64>) -> sqlx::Result<()> {
+        positions.sort_unstable();
+        let statement = sqlx::query(LINE_UP)
+            .bind(&self.destination)
+            .bind(LINE_MAX)
+            .bind(0_i64)
+            .bind(keys)
+            .bind(positions);
+        for row in run(&mut self.connection, BEGIN, vec![statement]).await? {
+            self.line.extend(row.try_get::<Vec<i64>, _>(0)?);
+        }
+        Ok(())
     }
 
     /// No transaction can lift `idle_session_timeout`. If the exchange failed for it, a slow receiver would get the same
@@ -244,7 +292,9 @@ impl Queue {
             all.push(match source {
                 Source::New if topics.is_empty() => read(READ_NEW),
                 Source::New => read(READ_OTHER_TOPICS).bind(topics).bind(self.sight),
-                Source::Held if self.begins_round => read(READ_REJECTED),
+                Source::Held if self.begins_round && self.line.is_empty() => read(READ_REJECTED),
+                Source::Held if self.begins_round => read(READ_LINED_UP)
+                    .bind(self.line.iter().copied().take(ROUND_MAX.into()).collect::<Vec<_>>()),
                 Source::Held => read(READ_HELD).bind(topics),
             });
         }

@@ -14,6 +14,9 @@ use crate::scheduler::rows::{Due, RowId};
 /// The most messages of a round. The scheduler needs a second for so many that fail.
 pub(crate) const ROUND_MAX: u16 = 50;
 
+/// The most positions that are remembered for the rounds after a repair. They take 8 MB.
+pub(crate) const LINE_MAX: i64 = 1_000_000;
+
 /// The latest round.
 pub(crate) struct Round {
     began: Instant,
@@ -30,6 +33,10 @@ impl Round {
     /// `delivered` must be sorted.
     pub(crate) fn note(&mut self, delivered: &[RowId]) {
         self.has_delivered |= self.rows.iter().any(|row| delivered.binary_search(row).is_ok());
+    }
+
+    pub(crate) fn has_delivered(&self) -> bool {
+        self.has_delivered
     }
 
     pub(crate) fn is_over(&self) -> bool {

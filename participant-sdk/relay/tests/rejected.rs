@@ -95,3 +95,18 @@ async fn a_message_that_cannot_be_read_stops_no_round() {
     sink.gets(&["fine"]).await;
     assert!(shop.held("UTF-8").await.is_rejected);
 }
+
+#[tokio::test]
+async fn the_rounds_after_a_repair_do_not_each_read_all_rejected_rows() {
+    let shop = Shop::open().await;
+    let publish = "SELECT pactum_participant.publish('events', 't', n::text) FROM generate_series(1, 1000) n";
+    shop.sql(publish).await.unwrap();
+    mark_as_rejected(&shop).await;
+    let _relay = shop.relay(sink_with_one_timed_round()).await;
+    let sql = "SELECT i.idx_tup_fetch FROM pg_stat_user_indexes i JOIN pg_stat_user_tables t USING (relid) \
+               WHERE i.indexrelname = 'outbox_retries' AND t.n_tup_del = 1000";
+    let counted = async || sqlx::query_scalar::<_, i64>(sql).fetch_optional(&shop.pool).await.unwrap();
+    let rows = eventually("the statistics of all deliveries", counted).await;
+    // A sort in each round reads 10 500.
+    assert!(rows < 7000, "{rows}");
+}

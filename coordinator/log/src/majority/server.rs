@@ -87,10 +87,12 @@ fn is_replaced(error: &DecisionLogError) -> bool {
     matches!(error, DecisionLogError::Refused { setting, .. } if [REPLACED, NO_SCHEMA].contains(setting))
 }
 
-/// Chooses the error that is more useful to an operator.
+/// Chooses the error that is more useful to an operator. Maintenance counts more than a server that is down, since
+/// a coordinator answers inquiries without a fence only if it learns of the maintenance.
 fn worse(one: Option<DecisionLogError>, other: DecisionLogError) -> DecisionLogError {
     match one {
-        Some(one) if matches!(other, DecisionLogError::Database(_)) => one,
+        Some(one) if one.is_blocked() => one,
+        Some(one) if matches!(other, DecisionLogError::Database(_)) && !other.is_blocked() => one,
         Some(_) | None => other,
     }
 }
@@ -532,5 +534,24 @@ impl Server {
             | DecisionLogError::InUse { .. }
             | DecisionLogError::Corrupt { .. } => error.to_string(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::postgres::connections::answer::SessionError;
+
+    #[test]
+    fn no_error_of_another_server_hides_maintenance() {
+        let blocked = || DecisionLogError::from(SessionError::Blocked("ANALYZE".to_owned()));
+        let others = || {
+            [
+                DecisionLogError::Database("down".into()),
+                DecisionLogError::SchemaNotReady { problem: "empty".to_owned() },
+            ]
+        };
+        assert!(others().into_iter().all(|other| worse(Some(other), blocked()).is_blocked()));
+        assert!(others().into_iter().all(|other| worse(Some(blocked()), other).is_blocked()));
     }
 }

@@ -1,7 +1,7 @@
 //! Connections to the log's server: where they lead, how they are checked, and what counts as an answer.
 
 pub(super) mod address;
-pub(super) mod answer;
+pub(crate) mod answer;
 pub(super) mod control;
 pub(super) mod credentials;
 pub(super) mod hosts;

@@ -10,6 +10,7 @@
 //! that forced statements and heartbeats compare. If it differs, nothing is written ([`SessionError::Replaced`]). See
 //! also `pooler.rs`.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -47,9 +48,9 @@ pub(crate) enum Commits {
 
 /// A checked connection. Drop it after any error: the result of its last statement is unknown, and a transaction may be
 /// open.
-#[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) connection: PgConnection,
+    pub(super) options: Box<PgConnectOptions>,
     /// The longest wait for the answer to a statement.
     pub(crate) limit: Duration,
     /// How many standbys a commit waits for.
@@ -68,6 +69,13 @@ pub(crate) struct Session {
     pub(crate) is_member: bool,
     /// `None` until the log's history was checked. Until then only migrations may use the session.
     pub(crate) era: Option<Era>,
+}
+
+/// Leaves out the options, which have the password.
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Session({})", self.address)
+    }
 }
 
 /// State shared by all connections of one log.
@@ -97,12 +105,20 @@ impl Server {
                     }
                     let mut session = Session::connect(&options, commits, self.limit).await?;
                     session.is_member = self.is_member;
-                    session.identify(&self.ledger).await?;
-                    Ok(session)
+                    Arc::clone(self).identified(session).await
                 };
                 Session::within_limit(self.limit, connecting).await
             })
             .await
+    }
+
+    /// Runs in its own task, so that a doubt keeps its place in the queue for the lock when the caller gives up (`locks.rs`).
+    async fn identified(self: Arc<Self>, mut session: Session) -> Result<Session, DecisionLogError> {
+        let task = tokio::spawn(async move {
+            session.identify(&self.ledger).await?;
+            Ok::<_, DecisionLogError>(session)
+        });
+        task.await.map_err(|error| DecisionLogError::Database(Box::new(error)))?
     }
 
     /// Refuses a server that waits for fewer synchronous standbys than configured in Pactum.
@@ -152,6 +168,7 @@ impl Session {
         let host = options.get_socket().map_or(options.get_host().into(), |socket| socket.to_string_lossy());
         let mut session = Self {
             connection,
+            options: Box::new(options.clone()),
             limit,
             required: 0,
             forced: "on",

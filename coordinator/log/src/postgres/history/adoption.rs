@@ -25,7 +25,6 @@ use sqlx::Row as _;
 use super::ledger::{Era, Ledger, Observation, Verdict};
 use super::moving::{self, Place};
 use crate::postgres::connections::answer::{SessionError, watch};
-use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
 use crate::postgres::rows::{self, get};
 use crate::postgres::sql;
@@ -101,7 +100,7 @@ impl Session {
 
     async fn adopt(&mut self, ledger: &Ledger) -> Result<(), DecisionLogError> {
         self.refuse_unfinished_restore().await?;
-        self.begin_exclusive(Exclusive::History).await?;
+        self.begin_doubting().await?;
         let before = ledger.position();
         let seen = self.observe().await?;
         match ledger.judge(&seen, before) {

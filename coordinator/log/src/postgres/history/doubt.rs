@@ -132,7 +132,7 @@ impl Session {
 
     /// See [`DecisionLog::doubt_all`](crate::DecisionLog::doubt_all).
     pub(crate) async fn doubt_all(&mut self, ledger: &Ledger, reason: &str) -> Result<(), DecisionLogError> {
-        self.begin_exclusive(Exclusive::History).await?;
+        self.begin_doubting().await?;
         let doubted = self.doubt(None, 0, reason).await?;
         self.execute("COMMIT").await?;
         tracing::warn!(doubted, reason, "an operator put the log's history in doubt");
@@ -151,7 +151,7 @@ impl Session {
         if self.missed(told).await?.is_empty() {
             return Ok(Vec::new());
         }
-        self.begin_exclusive(Exclusive::History).await?;
+        self.begin_doubting().await?;
         let missed = self.missed(told).await?;
         if !missed.is_empty() {
             let owners: BTreeSet<Uuid> = missed.iter().map(|(id, _)| *id.incarnation.as_uuid()).collect();
