@@ -156,7 +156,7 @@ fn a_restore_by_another_tool_is_compared_and_settled_once() {
     site.expect(&settle, 1, "differences: 4");
     site.sql(
         "fresh",
-        "INSERT INTO items VALUES (1); SELECT setval('items_id_seq', 2), lo_truncate(lo_open(7, 131072), 7)",
+        "INSERT INTO items VALUES (1, 'lamp'); SELECT setval('items_id_seq', 2), lo_truncate(lo_open(7, 131072), 7)",
     );
     site.expect(&settle, 1, "only owners and grants differ");
     site.expect(&format!("{settle} --no-owner"), 0, "restored shop");
@@ -165,6 +165,75 @@ fn a_restore_by_another_tool_is_compared_and_settled_once() {
 
     site.expect(&format!("backup prepare {}", INTO_NEW.replace("fresh", "other")), 0, "");
     site.expect("log migrate --log=@other", 1, "is unfinished");
+}
+
+#[test]
+fn values_states_and_grants_are_compared_however_they_are_printed() {
+    let site = Site::start(&[]);
+    site.sql("postgres", "DROP DATABASE fresh");
+    site.sql("postgres", "CREATE DATABASE fresh OWNER dba TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'");
+    site.sql("shop", r#"ALTER DATABASE shop SET timezone = 'Asia/Tokyo'; ALTER DATABASE shop SET bytea_output = escape;
+        SET ROLE dba; CREATE TABLE sales (item int REFERENCES items); CREATE TABLE late ("a,(t" timestamptz) INHERITS (sales);
+        ALTER TABLE sales ADD photo bytea, ADD tags jsonb; GRANT SELECT, INSERT ON sales TO web;
+        INSERT INTO late VALUES (1, now(), 'a', '{"\u00e4\u00e4": 1, "abc": 2}'), (2, now(), 'b', NULL);
+        CREATE MATERIALIZED VIEW luck AS SELECT random(); SELECT lo_from_bytea(8, repeat('ab', 30000)::bytea);
+        CREATE TRIGGER same BEFORE UPDATE ON sales FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()"#);
+    site.expect(DUMP, 0, "");
+    assert_exit(&site.run(Command::new("pg_restore"), "--dbname=@fresh backup/shop.dump"), 0);
+    let settle = format!("backup settle {INTO_NEW}");
+    site.sql("fresh", "UPDATE late SET item = 3 - item; SELECT lo_put(7, 0, 'm')");
+    site.sql("fresh", "ALTER TABLE sales DISABLE TRIGGER ALL; REVOKE INSERT ON sales FROM web");
+    site.expect(&settle, 1, "differences: 5");
+    site.sql("fresh", "UPDATE late SET item = 3 - item; SELECT lo_put(7, 0, 'p')");
+    site.sql("fresh", "ALTER TABLE sales ENABLE TRIGGER ALL; GRANT ALL ON sales TO web");
+    site.sql("fresh", "UPDATE items SET id = 1 WHERE id = 1");
+    site.expect(&settle, 0, "restored shop");
+}
+
+#[test]
+fn only_restored_databases_are_settled_and_an_interrupted_run_is_repeated() {
+    let site = Site::start(&[]);
+    site.sql("shop", "SET pactum.branch = 'old'; SELECT pactum_participant.publish('hook', 'sold', 'lamp')");
+    site.expect(DUMP, 0, "");
+    site.expect(&format!("backup restore {INTO_NEW} -- -x"), 1, "only owners and grants differ");
+    let settle = format!("backup settle {INTO_NEW} --no-owner --accept-missing");
+    site.sql("fresh", "UPDATE pactum_participant.outbox SET branch = 'new'");
+    site.expect(&settle, 1, "outbox in pactum_participant has other contents");
+    site.sql("fresh", "UPDATE pactum_participant.outbox SET branch = 'old'");
+
+    // The last step fails.
+    site.sql("fresh", "CREATE DOMAIN pactum_unfinished_restore.obstacle int");
+    site.expect(&settle, 1, "cannot drop schema");
+    site.sql("fresh", "DROP DOMAIN pactum_unfinished_restore.obstacle");
+    site.expect(&settle.replace("shop=@fresh", "shop=@shop"), 6, "is an original");
+    site.expect(&settle.replace("shop=@fresh", "shop=@other"), 6, "may be in use");
+    assert_eq!(site.sql("shop", "SELECT branch FROM pactum_participant.outbox"), "old");
+    site.expect(&settle, 0, "restored shop");
+}
+
+#[test]
+fn a_line_break_in_a_name_is_no_message() {
+    let site = Site::start(&[]);
+    site.sql("shop", "ALTER SEQUENCE items_id_seq RENAME TO \"first\nsecond\"");
+    site.expect(DUMP, 0, "");
+    let output = site.run(pactum(&[]), &format!("backup restore {INTO_NEW}"));
+    assert_exit(&output, 0);
+    assert!(!stderr(&output).contains("shop: second"), "{}", stderr(&output));
+}
+
+#[test]
+fn no_worker_outlives_a_restore() {
+    let site = Site::start(&[]);
+    site.expect(DUMP, 0, "");
+    assert_exit(&site.run(Command::new("mkfifo"), "worker"), 0);
+    for (signal, database) in [("TERM", "fresh"), ("KILL", "other")] {
+        site.wrap("pg_restore", &format!("(kill -s {signal} $PPID; sleep 30; echo alive) >worker & wait"));
+        let pipe = site.home.path().join("worker");
+        let said = std::thread::spawn(|| std::fs::read_to_string(pipe).unwrap());
+        let restore = format!("backup restore {}", INTO_NEW.replace("fresh", database));
+        assert!(!site.run(pactum(&[]), &restore).status.success());
+        assert_eq!(said.join().unwrap(), "");
+    }
 }
 
 #[test]

@@ -16,11 +16,12 @@ async fn only_a_replacement_finishes_the_branches_that_are_not_in_the_dump() {
         let own = log.start_incarnation("").await.unwrap();
         let proposal = commit(own, gid(1), 1);
         log.open_writer().await.unwrap().write(own, std::slice::from_ref(&proposal)).await;
-        let name =
-            settle_restored(&fixture.url.parse().unwrap(), log.cluster(), &resources[..dumped], purpose)
-                .await
-                .unwrap();
-        assert_eq!(name == *log.cluster(), purpose == Restored::Replacement);
+        // An interrupted command is repeated.
+        for _ in 0..2 {
+            let url = fixture.url.parse().unwrap();
+            let name = settle_restored(&url, log.cluster(), &resources[..dumped], purpose).await.unwrap();
+            assert_eq!(name == *log.cluster(), purpose == Restored::Replacement);
+        }
 
         let log = pactum_coordinator::open_log(&fixture.url).await.unwrap();
         let unfinished = log.unfinished_commits(own, None, 10).await.unwrap();

@@ -124,6 +124,13 @@ def test_a_providers_role_is_told_what_it_lacks_and_works_with_only_that(coordin
                 eventually(lambda: provider.execute("select key from ledger").fetchall() == [("a",)])
 
 
+def test_an_unfinished_restore_is_refused() -> None:
+    restored = Database("restored")
+    restored.run("create schema pactum_unfinished_restore")
+    with pytest.raises(pactum.Refused, match="pactum backup settle"):
+        pactum.Postgres("restored", restored.url).check()
+
+
 def test_a_role_that_may_not_read_the_start_time_is_told_the_grant(logins: list[str]) -> None:
     withheld = Database("withheld")
     withheld.run("revoke execute on function pg_postmaster_start_time, pg_control_system from public")

@@ -73,7 +73,8 @@ _PREPARE = (
 _CHECK: LiteralString = """
 SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync'),
        current_setting('default_transaction_read_only')::bool, current_setting('server_version'),
-       lower(current_setting('pactum.durable_storage', true)) IN ('on', 'true', 'yes', '1')"""
+       lower(current_setting('pactum.durable_storage', true)) IN ('on', 'true', 'yes', '1'),
+       to_regnamespace('pactum_unfinished_restore') IS NOT NULL"""
 
 # The server lists the names first, and reads each xid only when it returns the row. If the transaction has ended in
 # between, the row shows the xid of another one. So the names are read twice.
@@ -245,7 +246,12 @@ class Postgres:
         """Returns the database's identity, and settings for operators. Raises `Refused` if it cannot take part."""
         try:
             with self.own.use(new=True) as connection:
-                ((room, fsync, read_only, version, is_declared_durable),) = ask(connection, _CHECK)
+                ((room, fsync, read_only, version, is_declared_durable, is_unfinished),) = ask(connection, _CHECK)
+                if is_unfinished:
+                    raise HookError(
+                        "the restore of this database is unfinished (it has the schema pactum_unfinished_restore): "
+                        "run `pactum backup settle`, or restore into new databases"
+                    )
                 if room == 0:
                     raise HookError(
                         "max_prepared_transactions is 0: set it to at least max_connections, on the standbys first, "

@@ -1,10 +1,11 @@
-//! What a dump or a database contains: its objects, their owners, and how much data they have.
+//! What a dump or a database contains: its objects, their owners and rights, and checksums of their data.
 //!
 //! `pg_restore` exits with 1 both when it has stopped half-way and when it could not comment on an extension. So the result is
 //! judged, and not its messages. `pg_restore` prints the file as a script, `pg_dump` prints the database as one, and each entry
 //! of the first must be in the second. That needs no list of the kinds of objects, and nothing in the manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher as _};
 use std::path::Path;
 use std::process::Stdio;
 
@@ -12,12 +13,25 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
 use super::database::Database;
-use super::program;
+use super::rows::{Columns, Likeness};
+use super::{grants, program};
 use crate::failure::{Context as _, Failure};
 
 /// The beginnings of the kinds of entries that often belong to the provider. Whatever needs one of them has an entry of its own.
 const SURROUNDINGS: [&str; 6] =
     ["EXTENSION", "COMMENT", "PUBLICATION", "SUBSCRIPTION", "EVENT TRIGGER", "DEFAULT ACL"];
+
+/// What tools turn off to load rows faster: the end of an entry's kind, and the words in its statements.
+const STATES: [(&str, &str); 6] = [
+    ("TRIGGER", DISABLED),
+    ("TRIGGER", " ENABLE ALWAYS TRIGGER "),
+    ("TRIGGER", " ENABLE REPLICA TRIGGER "),
+    ("RULE", " DISABLE RULE "),
+    ("CONSTRAINT", " NOT VALID;"),
+    ("TABLE", "CREATE UNLOGGED TABLE "),
+];
+
+const DISABLED: &str = " DISABLE TRIGGER ";
 
 #[derive(Default)]
 pub(super) struct Contents {
@@ -37,8 +51,11 @@ struct Entry {
     owner: String,
     /// The rows of a table, or the number of large objects.
     count: u64,
-    /// The hexadecimal digits of large objects.
-    digits: usize,
+    /// The sum of their checksums.
+    sum: u64,
+    /// Some of [`STATES`].
+    states: BTreeSet<&'static str>,
+    rights: BTreeSet<String>,
     /// The value of a sequence.
     value: String,
     grants: String,
@@ -62,10 +79,22 @@ pub(super) enum Weight {
 }
 
 impl Contents {
-    pub(super) async fn of_file(file: &Path, selection: &[&str]) -> Result<Self, Failure> {
+    pub(super) async fn definitions(file: &Path) -> Result<Self, Failure> {
+        Self::of_file(file, &["--schema-only"], Likeness::Unknown).await
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) async fn of_file(
+        file: &Path,
+        selection: &[&str],
+        likeness: Likeness,
+    ) -> Result<Self, Failure> {
         let mut command = program::command("pg_restore");
         command.args(selection).args(["--file=-", "--"]).arg(file);
-        Self::printed_by(command).await
+        Self::printed_by(command, likeness).await
     }
 
     /// Its names get the encoding of those in `like`.
@@ -73,17 +102,18 @@ impl Contents {
         database: &Database,
         selection: &[&str],
         like: &Self,
+        likeness: Likeness,
     ) -> Result<Self, Failure> {
         let (mut command, _certificates) = program::connected("pg_dump", database)?;
         command.args(selection).args(like.encoding.iter().map(|name| format!("--encoding={name}")));
-        Self::printed_by(command).await
+        Self::printed_by(command, likeness).await
     }
 
-    pub(super) async fn printed_by(mut command: Command) -> Result<Self, Failure> {
+    pub(super) async fn printed_by(mut command: Command, likeness: Likeness) -> Result<Self, Failure> {
         let mut child = program::spawn(command.stdout(Stdio::piped()))?;
         let script = BufReader::with_capacity(1 << 16, child.stdout.take().expect("it is piped"));
         let name = command.as_std().get_program().to_string_lossy();
-        let (contents, ended) = tokio::try_join!(Self::read(script), child.wait_with_output())
+        let (contents, ended) = tokio::try_join!(Self::read(script, likeness), child.wait_with_output())
             .context(format!("cannot read the output of {name}"))?;
         if ended.status.success() {
             return Ok(contents);
@@ -95,26 +125,34 @@ impl Contents {
             .fold(failure, Failure::cause))
     }
 
-    async fn read(mut script: impl AsyncBufRead + Unpin) -> std::io::Result<Self> {
+    async fn read(mut script: impl AsyncBufRead + Unpin, likeness: Likeness) -> std::io::Result<Self> {
         let mut contents = Self::default();
         let mut preamble = Entry::default();
         let mut entry = &mut preamble;
         let mut kind = String::new();
-        let mut is_amid_rows = false;
+        let mut name = String::new();
+        let mut copy = String::new();
+        let mut amid_rows: Option<Columns> = None;
+        let mut large_object = DefaultHasher::new();
         let mut bytes = Vec::new();
         loop {
             bytes.clear();
             if script.read_until(b'\n', &mut bytes).await? == 0 {
                 return Ok(contents);
             }
-            if is_amid_rows {
-                is_amid_rows = bytes != b"\\.\n";
-                entry.count += u64::from(is_amid_rows);
+            if let Some(columns) = &amid_rows {
+                if bytes == b"\\.\n" {
+                    amid_rows = None;
+                } else {
+                    entry.count += 1;
+                    entry.sum = entry.sum.wrapping_add(columns.checksum(&mut bytes, likeness));
+                }
                 continue;
             }
             let line = String::from_utf8_lossy(&bytes);
             if let Some((key, owner)) = heading(line.trim_end_matches('\n')) {
                 kind.clone_from(&key.kind);
+                name.clone_from(&key.name);
                 entry = contents.entries.entry(key).or_default();
                 owner.clone_into(&mut entry.owner);
                 continue;
@@ -122,14 +160,35 @@ impl Contents {
             let quoted = line.split('\'').nth(1).unwrap_or_default();
             match kind.as_str() {
                 "" if line.starts_with("SET client_encoding") => contents.encoding = Some(quoted.to_owned()),
-                "TABLE DATA" => is_amid_rows = line.ends_with(" FROM stdin;\n"),
-                "SEQUENCE SET" => entry.value.extend(line.rsplit_once("', ").map(|(_, value)| value)),
-                "BLOBS" if line.contains(".lo_open(") => entry.count += 1,
-                "BLOBS" if line.contains(".lowrite(") => {
-                    entry.digits += quoted.trim_start_matches(['\\', 'x']).len();
+                "TABLE DATA" if line.starts_with("COPY ") || !copy.is_empty() => {
+                    copy.push_str(&line);
+                    if line.ends_with(" FROM stdin;\n") {
+                        amid_rows = Some(Columns::of(&copy));
+                        copy.clear();
+                    }
                 }
-                "ACL" if line.starts_with("GRANT ") => entry.grants.push_str(&line),
-                _ => {}
+                "SEQUENCE SET" => entry.value.extend(line.rsplit_once("', ").map(|(_, value)| value)),
+                "BLOBS" if line.contains(".lo_close(") => {
+                    entry.count += 1;
+                    entry.sum = entry.sum.wrapping_add(std::mem::take(&mut large_object).finish());
+                }
+                "BLOBS" if line.contains(".lo_open(") || line.contains(".lowrite(") => {
+                    // The programs divide an object into different pieces.
+                    for digit in quoted.trim_start_matches(['\\', 'x']).bytes() {
+                        large_object.write_u8(digit);
+                    }
+                }
+                "ACL" => {
+                    entry.rights.extend(grants::rights(&name, &line));
+                    if line.starts_with("GRANT ") {
+                        entry.grants.push_str(&line);
+                    }
+                }
+                _ => {
+                    let states =
+                        STATES.iter().filter(|(of, words)| kind.ends_with(of) && line.contains(words));
+                    entry.states.extend(states.map(|(_, words)| *words));
+                }
             }
         }
     }
@@ -148,7 +207,7 @@ impl Contents {
             .collect()
     }
 
-    /// What the restored `database` lacks of this dump. It may have more objects.
+    /// What the restored `database` lacks of this dump. It may have more objects, and more grants by its default privileges.
     pub(super) fn missing_in(&self, restored: &Self, database: &str) -> Vec<Difference> {
         let own_objects = self.entries.iter().filter(|(key, _)| key.weight() == Weight::Data);
         let owners: BTreeSet<_> = own_objects.map(|(key, entry)| (&key.schema, &entry.owner)).collect();
@@ -164,23 +223,43 @@ impl Contents {
                 Some(it) if it.count != dumped.count => {
                     (weight, format!("has {} rows instead of {}", it.count, dumped.count))
                 }
-                Some(it) if it.digits != dumped.digits || it.value != dumped.value => {
+                Some(it) if it.sum != dumped.sum || it.value != dumped.value => {
                     (weight, String::from("has other contents"))
+                }
+                Some(it) if it.states != dumped.states => {
+                    let words = it.states.symmetric_difference(&dumped.states);
+                    let words: Vec<_> = words.map(|words| words.trim_matches([' ', ';'])).collect();
+                    (weight, format!("differs by {}", words.join(", ")))
+                }
+                Some(it) if !dumped.rights.is_subset(&it.rights) => {
+                    let lacking: Vec<_> = dumped.rights.difference(&it.rights).map(String::as_str).collect();
+                    (weight, format!("lacks {}", lacking.join(", ")))
                 }
                 Some(it) if it.owner != dumped.owner && key.is_owned() => {
                     (Weight::Rights, format!("belongs to {} instead of {}", it.owner, dumped.owner))
                 }
                 Some(_) => continue,
             };
-            let place = if key.schema == "-" { String::new() } else { format!(" in {}", key.schema) };
-            let text = program::printable(&format!("{database}: {} {}{place} {problem}", key.kind, key.name));
-            differences.push(Difference { weight, schema: key.schema.clone(), text });
+            differences.push(key.difference(database, weight, &problem));
+        }
+        // The trigger of a partition has an entry only if its state is not that of its parent's.
+        for (key, entry) in &restored.entries {
+            if entry.states.contains(DISABLED) && !self.entries.contains_key(key) {
+                differences.push(key.difference(database, Weight::Data, "is disabled"));
+            }
         }
         differences
     }
 }
 
 impl Key {
+    fn difference(&self, database: &str, weight: Weight, problem: &str) -> Difference {
+        let Self { schema, kind, name } = self;
+        let place = if schema == "-" { String::new() } else { format!(" in {schema}") };
+        let text = program::printable(&format!("{database}: {kind} {name}{place} {problem}"));
+        Difference { weight, schema: schema.clone(), text }
+    }
+
     fn weight(&self) -> Weight {
         // Each database has this schema from its template.
         let is_public = self.name == "SCHEMA public" || (self.kind == "SCHEMA" && self.name == "public");

@@ -13,12 +13,20 @@ use pactum_timers::command::BACKUP_CONNECT;
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, PgConnection, Row as _};
 
-use super::folder::Origin;
+use super::folder::{Origin, Source};
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 
 const IDENTITY: &str = "\
 SELECT system_identifier || '/' || extract(epoch FROM pg_postmaster_start_time()), current_database()::text, pg_is_in_recovery()
+FROM pg_control_system()";
+
+/// A restore creates the tables again, also where it keeps the database. Renaming and failovers change nothing here.
+const SOURCE: &str = "\
+SELECT concat_ws('/', system_identifier, (SELECT oid FROM pg_database WHERE datname = current_database()), (
+           SELECT concat(c.oid, '/', t.xmin) FROM pg_class c JOIN pg_type t ON t.oid = c.reltype
+           WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384 ORDER BY c.oid LIMIT 1)),
+       current_setting('server_encoding'), current_setting('bytea_output')
 FROM pg_control_system()";
 
 /// Providers put tables of their extensions into new databases.
@@ -80,8 +88,7 @@ impl Database {
 
     /// Replaces its session.
     pub(super) async fn reconnect(&mut self) -> Result<(), Failure> {
-        let opened = in_time(open(&self.options)).await;
-        self.session = opened.cannot_connect(format!("cannot connect to {} again", self.name))?;
+        *self = self.again().await?;
         Ok(())
     }
 
@@ -128,6 +135,26 @@ impl Database {
 
     pub(super) fn origin(&self) -> Origin {
         Origin { system: self.system().to_owned(), database: self.name_at_server.clone() }
+    }
+
+    pub(super) async fn source(&mut self) -> Result<Source, Failure> {
+        let row = sqlx::query_as::<_, (String, String, String)>(SOURCE).fetch_one(&mut self.session).await;
+        let (identity, encoding, bytea_output) =
+            row.context(format!("cannot read the catalog of {}", self.name))?;
+        Ok(Source { identity, encoding, bytea_output })
+    }
+
+    /// The same database with a session of its own.
+    pub(super) async fn again(&self) -> Result<Self, Failure> {
+        let opened = in_time(open(&self.options)).await;
+        Ok(Self {
+            name: self.name.clone(),
+            session: opened.cannot_connect(format!("cannot connect to {} again", self.name))?,
+            options: self.options.clone(),
+            variables: self.variables.clone(),
+            server: self.server.clone(),
+            name_at_server: self.name_at_server.clone(),
+        })
     }
 
     /// Whether its server has this database, and lets clients into it.

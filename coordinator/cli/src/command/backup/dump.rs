@@ -1,5 +1,6 @@
 //! `pactum backup dump`.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -294,7 +295,10 @@ impl Exports {
         for database in &mut self.system.databases {
             settings.extend(settings::read(database).await?);
         }
+        let mut sources = BTreeMap::new();
         for database in self.all() {
+            let source = database.source().await?;
+            sources.insert(database.name.to_string(), source);
             database.text(BEGIN).await?;
         }
         let held = at_one_moment(&log, self).await?;
@@ -318,6 +322,7 @@ impl Exports {
             log_origin: self.log_origin.clone(),
             omitted: Vec::new(),
             settings,
+            sources,
         })
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Until all dumps are durable, they are in the subfolder `incomplete`. The manifest is written last.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
@@ -39,6 +40,17 @@ pub(super) struct Manifest {
     pub(super) omitted: Vec<String>,
     #[serde(default)]
     pub(super) settings: Vec<Setting>,
+    /// By the names of the files. Version 0.2.0 wrote none, and dumped in the server's time zone.
+    #[serde(default)]
+    pub(super) sources: BTreeMap<String, Source>,
+}
+
+/// What tells a database from one that is restored from it, and how it prints its rows.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Source {
+    pub(super) identity: String,
+    pub(super) encoding: String,
+    pub(super) bytea_output: String,
 }
 
 /// One of Pactum's settings of a database, or of a role in it.

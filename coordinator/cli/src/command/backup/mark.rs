@@ -4,6 +4,7 @@ use pactum_guards::restore_mark;
 
 use super::database::Database;
 use super::system::System;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -12,14 +13,6 @@ const LACKS_RIGHT: &str =
 
 /// Of two restores at once, one fails here.
 const SET: &str = concat!("CREATE SCHEMA ", restore_mark!());
-
-const SET_WHOLE: &str = concat!(
-    "CREATE SCHEMA IF NOT EXISTS ",
-    restore_mark!(),
-    "; COMMENT ON SCHEMA ",
-    restore_mark!(),
-    " IS 'whole'"
-);
 
 const COMMENT: &str =
     concat!("SELECT obj_description(to_regnamespace('", restore_mark!(), "'), 'pg_namespace')");
@@ -34,23 +27,29 @@ pub(super) async fn set(system: &mut System, output: &Output) -> Result<(), Fail
                 "warning: {} is not marked as unfinished, since {role} may not create a schema there",
                 database.name
             ));
-        } else {
-            database.text(SET).await?;
+        } else if let Err(failure) = database.text(SET).await {
+            if !database.is_unfinished().await? {
+                return Err(failure);
+            }
+            let problem = format!("another restore into {} has begun", database.name);
+            return Err(Failure::new(Exit::Refused, problem).next("let it end, or give other databases"));
         }
     }
     Ok(())
 }
 
-/// Notes that the log has arrived whole. Settling changes its rows, so a repetition could not compare it again.
-pub(super) async fn set_whole(log: &mut Database) -> Result<(), Failure> {
+/// Notes that the restore with this fingerprint is whole. Settling changes rows, so a repetition could not compare them again.
+pub(super) async fn set_whole(log: &mut Database, fingerprint: &str) -> Result<(), Failure> {
     if log.text(LACKS_RIGHT).await?.is_none() {
-        log.text(SET_WHOLE).await?;
+        let mark = restore_mark!();
+        log.run(format!("CREATE SCHEMA IF NOT EXISTS {mark}; COMMENT ON SCHEMA {mark} IS '{fingerprint}'"))
+            .await?;
     }
     Ok(())
 }
 
-pub(super) async fn is_whole(log: &mut Database) -> Result<bool, Failure> {
-    Ok(log.text(COMMENT).await?.as_deref() == Some("whole"))
+pub(super) async fn is_whole(log: &mut Database, fingerprint: &str) -> Result<bool, Failure> {
+    Ok(log.text(COMMENT).await?.as_deref() == Some(fingerprint))
 }
 
 /// The log comes last.

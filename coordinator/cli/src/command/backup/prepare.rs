@@ -10,7 +10,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 
-const A_LOG: &str = "SELECT 'the schema ' || to_regnamespace('pactum')";
+pub(super) const A_LOG: &str = "SELECT 'the schema ' || to_regnamespace('pactum')";
 
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]

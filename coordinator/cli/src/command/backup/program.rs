@@ -22,7 +22,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 const NEXT_TABLE: [&str; 2] = ["dumping contents of table ", "processing data for table "];
 
 /// What marks a line as more than progress. The last two are the server's.
-const LEVELS: [&str; 7] = ["error: ", "fatal: ", "warning: ", "detail: ", "hint: ", "ERROR: ", "WARNING: "];
+const LEVELS: [&str; 8] =
+    ["error: ", "fatal: ", "warning: ", "detail: ", "hint: ", "Command was: ", "ERROR: ", "WARNING: "];
 
 /// The most lines of its messages that an error repeats.
 const LINES_MAX: usize = 8;
@@ -34,12 +35,13 @@ SELECT string_agg(DISTINCT coalesce(l.relation::regclass::text, l.locktype) || '
 FROM pg_stat_activity a JOIN pg_locks l ON l.pid = a.pid AND NOT l.granted, unnest(pg_blocking_pids(a.pid)) blocker
 WHERE a.application_name = 'pactum-backup' AND a.datname = current_database()";
 
-/// Dropping it kills the program.
+/// Dropping it ends the program.
 pub(super) struct Program<'a> {
     name: &'static str,
     database: String,
     options: PgConnectOptions,
     child: Child,
+    _watchdog: Option<Child>,
     _certificates: Vec<NamedTempFile>,
     lines: Split<BufReader<ChildStderr>>,
     lines_begun: LinesBegun,
@@ -48,6 +50,8 @@ pub(super) struct Program<'a> {
     tables: usize,
     /// What it is doing, in its own words.
     step: String,
+    /// No message has come since that step.
+    is_amid_step: bool,
     began: Instant,
     ticks: tokio::time::Interval,
     silent_ticks: u32,
@@ -62,6 +66,9 @@ impl<'a> Program<'a> {
         output: &'a Output,
     ) -> Result<Self, Failure> {
         let (mut command, certificates) = connected(name, database)?;
+        let watchdog = watch(&mut command);
+        // After the watchdog's signal it cancels its statement, which could otherwise hold locks for hours.
+        command.kill_on_drop(watchdog.is_none() || name != "pg_restore");
         let mut child = spawn(command.arg("--verbose").args(arguments))?;
         let mut ticks = tokio::time::interval(PROGRESS_EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -71,11 +78,13 @@ impl<'a> Program<'a> {
             options: database.options.clone(),
             lines: BufReader::new(child.stderr.take().expect("it is piped")).split(b'\n'),
             child,
+            _watchdog: watchdog,
             _certificates: certificates,
             lines_begun: LinesBegun(0),
             messages: Vec::new(),
             tables: 0,
             step: String::from("starting"),
+            is_amid_step: false,
             began: Instant::now(),
             ticks,
             silent_ticks: 0,
@@ -98,11 +107,16 @@ impl<'a> Program<'a> {
             let line = printable(&String::from_utf8_lossy(&line));
             if let Some(step) = self.lines_begun.progress(self.name, &line) {
                 step.clone_into(&mut self.step);
+                self.is_amid_step = true;
                 if NEXT_TABLE.iter().any(|words| step.starts_with(words)) {
                     self.tables += 1;
                     return true;
                 }
+            } else if self.is_amid_step && !is_message(&line) {
+                // A name goes on after a line break.
+                self.step.extend([" ", line.as_str()]);
             } else if !line.trim().is_empty() {
+                self.is_amid_step = false;
                 self.output.note(format_args!("{}: {line}", self.database));
                 if self.messages.len() == LINES_MAX {
                     self.messages.remove(0);
@@ -165,9 +179,22 @@ impl LinesBegun {
     fn progress<'a>(&mut self, program: &str, line: &'a str) -> Option<&'a str> {
         let name = format!("{program}:");
         self.0 = (self.0 + line.matches(&name).count()).checked_sub(1)?;
-        let is_message = LEVELS.iter().any(|level| line.contains(level));
-        line.rsplit(&name).next().map(str::trim_start).filter(|_| !is_message)
+        line.rsplit(&name).next().map(str::trim_start).filter(|_| !is_message(line))
     }
+}
+
+fn is_message(line: &str) -> bool {
+    LEVELS.iter().any(|level| line.contains(level))
+}
+
+/// Puts the command into the process group of a shell, if the machine has one. When the result is dropped or this process is
+/// killed, the shell's input closes, and it ends the program with all its workers.
+fn watch(command: &mut Command) -> Option<Child> {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", "read -r line; kill -s TERM 0"]).process_group(0);
+    let shell = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
+    command.process_group(i32::try_from(shell.id()?).ok()?);
+    Some(shell)
 }
 
 pub(super) fn printable(line: &str) -> String {
@@ -188,6 +215,10 @@ pub(super) fn connected(name: &str, database: &Database) -> Result<(Command, Vec
     command.args(["--no-password", "--dbname=application_name=pactum-backup connect_timeout=15"]);
     let certificates =
         set_variables(&mut command, database).context("cannot write a certificate to a file")?;
+    if name == "pg_dump" {
+        // Rows are compared by their text. The program fixes the styles of dates and numbers itself.
+        command.env("PGTZ", "UTC");
+    }
     Ok((command, certificates))
 }
 

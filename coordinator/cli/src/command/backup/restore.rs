@@ -12,6 +12,7 @@ use super::database::Database;
 use super::mark;
 use super::prepare::Prepare;
 use super::program::{self, Program};
+use super::rows::Likeness;
 use super::settle::{Compared, settle};
 use super::system::HELP;
 use super::target::{BEGIN_AGAIN, Target};
@@ -21,8 +22,6 @@ use crate::output::Output;
 /// With these options, `pg_restore` would write elsewhere than into the databases that were checked.
 const ELSEWHERE: [(char, &str); 5] =
     [('C', "create"), ('d', "dbname"), ('f', "file"), ('h', "host"), ('p', "port")];
-
-const WITHOUT_RIGHTS: [(char, &str); 3] = [('O', "no-owner"), ('x', "no-acl"), ('x', "no-privileges")];
 
 /// The short options of `pg_restore` that take a value.
 const WITH_VALUE: &str = "dfFhIjLnNpPStTU";
@@ -56,13 +55,13 @@ impl Restore {
         if self.no_owner {
             options.extend(["--no-owner".into(), "--no-acl".into()]);
         }
-        let with_rights = !self.no_owner && find(&self.options, &WITHOUT_RIGHTS).is_none();
+        let with_rights = !self.no_owner && find(&self.options, &[('O', "no-owner")]).is_none();
 
         let mut target = self.prepare.check(output).await?;
         // A mistyped option, or a program that is too old for the files, must not spoil the empty databases.
         let mut trial = program::command("pg_restore");
         trial.args(&options).args(["--list", "--"]).arg(target.file(&target.system.databases[0]));
-        Contents::printed_by(trial).await?;
+        Contents::printed_by(trial, Likeness::Unknown).await?;
 
         mark::set(&mut target.system, output).await?;
         let runs = Runs { options, with_rights, output };
@@ -99,7 +98,7 @@ impl Runs<'_> {
         let mut selection = Vec::new();
         if target.manifest.log_in.is_some() {
             // With --schema, pg_restore creates only what is in the schema.
-            let contents = Contents::of_file(&file, &["--schema-only"]).await?;
+            let contents = Contents::definitions(&file).await?;
             let owner = contents.owner_of_schema("pactum").filter(|_| self.with_rights);
             let owner =
                 owner.map_or(String::from("CURRENT_USER"), |it| format!("\"{}\"", it.replace('"', "\"\"")));

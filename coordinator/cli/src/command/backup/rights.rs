@@ -30,7 +30,7 @@ pub(super) async fn restore(
     let Some(revoke) = revoke.context(format!("cannot read the rights in {}", database.name))? else {
         return Ok(());
     };
-    let contents = Contents::of_file(file, &["--schema-only"]).await?;
+    let contents = Contents::definitions(file).await?;
     database.revive().await?;
     // One message is one transaction.
     let statements = format!("{revoke} {}", contents.grants_in(schema));

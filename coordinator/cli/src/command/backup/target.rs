@@ -1,12 +1,13 @@
 //! A verified backup, and the databases that it is restored into. All steps of a restore begin with this.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use sha2::{Digest as _, Sha256};
 
 use super::database::Database;
-use super::folder::{self, Manifest, Origin};
+use super::folder::{self, Manifest, Origin, Source};
 use super::system::{Places, System};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -88,6 +89,21 @@ impl Target {
         let stays =
             holder.is_some_and(|it| it.is(log) && it.options.get_username() == log.options.get_username());
         self.log_file().filter(|_| !stays)
+    }
+
+    pub(super) fn source_of(&self, file: &Path) -> Option<&Source> {
+        self.manifest.sources.get(file.file_stem()?.to_str()?)
+    }
+
+    /// Names this restore: its backup, its purpose and its databases.
+    pub(super) async fn fingerprint(&mut self) -> Result<String, Failure> {
+        let mut places = BTreeSet::new();
+        for database in &mut self.system.databases {
+            let identity = database.source().await?.identity;
+            places.insert((database.name.to_string(), identity));
+        }
+        let parts = serde_json::json!([self.manifest.databases, self.purpose == Purpose::Copy, places]);
+        Ok(hex::encode(Sha256::digest(parts.to_string())))
     }
 
     fn check_names(&self) -> Result<(), Failure> {

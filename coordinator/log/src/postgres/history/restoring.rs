@@ -15,7 +15,7 @@ use crate::postgres::{PostgresLogOptions, sql};
 use crate::{DecisionLogError, LogEventKind, copy};
 
 /// `$1` resources. Takes their branches out of the unfinished commits that have others too, such as a payment. A restored
-/// database could not prove that its branch has committed.
+/// database could not prove that its branch has committed. Returns each commit that has a branch left, also when it is repeated.
 const KEEP_OTHER_BRANCHES: &str = "\
 WITH unfinished AS (
     SELECT gid FROM pactum.stragglers
@@ -26,7 +26,7 @@ WITH unfinished AS (
 ), others AS (
     SELECT gid, json_agg(b) FILTER (WHERE b ->> 'resource' <> ALL ($1)) AS branches
     FROM unfinished JOIN pactum.decisions d USING (gid), json_array_elements(d.branches::json) b
-    GROUP BY gid HAVING bool_or(b ->> 'resource' = ANY ($1))
+    GROUP BY gid
 )
 UPDATE pactum.decisions d SET branches = o.branches::text FROM others o
 WHERE d.gid = o.gid AND o.branches IS NOT NULL RETURNING d.gid";
