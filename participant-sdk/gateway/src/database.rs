@@ -36,6 +36,10 @@ pub(crate) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(5))
     .with_retries(3);
 
+const HAS_PREPARED: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_prepared_xacts \
+        WHERE database = coalesce($1, current_database()::text) AND starts_with(gid, $2)) \
+    WHERE NOT pg_catalog.pg_is_in_recovery()";
+
 /// A database that clients reach through the gateway. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Database {
@@ -149,6 +153,20 @@ impl Database {
         let options = self.options();
         let tried = timeout(FIRST_ANSWER_WITHIN.get(), session::open(&options, Pooler::Tolerated)).await;
         matches!(tried, Ok(Err(sqlx::Error::Database(error))) if error.code().as_deref() == Some("3D000"))
+    }
+
+    /// Whether it has prepared transactions with this prefix, or whether the `other` database of its server has.
+    pub(crate) async fn has_prepared(&self, other: Option<&Self>, prefix: &str) -> sqlx::Result<bool> {
+        let asking = async {
+            let mut session = session::open(&self.options(), Pooler::Tolerated).await?;
+            let query = sqlx::query_scalar::<_, bool>(HAS_PREPARED)
+                .bind(other.map(Self::name_at_server))
+                .bind(prefix);
+            let answer = query.fetch_one(&mut session).await;
+            drop(session.close().await);
+            answer
+        };
+        timeout(FIRST_ANSWER_WITHIN.get(), Box::pin(asking)).await.map_err(io::Error::from)?
     }
 
     /// Closes the connections of its clients. Its name may now stand for another database.

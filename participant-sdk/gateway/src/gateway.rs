@@ -35,6 +35,9 @@ const ARRIVING_MAX: usize = 1024;
 /// Each opens a connection to each host, before any login.
 const FOREIGN_CANCELS_MAX: usize = 4;
 
+/// Each opens a connection.
+const LAST_LOOKS_MAX: usize = 4;
+
 /// The pause before the next look, or after a connection could not be accepted.
 const MOMENT: Duration = Duration::from_millis(100);
 
@@ -97,6 +100,7 @@ impl Gateway {
             coordinators_not_ready: tokio::sync::watch::Sender::default(),
             neighbours: Neighbours::default(),
             foreign_cancels: Semaphore::new(FOREIGN_CANCELS_MAX),
+            last_looks: Semaphore::new(LAST_LOOKS_MAX),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
             keys: Mutex::default(),
@@ -318,6 +322,9 @@ impl Shared {
         loop {
             sleep(LOOK_EVERY.get()).await;
             tokio::join!(self.look(), self.servers.visit_next());
+            if let Some(cluster) = self.cluster() {
+                self.servers.find_strays(&cluster).await;
+            }
             self.report_escapes().await;
         }
     }
@@ -374,6 +381,7 @@ impl Monitored for Shared {
 
     fn problems(&self) -> Vec<String> {
         let mut problems = self.faults.borrow().clone();
+        problems.extend(self.servers.strays());
         problems.extend(self.members().values().filter_map(Member::problem));
         problems
     }

@@ -7,9 +7,11 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pactum::participant::{SessionState, StartError};
+use pactum::resource::PreparedName;
 use pactum::{Participant, Resource as _};
+use pactum_guards::survey::is_down;
 use pactum_timers::gateway::{FIRST_ANSWER_WITHIN, FIRST_CHECK_USUAL};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::database::Database;
@@ -145,8 +147,7 @@ impl Shared {
         }
         let is_cleared = match cluster {
             Some(cluster) => database.resource().is_cleared(&cluster).await || database.is_dropped().await,
-            // It was never attached. If that is for want of a coordinator, it may have branches of an earlier run.
-            None => database.resource().check().await.is_err(),
+            None => Box::pin(self.may_go_unattached(database)).await,
         };
         if !is_cleared {
             return false;
@@ -156,6 +157,44 @@ impl Shared {
         self.metrics.forget(name);
         member.participant.shutdown().await;
         true
+    }
+
+    /// Whether a database that was never attached may go. It may have branches of an earlier run, or its line may be mistyped.
+    async fn may_go_unattached(&self, database: &Database) -> bool {
+        let Ok(_turn) = timeout(FIRST_ANSWER_WITHIN.get(), self.last_looks.acquire()).await else {
+            return false;
+        };
+        let prefix =
+            self.cluster().map_or_else(|| PreparedName::PREFIX.to_owned(), |it| PreparedName::prefix_of(&it));
+        let error = match database.has_prepared(None, &prefix).await {
+            Ok(has_any) => return !has_any,
+            Err(error) => error,
+        };
+        if let Some(other) = self.another_at_address_of(database) {
+            return match other.has_prepared(Some(database), &prefix).await {
+                Ok(has_any) => !has_any,
+                Err(_) => database.is_dropped().await,
+            };
+        }
+        // A server that is full or starting will answer later.
+        if error.as_database_error().is_some() && is_down(&error) {
+            return false;
+        }
+        tracing::warn!(
+            database = database.name(),
+            %error,
+            "a line that has never worked is taken for mistyped; if it was right, look for branches with `pactum branch list`"
+        );
+        true
+    }
+
+    /// One that stays, and if possible one that works.
+    fn another_at_address_of(&self, database: &Database) -> Option<Database> {
+        let address = database.server().address();
+        let members = self.members();
+        let others =
+            members.values().filter(|it| !it.is_leaving && it.served.database.server().address() == address);
+        others.min_by_key(|it| it.problem().is_some()).map(|it| it.served.database.clone())
     }
 }
 

@@ -92,6 +92,8 @@ pub(crate) struct Shared {
     pub(crate) places: Semaphore,
     /// One permit for each request to cancel a statement at another gateway.
     pub(crate) foreign_cancels: Semaphore,
+    /// One permit for each look at a database that leaves without ever having been attached.
+    pub(crate) last_looks: Semaphore,
     /// Set if a task has panicked that all clients need.
     pub(crate) failure: OnceLock<String>,
     /// The open branches from before the stop, which closes this.

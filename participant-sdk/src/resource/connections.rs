@@ -19,7 +19,7 @@ mod budget;
 
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use pactum_timers::sdk::{
@@ -31,7 +31,7 @@ use sqlx::{ConnectOptions as _, Connection as _, Database, Pool};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout, timeout_at};
 
-pub(super) use self::budget::Budget;
+pub(super) use self::budget::{Budget, Need};
 use super::ending::Failed;
 use super::errors::unsettled;
 use super::hooks::HookError;
@@ -137,6 +137,7 @@ struct Shared<P: Purpose> {
     /// The right to go on making a connection that nobody waits for any more.
     growing: Arc<Semaphore>,
     budget: Mutex<Option<Arc<Budget<P>>>>,
+    need: OnceLock<Box<dyn Fn() -> Need + Send + Sync>>,
     /// Each session holds a clone.
     sessions: Arc<()>,
 }
@@ -197,6 +198,7 @@ impl<P: Purpose> Connections<P> {
                 returned: Notify::new(),
                 growing: Arc::new(Semaphore::new(1)),
                 budget: Mutex::new(None),
+                need: OnceLock::new(),
                 sessions: Arc::default(),
             }),
         }
@@ -302,6 +304,7 @@ impl<P: Purpose> Connections<P> {
         {
             return Ok(idle);
         }
+        let _login = self.note_login();
         if let Some(budget) = self.budget() {
             budget.make_room().await;
         }
@@ -388,7 +391,8 @@ impl<P: Purpose> Connections<P> {
     fn keep(&self, session: Session<P>) {
         // Without a runtime, as at the end of the process, no connection can be reused.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        if session.made.elapsed() >= self.shared.lifetime_max || P::is_used_up(&session.known) {
+        let is_old = session.made.elapsed() >= self.shared.lifetime_max;
+        if (is_old && self.shared.need_of_last() == Need::None) || P::is_used_up(&session.known) {
             runtime.spawn(close(session));
             return;
         }
@@ -432,6 +436,9 @@ async fn tidy<P: Purpose>(shared: Weak<Shared<P>>, idle_max: Duration) {
     loop {
         sleep(idle_max.min(TIDY_PERIOD_MAX.get())).await;
         let Some(shared) = shared.upgrade() else { return };
+        if shared.need_of_last() != Need::None {
+            continue;
+        }
         let (old, done) = {
             let mut idle = shared.lock();
             // Those that were idle longest come first.

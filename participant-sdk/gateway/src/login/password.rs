@@ -12,13 +12,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::{Client, Failed};
 use crate::database::Server;
 use crate::link::Socket;
-use crate::protocol::message::{Backend, Frontend};
+use crate::protocol::message::{Backend, Field, Frontend};
 use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
 use crate::shared::Served;
 
 /// The server's own limit for a message that carries a password.
 const PASSWORD_MAX: usize = 65_535;
+
+const TOO_MANY_CONNECTIONS: &str = "53300";
 
 /// The codes of the server's requests.
 const OK: i32 = 0;
@@ -40,6 +42,7 @@ pub(super) async fn log_in(
         tracing::warn!(database = chosen.name(), %error, "the database cannot be reached");
         Report::error("08001", &format!("the gateway cannot reach database {}: {error}", chosen.name()))
     };
+    chosen.database.resource().give_way().await;
     let mut server = host.connect().await.map_err(unreachable)?;
     send(&mut *server, start).await.map_err(unreachable)?;
     let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
@@ -75,6 +78,12 @@ pub(super) async fn log_in(
                 return Err(Report::error("57P03", &problem).into());
             }
             Backend::ReadyForQuery if is_proved => return Ok((server, key)),
+            Backend::Error
+                if Report::read(&body).field(Field::Sqlstate).as_deref() == Some(TOO_MANY_CONNECTIONS) =>
+            {
+                chosen.database.resource().note_full();
+                return Err(Failed::Over);
+            }
             Backend::Error | Backend::ReadyForQuery => return Err(Failed::Over),
             Backend::Authentication if is_question => {
                 wire::put(&mut shown, Frontend::Password, &[&answer(client).await?]);

@@ -1,32 +1,54 @@
 //! One limit for the connections of one purpose to all databases of a server.
 //!
 //! A session cannot change its database. So a database that needs a new one closes that which was idle longest.
+//! The last one of a database with branches is spared, since a client could take its place at the server.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout_at;
+use pactum_timers::sdk::ACQUIRE_TIME_MAX;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{timeout, timeout_at};
 
 use super::{Connections, Purpose, Session, Shared, close};
 use crate::resource::hooks::HookError;
 
+/// How much a database needs its last session.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::resource) enum Need {
+    None,
+    /// It has branches. Up to a budget's share of such sessions are kept beside that share.
+    Branches,
+    /// It also has a limit of connections, so closing the session of another database would not make room for a new one.
+    Irreplaceable,
+}
+
 pub(in crate::resource) struct Budget<P: Purpose> {
     max: usize,
+    /// Idle connections are closed to stay within this number. It is below `max` at a small server.
+    share: AtomicUsize,
     /// One permit for each connection that is in use, or being made.
     seats: Arc<Semaphore>,
     /// For statements that can wait without limit, as for a standby. They leave a quarter of the seats to the others.
     long_turns: Arc<Semaphore>,
     members: Mutex<Vec<Weak<Shared<P>>>>,
+    /// Has a receiver for each database that has no session and is making one.
+    first_logins: watch::Sender<()>,
+    /// When the server has last refused a client for lack of room.
+    was_full: Mutex<Option<Instant>>,
 }
 
 impl<P: Purpose> Budget<P> {
     pub(in crate::resource) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
+            share: AtomicUsize::new(max),
             seats: Arc::new(Semaphore::new(max)),
             long_turns: Arc::new(Semaphore::new(max - max / 4)),
             members: Mutex::default(),
+            first_logins: watch::Sender::default(),
+            was_full: Mutex::default(),
         })
     }
 
@@ -34,25 +56,52 @@ impl<P: Purpose> Budget<P> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Reduces its share for a server that allows fewer connections than PostgreSQL's default of 100.
+    pub(in crate::resource) fn fit(&self, max_connections: usize) {
+        self.share.store((self.max * max_connections.min(100)).div_ceil(100), Ordering::Relaxed);
+    }
+
+    pub(in crate::resource) fn note_full(&self) {
+        *self.was_full.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// At a full server, waits while a database is making its first session. A new client would take the place that was freed
+    /// for it, and might then wait for the locks of a branch that nobody can end.
+    pub(in crate::resource) async fn give_way(&self) {
+        let was_full = *self.was_full.lock().unwrap_or_else(PoisonError::into_inner);
+        if was_full.is_some_and(|at| at.elapsed() < 2 * ACQUIRE_TIME_MAX.get()) {
+            timeout(ACQUIRE_TIME_MAX.get(), self.first_logins.closed()).await.ok();
+        }
+    }
+
+    fn share(&self) -> usize {
+        self.share.load(Ordering::Relaxed)
+    }
+
     /// Closes idle connections until they fit beside those in use.
     pub(in crate::resource) async fn make_room(&self) {
-        while let Some(session) = self.take_oldest(self.seats.available_permits(), Duration::ZERO) {
-            close(session).await;
-        }
+        let in_use = self.max - self.seats.available_permits();
+        self.trim(self.share().saturating_sub(in_use), Duration::ZERO).await;
     }
 
     /// Closes those that were idle for this long, except for the newest.
     pub(in crate::resource) async fn trim(&self, kept: usize, idle_for: Duration) {
-        while let Some(session) = self.take_oldest(kept, idle_for) {
-            close(session).await;
+        for (need, kept) in [(Need::None, kept), (Need::Branches, self.share())] {
+            while let Some(session) = self.take_oldest(need, kept, idle_for) {
+                close(session).await;
+            }
         }
     }
 
-    fn take_oldest(&self, kept: usize, idle_for: Duration) -> Option<Session<P>> {
+    /// Looks only at the sessions with this need.
+    fn take_oldest(&self, need: Need, kept: usize, idle_for: Duration) -> Option<Session<P>> {
         let members = self.members();
         let mut idle = Vec::new();
         for member in members.iter().filter_map(Weak::upgrade) {
-            idle.extend(member.lock().all.iter().map(|one| (one.since, Arc::clone(&member))));
+            let mut times: Vec<_> = member.lock().all.iter().map(|one| one.since).collect();
+            let newest = times.pop().filter(|_| member.need() == need);
+            let older = times.into_iter().filter(|_| need == Need::None);
+            idle.extend(older.chain(newest).map(|since| (since, Arc::clone(&member))));
         }
         let (since, oldest) = idle.iter().min_by_key(|(since, _)| *since)?;
         if idle.len() <= kept || since.elapsed() < idle_for {
@@ -60,6 +109,21 @@ impl<P: Purpose> Budget<P> {
         }
         let all = &mut oldest.lock().all;
         (!all.is_empty()).then(|| all.remove(0).session)
+    }
+}
+
+impl<P: Purpose> Shared<P> {
+    fn need(&self) -> Need {
+        self.need.get().map_or(Need::None, |need| need())
+    }
+
+    fn count(&self) -> usize {
+        Arc::strong_count(&self.sessions) - 1
+    }
+
+    /// The need of a session, if there is no other.
+    pub(super) fn need_of_last(&self) -> Need {
+        if self.count() == 1 { self.need() } else { Need::None }
     }
 }
 
@@ -100,12 +164,27 @@ impl<P: Purpose> Connections<P> {
     /// If a login takes long, the server may be full. A database without any session then gets the place of
     /// an idle one of another.
     pub(super) fn make_room_at_server(&self) {
-        let has_none = Arc::strong_count(&self.shared.sessions) == 1;
-        let oldest =
-            self.budget().filter(|_| has_none).and_then(|budget| budget.take_oldest(0, Duration::ZERO));
+        let Some(budget) = self.budget().filter(|_| self.shared.count() == 0) else { return };
+        let own = self.shared.need();
+        let mut needs = [Need::None, Need::Branches].into_iter().filter(|need| *need <= own);
+        let oldest = needs.find_map(|need| budget.take_oldest(need, 0, Duration::ZERO));
         if let Some(session) = oldest {
             tokio::spawn(close(session));
         }
+    }
+
+    /// Keep the result while a session is being made. See [`Budget::give_way`].
+    pub(super) fn note_login(&self) -> Option<watch::Receiver<()>> {
+        self.budget().filter(|_| self.shared.count() == 0).map(|budget| budget.first_logins.subscribe())
+    }
+
+    pub(in crate::resource) fn set_need(&self, need: impl Fn() -> Need + Send + Sync + 'static) {
+        self.shared.need.get_or_init(|| Box::new(need));
+    }
+
+    /// Whether a session is in use, or was within this time.
+    pub(in crate::resource) fn was_used_within(&self, time: Duration) -> bool {
+        self.shared.count() > 0 && self.shared.lock().all.last().is_none_or(|one| one.since.elapsed() < time)
     }
 
     pub(in crate::resource) fn has_idle(&self) -> bool {

@@ -102,8 +102,13 @@ impl Resource for Inner {
         branch: &BranchContext,
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
+        visits::may_be_prepared(self, &branch.name);
         if let Some(entry) = self.early.take(&branch.name) {
-            return entry.vote().await.unwrap_or_else(|| Err(early_votes::not_committed(&self.name)));
+            let vote = entry.vote().await.unwrap_or_else(|| Err(early_votes::not_committed(&self.name)));
+            if matches!(vote, Ok(Prepared::ReadOnly)) {
+                visits::has_ended(self, &branch.name);
+            }
+            return vote;
         }
         // A last branch keeps its connection, which another operation of its transaction might need.
         let may_be_last = operation.is_none()
@@ -130,7 +135,9 @@ impl Resource for Inner {
         if decided.is_of_last_branch() {
             return Ok(BranchOutcome::Committed);
         }
-        ending::commit(self, branch, decided, prepared).await
+        ending::commit(self, branch, decided, prepared)
+            .await
+            .inspect(|_| visits::has_ended(self, &branch.name))
     }
 
     async fn abort(
@@ -163,7 +170,7 @@ impl Resource for Inner {
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
             return Ok(Box::pin(manual_end::outcome(self.looking(), &branch.name, watch)).await);
         }
-        ending::abort(self, branch, prepared).await
+        ending::abort(self, branch, prepared).await.inspect(|_| visits::has_ended(self, &branch.name))
     }
 
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {

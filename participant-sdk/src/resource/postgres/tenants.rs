@@ -15,5 +15,6 @@
 mod lent;
 mod overview;
 pub(super) mod servers;
+mod strays;
 pub(super) mod tenant;
 pub(super) mod visits;

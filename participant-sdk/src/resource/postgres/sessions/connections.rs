@@ -26,6 +26,7 @@ pub(crate) struct Purpose {
     /// The role of the connections, once one was made.
     role: OnceLock<Identifier>,
     is_superuser: AtomicBool,
+    is_of_gateway: AtomicBool,
     /// Where the newest connection leads (`branch/same_database.rs`).
     place: Mutex<Arc<str>>,
 }
@@ -43,7 +44,13 @@ pub(crate) enum Task {
 
 impl From<Task> for Purpose {
     fn from(task: Task) -> Self {
-        Self { task, role: OnceLock::new(), is_superuser: AtomicBool::new(false), place: Mutex::default() }
+        Self {
+            task,
+            role: OnceLock::new(),
+            is_superuser: AtomicBool::new(false),
+            is_of_gateway: AtomicBool::new(false),
+            place: Mutex::default(),
+        }
     }
 }
 
@@ -51,6 +58,11 @@ impl Purpose {
     /// Whether the role may end the branches of all others.
     pub(crate) fn is_superuser(&self) -> bool {
         self.is_superuser.load(Ordering::Relaxed)
+    }
+
+    /// Lets operators tell the sessions from those of a gateway's clients.
+    pub(crate) fn name_after_gateway(&self) {
+        self.is_of_gateway.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn place(&self) -> MutexGuard<'_, Arc<str>> {
@@ -90,6 +102,9 @@ const SET_UP_LOOKING: &str = concat!(
     no_time_limits!(is_local = false),
     "; SET statement_timeout = 2000; SET lock_timeout = 2000; SET default_transaction_read_only = on"
 );
+
+const NAME_AFTER_GATEWAY: &str = "; SELECT set_config('application_name', 'pactum-gateway', false) \
+    WHERE current_setting('application_name') = ''";
 
 /// Asks which server process answers, after the setup and to test a connection.
 const WHO: &str = concat!(
@@ -136,7 +151,8 @@ impl connections::Purpose for Purpose {
             }
         };
         if let Some(sql) = sql {
-            simple(connection, sql).await?;
+            let naming = if self.is_of_gateway.load(Ordering::Relaxed) { NAME_AFTER_GATEWAY } else { "" };
+            simple(connection, sql.text(naming)).await?;
         }
         let Who { pid, standby, role, place, is_superuser } = who(connection).await?;
         if !standby {

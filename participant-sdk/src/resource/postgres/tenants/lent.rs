@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use pactum_core::id::Cluster;
-use pactum_timers::sdk::VISIT_TRUSTED;
+use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
 use super::servers::Servers;
 use super::tenant::Tenant;
@@ -16,7 +16,13 @@ impl LentResource {
         let inner = &self.inner;
         let ending = inner.ending().connections.clone();
         inner.tenant.get_or_init(|| {
-            Tenant::new(servers, &inner.own.connect_options(), ending, inner.looking().clone())
+            Tenant::new(
+                servers,
+                &inner.own.connect_options(),
+                ending,
+                inner.looking().clone(),
+                inner.early.clone(),
+            )
         });
     }
 
@@ -29,14 +35,39 @@ impl LentResource {
         })
     }
 
-    /// Tries its own login, if it is a database that is seldom visited and was not lately.
+    /// Tries its own login, if it is a database that is seldom visited and was not lately. A branch that joins next finds a
+    /// session that can end it.
     pub fn try_login(&self) -> BoxFuture<'_, Result<(), HookError>> {
         Box::pin(async move {
             let Some(tenant) = self.inner.tenant.get().filter(|it| it.server().has_many()) else {
                 return Ok(());
             };
             let is_recent = tenant.state().visited.is_some_and(|at| at.elapsed() < VISIT_TRUSTED.get());
-            if is_recent && tenant.home().is_some() { Ok(()) } else { tenant.try_login().await }
+            let has_session = tenant.ending.was_used_within(TIDY_PERIOD_MAX.get() / 2);
+            if is_recent && has_session && tenant.home().is_some() {
+                Ok(())
+            } else {
+                tenant.try_login().await
+            }
+        })
+    }
+
+    /// A client was refused for lack of room. A limit of this database or its login says nothing about the server.
+    pub fn note_full(&self) {
+        if let Some(tenant) = self.inner.tenant.get() {
+            let is_limited = tenant.state().home.as_ref().is_some_and(|home| home.is_limited);
+            if !is_limited {
+                tenant.server().ending.note_full();
+            }
+        }
+    }
+
+    /// Call this before a client's login. At a full server, the sessions that end branches come first.
+    pub fn give_way(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(tenant) = self.inner.tenant.get() {
+                tenant.server().ending.give_way().await;
+            }
         })
     }
 

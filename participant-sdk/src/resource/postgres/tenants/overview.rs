@@ -20,8 +20,9 @@ const HOME: &str = concat!(
     server_run!(),
     ", oid::int8, ",
     stamp!(),
-    ", (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = session_user AND coalesce(rolvaliduntil > now(), true)) \
-     FROM pg_catalog.pg_database WHERE datname = current_database()"
+    ", (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = session_user AND coalesce(rolvaliduntil > now(), true)), \
+     datconnlimit >= 0 OR EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = session_user AND rolconnlimit >= 0), \
+     current_setting('max_connections')::int4 FROM pg_catalog.pg_database WHERE datname = current_database()"
 );
 
 const SERVER: &str = concat!(
@@ -58,12 +59,16 @@ pub(super) struct Home {
     stamp: i64,
     /// `None` if it works although its password has expired, as with a certificate.
     login: Option<i64>,
+    /// The database or the login has a `CONNECTION LIMIT`.
+    pub(super) is_limited: bool,
+    pub(super) max_connections: i32,
 }
 
 impl Home {
     pub(super) async fn read(session: &mut PgConnection) -> sqlx::Result<Self> {
-        let (system, started, database, stamp, login) = sqlx::query_as(HOME).fetch_one(session).await?;
-        Ok(Self { run: Run { system, started }, database, stamp, login })
+        let (system, started, database, stamp, login, is_limited, max_connections) =
+            sqlx::query_as(HOME).fetch_one(session).await?;
+        Ok(Self { run: Run { system, started }, database, stamp, login, is_limited, max_connections })
     }
 }
 
@@ -101,9 +106,9 @@ impl Overview {
         })
     }
 
-    /// Whether it shows this database and its login unchanged, if perhaps after a restart or a failover.
+    /// Whether it shows this database and its login unchanged. Another run may be that of a promoted clone.
     pub(super) fn shows(&self, home: &Home) -> bool {
-        self.run.system == home.run.system
+        self.run == home.run
             && self.stamps.get(&home.database) == Some(&home.stamp)
             && home.login.is_none_or(|login| self.logins.contains(&login))
     }

@@ -5,20 +5,23 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures::future::{BoxFuture, join_all};
+use pactum_core::id::{Cluster, PreparedName};
 use pactum_guards::hosting::WANTED;
 use pactum_timers::sdk::{OVERVIEW_GAP, READ_TIME_MAX, TIDY_PERIOD_MAX};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::overview::{Overview, Run};
+use super::strays;
 use super::tenant::Tenant;
-use crate::resource::connections::Budget;
-use crate::resource::postgres::sessions::connections::Purpose;
+use crate::resource::connections::{Budget, Need};
+use crate::resource::postgres::sessions::connections::{Connections, Purpose};
 
 /// So many databases keep two sessions each. With those of a log and of the searches for the primary, that makes ten.
 const FEW: usize = 3;
 
-/// Two gateways with their logs then leave a quarter of PostgreSQL's default of 100 connections, even at their peaks.
+/// Two gateways with their logs then leave a quarter of PostgreSQL's default of 100 connections, apart from the sessions
+/// that are kept for branches.
 const ENDING_MAX: usize = 16;
 const LOOKING_MAX: usize = 6;
 
@@ -59,6 +62,7 @@ pub(super) struct Server {
     /// Locked while the next one is read.
     newest: tokio::sync::Mutex<Option<Reading>>,
     tidying: Arc<Semaphore>,
+    strays: watch::Sender<Vec<String>>,
 }
 
 struct Reading {
@@ -82,6 +86,7 @@ impl Servers {
             members: Mutex::default(),
             newest: tokio::sync::Mutex::default(),
             tidying: Arc::new(Semaphore::new(1)),
+            strays: watch::Sender::default(),
         });
         all.retain(|_, server| server.strong_count() > 0);
         all.insert(key, Arc::downgrade(&server));
@@ -102,6 +107,21 @@ impl Servers {
                 });
             }
         }
+    }
+
+    /// Looks at each server for branches that stay prepared in other databases.
+    pub fn find_strays(&self, cluster: &Cluster) -> BoxFuture<'static, ()> {
+        let mut looks = Vec::new();
+        for server in self.all().into_iter().filter(|server| matches!(server.key, Key::Run(_))) {
+            let prefix = PreparedName::prefix_of(cluster);
+            looks.push(async move { server.find_strays(&prefix).await });
+        }
+        Box::pin(async move { drop(join_all(looks).await) })
+    }
+
+    /// What that has found, for people.
+    pub fn strays(&self) -> Vec<String> {
+        self.all().iter().flat_map(|server| server.strays.borrow().clone()).collect()
     }
 
     /// Visits one database of each server, in rotation. No overview shows a new password, or a new route in a pooler.
@@ -196,6 +216,30 @@ impl Server {
         }
     }
 
+    async fn find_strays(&self, prefix: &str) {
+        let tenants = self.tenants();
+        let Some(open) = any_open(&tenants) else { return };
+        let served =
+            tenants.iter().filter_map(|it| it.state().home.as_ref().map(|home| home.database)).collect();
+        let finding = Box::pin(strays::find(open, served, prefix));
+        let Ok(Some(found)) = timeout(READ_TIME_MAX.get(), finding).await else { return };
+        let before = self.strays.send_replace(found.clone());
+        for stray in found.iter().filter(|stray| !before.contains(stray)) {
+            tracing::warn!("{stray}: {}", strays::CURE);
+        }
+    }
+
+    /// Only the first database that works tells the coordinators of them.
+    pub(super) fn strays_told_by(&self, tenant: &Arc<Tenant>) -> Vec<String> {
+        let strays = self.strays.borrow().clone();
+        let first = || self.tenants().into_iter().find(|it| it.home().is_some());
+        if strays.is_empty() || first().is_some_and(|first| Arc::ptr_eq(&first, tenant)) {
+            strays
+        } else {
+            Vec::new()
+        }
+    }
+
     async fn tidy(&self) {
         let tenants = self.tenants();
         let is_reached = matches!(self.key, Key::Run(_));
@@ -209,18 +253,21 @@ impl Server {
         let wanted = timeout(READ_TIME_MAX.get(), wanted(&tenants)).await.ok().flatten().unwrap_or_default();
         for tenant in tenants {
             let database = tenant.state().home.as_ref().map(|home| home.database);
-            if wanted.iter().any(|(wanted, _)| Some(*wanted) == database) {
+            if wanted.iter().any(|(wanted, _)| Some(*wanted) == database) && tenant.need() == Need::None {
                 tenant.close_idle().await;
             }
         }
     }
 }
 
+fn any_open(tenants: &[Arc<Tenant>]) -> Option<&Connections> {
+    let looking = tenants.iter().map(|tenant| &tenant.looking).find(|it| it.has_idle());
+    looking.or_else(|| tenants.iter().map(|tenant| &tenant.ending).find(|it| it.has_idle()))
+}
+
 /// Asks on any session that is open. Without one, none is in the way.
 async fn wanted(tenants: &[Arc<Tenant>]) -> Option<Vec<(i64, bool)>> {
-    let looking = tenants.iter().map(|tenant| &tenant.looking).find(|it| it.has_idle());
-    let open = looking.or_else(|| tenants.iter().map(|tenant| &tenant.ending).find(|it| it.has_idle()))?;
-    let mut control = open.acquire().await.ok()?;
+    let mut control = any_open(tenants)?.acquire().await.ok()?;
     let read = sqlx::query_as(WANTED).fetch_all(control.session()).await;
     control.conclude(read, "looking for commands that wait for our sessions").ok()
 }

@@ -1,19 +1,23 @@
 //! What is known of one database between its visits, and its turn for the next.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pactum_core::id::PreparedName;
 use pactum_proto::v1;
-use pactum_timers::sdk::{OUTBOX_SETTLED, VISIT_FAILED_PAUSE};
+use pactum_timers::sdk::{OUTBOX_SETTLED, VISIT_FAILED_PAUSE, VISIT_QUEUE_MAX};
 use sqlx::postgres::PgConnectOptions;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::overview::{Home, Overview};
 use super::servers::{Key, Server, Servers};
+use crate::resource::connections::Need;
 use crate::resource::hooks::{HookError, Registration};
 use crate::resource::limits::prompt;
+use crate::resource::postgres::branch::early_votes::Early;
 use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::postgres::sessions::problems::may_read_outbox;
 
@@ -22,6 +26,10 @@ pub(crate) struct Tenant {
     pub(super) ending: Connections,
     pub(super) looking: Connections,
     name_at_server: String,
+    /// Its branches that have not voted.
+    early: Early,
+    /// When the last try of its login has ended. Locked during the next.
+    tried: tokio::sync::Mutex<Option<Instant>>,
     server: Mutex<Arc<Server>>,
     state: Mutex<State>,
 }
@@ -42,6 +50,8 @@ pub(super) struct State {
     pub(super) compared: Option<Arc<str>>,
     /// A turn that was taken for the next visit.
     pub(super) turn: Option<OwnedSemaphorePermit>,
+    /// The branches that may be prepared, and when that was learned.
+    pub(super) prepared: BTreeMap<PreparedName, Instant>,
     pub(super) outbox: Outbox,
 }
 
@@ -75,7 +85,10 @@ impl Tenant {
         options: &PgConnectOptions,
         ending: Connections,
         looking: Connections,
+        early: Early,
     ) -> Arc<Self> {
+        ending.purpose().name_after_gateway();
+        looking.purpose().name_after_gateway();
         let server = servers.get(Key::Address(options.get_host().to_owned(), options.get_port()));
         let tenant = Arc::new(Self {
             servers: servers.clone(),
@@ -83,10 +96,27 @@ impl Tenant {
             looking,
             name_at_server: options.get_database().unwrap_or(options.get_username()).to_owned(),
             server: Mutex::new(Arc::clone(&server)),
+            early,
+            tried: tokio::sync::Mutex::default(),
             state: Mutex::default(),
         });
+        let weak = Arc::downgrade(&tenant);
+        tenant.ending.set_need(move || weak.upgrade().map_or(Need::None, |tenant| tenant.need()));
         tenant.move_to(&server);
         tenant
+    }
+
+    pub(super) fn need(&self) -> Need {
+        // Open branches first, since they become prepared ones.
+        let has_none_open = self.early.is_empty();
+        let state = self.state();
+        if has_none_open && state.prepared.is_empty() {
+            Need::None
+        } else if state.home.as_ref().is_some_and(|home| home.is_limited) {
+            Need::Irreplaceable
+        } else {
+            Need::Branches
+        }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -133,7 +163,7 @@ impl Tenant {
             return true;
         }
         let Some((home, overview)) = self.overview().await else { return true };
-        overview.run != home.run || overview.waiting.as_ref().is_none_or(|all| all.contains(&home.database))
+        overview.waiting.as_ref().is_none_or(|all| all.contains(&home.database))
     }
 
     pub(super) async fn turn(&self, is_urgent: bool) -> Option<OwnedSemaphorePermit> {
@@ -187,9 +217,22 @@ impl Tenant {
         result
     }
 
-    /// A visit without a hook or a turn.
+    /// A visit without a hook. All who ask meanwhile share it, so that a login which hangs takes only one connection.
     pub(super) async fn try_login(self: &Arc<Self>) -> Result<(), HookError> {
-        self.visit(None, Box::pin(std::future::ready(Ok(())))).await
+        let asked = Instant::now();
+        let mut tried = self.tried.lock().await;
+        let failure = self.state().failure.clone();
+        if *tried > Some(asked) {
+            return failure.map_or(Ok(()), Err);
+        }
+        let trying = async {
+            let turn =
+                if failure.is_some() { self.turn_within(VISIT_QUEUE_MAX.get(), false).await? } else { None };
+            self.visit(turn, Box::pin(std::future::ready(Ok(())))).await
+        };
+        let result = trying.await;
+        *tried = Some(Instant::now());
+        result
     }
 
     async fn locate(self: &Arc<Self>) -> Result<(), HookError> {
@@ -203,6 +246,12 @@ impl Tenant {
         let (home, outbox) = control.conclude(read, "asking which server has the database")?;
         drop(control);
         let server = self.servers.get(Key::Run(home.run.clone()));
+        if server.has_many()
+            && let Ok(max_connections) = usize::try_from(home.max_connections)
+        {
+            server.ending.fit(max_connections);
+            server.looking.fit(max_connections);
+        }
         {
             let mut state = self.state();
             state.home = Some(home);

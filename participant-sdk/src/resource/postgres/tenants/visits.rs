@@ -1,8 +1,10 @@
 //! The hooks that are also called while a database is idle. A tenant answers them from an overview if it can.
 
+use pactum_core::id::PreparedName;
 use pactum_timers::sdk::{SCAN_TIMEOUT, VISIT_QUEUE_MAX, VISIT_QUEUE_OF_OPERATOR};
 use tokio::time::Instant;
 
+use super::strays;
 use crate::resource::examine::PreparedFindings;
 use crate::resource::hooks::{HookError, PreparedBranch, Registration};
 use crate::resource::postgres::recovery::{examine, listing, lost_commits};
@@ -15,7 +17,7 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     let Some(tenant) = inner.tenant.get() else { return checking().await };
     let checked = tenant.state().checked.clone();
     if let Some((then, registration)) = checked
-        && tenant.overview().await.is_some_and(|(home, overview)| home == then && overview.run == home.run)
+        && tenant.overview().await.is_some_and(|(home, _)| home == then)
     {
         return Ok(registration);
     }
@@ -27,16 +29,36 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     Ok(registration)
 }
 
+/// Keeps a session for this branch until it has ended, or a later scan does not find it.
+pub(crate) fn may_be_prepared(inner: &Inner, name: &PreparedName) {
+    if let Some(tenant) = inner.tenant.get() {
+        tenant.state().prepared.insert(name.clone(), Instant::now());
+    }
+}
+
+pub(crate) fn has_ended(inner: &Inner, name: &PreparedName) {
+    if let Some(tenant) = inner.tenant.get() {
+        tenant.state().prepared.remove(name);
+    }
+}
+
 /// The hook `recover`.
 pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
+    let began = Instant::now();
     let found = scan_if_needed(inner, prefix).await?;
+    for branch in &found {
+        may_be_prepared(inner, &branch.name);
+    }
+    if let Some(tenant) = inner.tenant.get() {
+        tenant.state().prepared.retain(|_, learned| *learned >= began);
+    }
     lost_commits::report(inner).await;
     Ok(found)
 }
 
 async fn scan_if_needed(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
     let Some(tenant) = inner.tenant.get() else { return Box::pin(scan(inner, prefix)).await };
-    let overview = tenant.overview().await.filter(|(home, overview)| overview.run == home.run);
+    let overview = tenant.overview().await;
     let has_branches = overview.map(|(home, overview)| overview.prepared.contains(&home.database));
     let place = tenant.place();
     let has_commits = inner.commits.has_any();
@@ -59,12 +81,21 @@ async fn scan(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookEr
     Ok(found)
 }
 
-/// The hook `examine_all`. Unlike a scan, it does not wait until the database was visited after a restart.
+/// The hook `examine_all`.
 pub(crate) async fn examine_all(
     inner: &Inner,
     prefix: &str,
     limit: usize,
 ) -> Result<PreparedFindings, HookError> {
+    let mut found = examine_if_needed(inner, prefix, limit).await?;
+    if let Some(tenant) = inner.tenant.get() {
+        let told = tenant.server().strays_told_by(tenant);
+        found.problems.extend(told.iter().map(|stray| strays::problem(&inner.name, stray)));
+    }
+    Ok(found)
+}
+
+async fn examine_if_needed(inner: &Inner, prefix: &str, limit: usize) -> Result<PreparedFindings, HookError> {
     let examining = || Box::pin(examine::all(inner, prefix, limit));
     let Some(tenant) = inner.tenant.get().filter(|tenant| tenant.server().has_many()) else {
         return examining().await;
