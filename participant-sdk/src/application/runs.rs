@@ -342,7 +342,9 @@ impl<'a> Joined<'a> {
             self.context.spoil(&why);
         }
         Box::pin(async move {
-            if failure.may_hide_conflict() && !self.context.is_own() {
+            // A closure around this one may still use a connection.
+            let is_outermost = !self.context.is_own() && !self.context.enlists_dropped();
+            if is_outermost && failure.may_hide_conflict() {
                 self.context.look_for_hidden_failure().await;
             }
             drop(self);

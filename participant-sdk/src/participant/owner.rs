@@ -5,13 +5,16 @@
 //! wait for itself.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::TASKS_PATIENCE;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task;
+use tokio::time::timeout;
 
 use super::enlister::{EnlistError, Enlister};
 use crate::context::stall::{self, Watched};
@@ -96,17 +99,25 @@ impl Ticket {
         })
     }
 
-    /// Returns `None` if the program would wait for itself, or the deadline has passed.
-    async fn wait(mut self, context: &Context) -> Option<Self> {
+    /// Returns `None` if the program would wait for itself, or the deadline has passed. Work that needs no turn stops
+    /// waiting sooner, since the holder may be waiting for it in a way that cannot be seen.
+    async fn wait(mut self, context: &Context, may_go_beside: impl Fn() -> bool) -> Option<Self> {
         let permit = if let Ok(permit) = self.queue().try_acquire_owned() {
             permit
         } else {
-            let wait = tokio::time::timeout(
-                context.time_left().saturating_sub(GIVE_UP_BEFORE),
-                self.queue().acquire_owned(),
-            );
+            let wait = async {
+                let mut queued = pin!(self.queue().acquire_owned());
+                loop {
+                    let left = context.time_left().saturating_sub(GIVE_UP_BEFORE);
+                    match timeout(left.min(TASKS_PATIENCE.get()), &mut queued).await {
+                        Ok(permit) => return permit.ok(),
+                        Err(_) if left.is_zero() || may_go_beside() => return None,
+                        Err(_) => {}
+                    }
+                }
+            };
             let is_held_in = |future| self.is_holder(|holder| holder.futures.contains(&future));
-            Box::pin(stall::unless_stalled(wait, is_held_in)).await?.ok()?.ok()?
+            Box::pin(stall::unless_stalled(wait, is_held_in)).await??
         };
         self.permit = Some(permit);
         let holder = Holder { context: context.clone(), task: task::try_id(), futures: Watched::around() };
@@ -179,7 +190,7 @@ impl Enlister {
         let held = Held::new(context);
         context.run_statements().await;
         let ticket = self.owners().ticket((context.id(), resource.clone()));
-        let mut ticket = ticket.wait(context).await.ok_or(EnlistError::TurnHeld)?;
+        let mut ticket = ticket.wait(context, || false).await.ok_or(EnlistError::TurnHeld)?;
         let earlier = ticket.with_owner(|owner| owner.branch).filter(|_| !context.is_closed());
         let branch = earlier.unwrap_or_else(|| BranchId::new(rand::random()));
         if earlier.is_some() {
@@ -203,6 +214,7 @@ impl Enlister {
         context: &Context,
         resource: &ResourceName,
         purpose: Purpose,
+        may_go_beside: impl Fn() -> bool,
     ) -> Result<Option<Access>, AbortReason> {
         if !self.is_strict() {
             return Ok(None);
@@ -214,7 +226,7 @@ impl Enlister {
         }
         let ticket = self.owners().ticket((context.id(), resource.clone()));
         let queues = purpose != Purpose::SeparateWork && !ticket.may_wait_for_itself(context);
-        let turn = if queues { ticket.wait(context).await } else { None };
+        let turn = if queues { ticket.wait(context, may_go_beside).await } else { None };
         let is_late = context.time_left() <= GIVE_UP_BEFORE;
         if queues && turn.is_none() && is_late {
             let problem = format!(

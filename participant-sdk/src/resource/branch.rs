@@ -39,6 +39,8 @@ struct Work<D: Database> {
     place: InProgress<Finished<D>>,
     /// The options of this part, if it continues earlier work.
     part: Option<BeginOptions>,
+    /// Whether all earlier parts are [optional](Finished::is_optional).
+    was_optional: bool,
 }
 
 impl<D: Database> Branch<D> {
@@ -72,7 +74,18 @@ impl<D: Database> Branch<D> {
             id: context.id(),
             branch: BranchId::new(rand::random()),
         };
-        let access = enlister.access(context, database.name(), purpose).await.map_err(BranchError::Ended)?;
+        // At READ COMMITTED, a reader sees the same beside another reader.
+        let may_go_beside = || {
+            let (begun, name) = (database.begun(), draw());
+            options.read_only
+                && begun.has_open_reader(&name)
+                && !begun.has_open_snapshot(&name)
+                && !begun.overlaps(&name)
+        };
+        let access = enlister
+            .access(context, database.name(), purpose, may_go_beside)
+            .await
+            .map_err(BranchError::Ended)?;
         options.may_write_later = access.is_some() && !options.separate;
         // A new local transaction would lack the earlier rows, and the work might fail for that instead of the true cause.
         if let Some(reason) = access.as_ref().and_then(|_| database.begun().failure(context.id())) {
@@ -264,13 +277,13 @@ fn parts_with_reader<D: Database>(begun: &BegunBranches<Finished<D>>, name: &Pre
         || begun.find_finished(name, |other| protects(&other.local).then_some(())).is_some()
 }
 
-/// Rolls back the work of a transaction that must abort. Returns whether one of its statements had failed.
+/// Whether a statement had failed in a transaction that must abort.
 async fn post_mortem<D: Database>(begun: Arc<BegunBranches<Finished<D>>>, name: PreparedName) -> bool {
     let Some((mut place, mut work)) = begun.resume(&name, |_| true) else {
         return begun.failure(name.id).is_some();
     };
     place.may_lose_work();
-    // A failed transaction refuses every question. Silence means that a statement still runs.
+    // A failed transaction refuses every question. Silence means that a statement still runs. Either way it is rolled back.
     matches!(tokio::time::timeout(CANCEL_PATIENCE.get(), work.local.isolation()).await, Ok(Err(_)))
 }
 
@@ -279,7 +292,7 @@ impl<D: Database> Work<D> {
         if !local.is_read_only() {
             place.may_lose_work();
         }
-        Self { local, place, part }
+        Self { local, place, part, was_optional: true }
     }
 
     /// Continues the transaction's finished work in this database, if there is some. `name` is a new one.
@@ -303,8 +316,15 @@ impl<D: Database> Work<D> {
             written(earlier) && !earlier.local.is_placeholder() && options.continues(earlier.local.options())
         };
         let found = begun.resume(&name, surely).or_else(|| begun.resume(&name, written));
+        let found =
+            found.or_else(|| begun.resume(&name, |earlier| options.continues(earlier.local.options())));
         let Some((place, earlier)) = found.or_else(|| begun.resume(&name, fits)) else { return Ok(None) };
         let mut work = Self::new(earlier.local, place, Some(options));
+        work.was_optional = earlier.is_optional;
+        if work.local.options().may_write_later {
+            // If this future is dropped, a reader loses its snapshot and its locks.
+            work.place.may_lose_work();
+        }
         // An older reader must not be continued beside the work that has written.
         if work.local.is_read_only()
             && work.local.options().may_write_later
@@ -392,7 +412,7 @@ impl<D: Database> Drop for Branch<D> {
             }
             // Work that only reads has nothing to lose. Its snapshot and its locks stay for later work, and so does earlier work.
             Some(_) if work.local.is_read_only() && work.local.options().may_write_later => {
-                let is_optional = work.local.refuses_writes();
+                let is_optional = work.was_optional && work.local.refuses_writes();
                 work.keep_as(is_optional);
             }
             Some(_) if work.part.is_some_and(|part| part.read_only) => work.keep(),

@@ -167,3 +167,72 @@ async fn a_wait_that_ends_at_the_deadline_names_its_cause() {
     let callback = Context::new(tx.id(), Duration::from_millis(200));
     shop.assert_refused(shop.helper(OUTER, &callback, INSERT).await, "has held its branch of orders").await;
 }
+
+#[tokio::test]
+async fn a_reader_can_be_called_back_while_another_is_held() {
+    pactum_timers::sdk::TASKS_PATIENCE.set(Duration::from_millis(50));
+    let shop = Shop::strict().await;
+    let (orders, read_only) = (&shop.resources[OUTER], BeginOptions::new().read_only());
+    let tx = shop.pactum.begin().await.unwrap();
+    let _held = orders.begin_with(tx.context(), read_only).await.unwrap();
+    let callback = Context::new(tx.id(), tx.time_left());
+    orders.begin_with(&callback, read_only).await.unwrap().execute("TABLE ledger").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_reader_that_has_lost_its_lock_aborts() {
+    let shop = Shop::strict().await;
+    let (orders, read_only) = (&shop.resources[OUTER], BeginOptions::new().read_only());
+    for is_cancelled in [false, true] {
+        let tx = shop.pactum.begin().await.unwrap();
+        let mut first = orders.begin_with(tx.context(), read_only).await.unwrap();
+        first.execute("SELECT pg_advisory_xact_lock(1)").await.unwrap();
+        first.enlist().await.unwrap();
+        if is_cancelled {
+            // If the server answers within one poll, nothing was cancelled.
+            while futures::FutureExt::now_or_never(orders.begin_with(tx.context(), read_only)).is_some() {}
+        } else {
+            orders
+                .begin_with(tx.context(), read_only)
+                .await
+                .unwrap()
+                .execute("SELECT 1/0")
+                .await
+                .unwrap_err();
+        }
+        shop.send(INNER, tx.context(), INSERT).await.unwrap();
+        shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), "orders").await;
+    }
+}
+
+#[tokio::test]
+async fn the_reader_of_the_same_level_is_continued() {
+    let shop = Shop::strict().await;
+    let repeatable = BeginOptions::new().repeatable_read();
+    let done = shop.pactum.atomic(async |tx| -> Done {
+        for options in [BeginOptions::new().read_only(), repeatable.read_only()] {
+            shop.resources[OUTER].begin_with(&tx, options).await?.execute("TABLE ledger").await?;
+        }
+        shop.resources[OUTER].begin_with(&tx, repeatable).await?.execute(INSERT).await?;
+        Ok(())
+    });
+    done.await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [0]);
+}
+
+#[cfg(feature = "outbox")]
+#[tokio::test]
+async fn a_commit_by_hand_is_refused_after_a_wait_for_a_lock_was_dropped() {
+    let shop = Shop::strict().await;
+    pactum::outbox::install(&shop.banks[OUTER].outside).await.unwrap();
+    let begin = async |tx: &Context| {
+        shop.resources[OUTER].begin_with(tx, BeginOptions::new().serializable()).await.unwrap()
+    };
+    let (holder, waiter) = (shop.pactum.begin().await.unwrap(), shop.pactum.begin().await.unwrap());
+    let (mut holding, mut waiting) = (begin(holder.context()).await, begin(waiter.context()).await);
+    holding.first_time("shop", 1).await.unwrap();
+    tokio::time::timeout(Duration::from_millis(50), waiting.first_time("shop", 1)).await.unwrap_err();
+    let script = waiting.execute("INSERT INTO ledger VALUES (1, 0); COMMIT");
+    holding.leave().await;
+    shop.assert_refused(script.await.map(drop).map_err(Into::into), "do not commit here").await;
+}

@@ -191,6 +191,13 @@ impl LocalTransaction {
         is_there
     }
 
+    /// Sends the cursor against COMMIT, if that is due. No answer may be pending.
+    pub(crate) fn send_guard(&mut self) {
+        if !self.is_read_only() && self.move_cursor(Cursor::Due, Cursor::InPart) {
+            send_ahead(self.session().execute(CURSOR));
+        }
+    }
+
     /// The connection, for the rules.
     pub(crate) fn session(&mut self) -> &mut dyn Session {
         &mut **self.session.connection()
@@ -320,9 +327,7 @@ impl Local for LocalTransaction {
     }
 
     fn connection(&mut self) -> &mut Box<dyn Pooled> {
-        if !self.is_read_only() && self.move_cursor(Cursor::Due, Cursor::InPart) {
-            send_ahead(self.session().execute(CURSOR));
-        }
+        self.send_guard();
         self.session.connection()
     }
 
