@@ -135,12 +135,14 @@ def test_other_processes_and_clients_of_sql_wait_for_the_work(shop, orders):
 
     def work():
         with pytest.raises(pactum.KeyInUse):
-            once(other, "ü", timeout=0.3)
+            once(other, "ü", timeout=3)
         claims.append(threads.submit(orders.run, "select pactum_participant.claim_key('7', 'ü', 'null')"))
         eventually(lambda: orders.run("select 1 from pg_stat_activity where wait_event = 'advisory'"))
         return 1
 
     orders.run(INSTALL)
+    # This opens the sessions for the locks. A call goes on without its lock if that takes too long.
+    assert once(shop.orders, "first") == once(other, "first")
     with ThreadPoolExecutor(1) as threads:
         assert once(shop.orders, "ü", work) == once(other, "ü") == 1
     assert claims[0].result() == [("1",)]
