@@ -112,12 +112,12 @@ impl<'a> Program<'a> {
                     self.tables += 1;
                     return true;
                 }
-            } else if self.is_amid_step && !is_message(&line) {
-                // A name goes on after a line break.
-                self.step.extend([" ", line.as_str()]);
             } else if !line.trim().is_empty() {
-                self.is_amid_step = false;
-                self.output.note(format_args!("{}: {line}", self.database));
+                // A line without a level may be the rest of a name with a line break. It is shown only if the program fails.
+                self.is_amid_step &= !is_message(&line);
+                if !self.is_amid_step {
+                    self.output.note(format_args!("{}: {line}", self.database));
+                }
                 if self.messages.len() == LINES_MAX {
                     self.messages.remove(0);
                 }
