@@ -64,8 +64,7 @@ async fn a_branch_that_an_abort_left_prepared_is_told_until_its_participant_is_b
     assert!(now(&node).await.summary.contains("1 resource has no participant"));
 
     let back = Database::attach(&node, "bank-a").await;
-    // The welcome comes before the session is registered.
-    until("its return", async || absent(&now(&node).await).is_empty()).await;
+    assert_eq!(absent(&now(&node).await), [""; 0]);
     drop(back);
     node.end().await;
 }

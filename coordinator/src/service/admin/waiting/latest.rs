@@ -55,7 +55,8 @@ impl Latest {
         let begun = Instant::now();
         let is_good = |kept: &Kept| match wanted {
             Wanted::Recent => begun < kept.good_until,
-            Wanted::New => asked <= kept.begun,
+            // With equal times, the look may have come first.
+            Wanted::New => asked < kept.begun,
         };
         if let Some(kept) = self.kept().filter(is_good) {
             return kept.answer;
