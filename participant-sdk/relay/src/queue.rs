@@ -3,17 +3,17 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use pactum_guards::no_time_limits;
-use pactum_guards::session::{self, Pooler};
+use futures::future::try_join;
+use sqlx::Row as _;
 use sqlx::postgres::{PgConnectOptions, PgRow};
-use sqlx::{PgConnection, Row as _};
 
 use crate::encoding::{self, REJECT_UNREADABLE, unreadable};
+use crate::link::Link;
 use crate::progress::{Progress, why_unfinished};
 use crate::rejected::{LINE_MAX, ROUND_MAX, Round};
-use crate::scheduler::rows::{BYTES_MAX, Due, Exchange, Hold, Obstacle, ROWS, Read, Rows, Source};
+use crate::scheduler::rows::{BYTES_MAX, Due, Exchange, Hold, Obstacle, ROWS, Read, RowId, Rows, Source};
 use crate::sink::Outgoing;
-use crate::statement::{Statement, in_time, run};
+use crate::statement::Statement;
 
 /// How many messages of other topics a read looks at, if it leaves topics out. Many of them may wait behind those in their keys. So
 /// after a read that was not full, the next looks farther.
@@ -23,18 +23,11 @@ const FAR: i64 = 100_000;
 /// The longest reason that is stored, in characters.
 const REASON_MAX: usize = 512;
 
-/// The table is usually empty, so its statistics are wrong just when it is large. These settings leave the planner only the
-/// plans whose cost does not grow with the backlog. A lost delete causes no more than a repetition. A relay that stands still
-/// must not keep rows locked for its successor.
-const BEGIN: &str = concat!(
-    "BEGIN ISOLATION LEVEL READ COMMITTED; ",
-    no_time_limits!(is_local = true),
-    "; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
-     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off; SET LOCAL jit = off; \
-     SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL max_parallel_workers_per_gather = 0; \
-     SET LOCAL synchronous_commit = off; SET LOCAL idle_in_transaction_session_timeout = '5s'; \
-     SET LOCAL statement_timeout = '25s'"
-);
+/// From so many deletes on, a second connection saves more time than its transaction costs.
+const DELETES_APART_MIN: usize = 500;
+
+/// It is closed after this time without work, long before a firewall would forget it.
+const SECOND_LINK_IDLE: Duration = Duration::from_secs(10);
 
 /// `$1` destination, `$2` rows, `$3` bytes.
 macro_rules! read {
@@ -146,6 +139,15 @@ macro_rules! these {
 
 const DELETE: &str = concat!("DELETE FROM pactum_participant.outbox", these!());
 
+/// The same with one scan of the index, in place of a look-up for each row: 1.0 µs a row instead of 1.8.
+const DELETE_IN_RANGE: &str = "DELETE FROM pactum_participant.outbox \
+     WHERE destination = $1 AND position BETWEEN ($2::bigint[])[1] AND ($2::bigint[])[cardinality($2::bigint[])] \
+       AND position = ($2::bigint[])[width_bucket(position, $2::bigint[])] \
+       AND id = ($3::uuid[])[width_bucket(position, $2::bigint[])]";
+
+/// A look-up costs about as much as passing so many rows.
+const RANGE_PER_ROW_MAX: u64 = 4;
+
 const HOLD: &str = concat!(
     "UPDATE pactum_participant.outbox SET error = ($4::text[])[width_bucket(position, $2::bigint[])], \
      retry_at = coalesce(now() + interval '1 s' * ($5::float8[])[width_bucket(position, $2::bigint[])], 'infinity'), \
@@ -154,8 +156,11 @@ const HOLD: &str = concat!(
 );
 
 pub(crate) struct Queue {
-    connection: PgConnection,
-    options: PgConnectOptions,
+    link: Link,
+    /// Deletes while the other reads. It is open only during a backlog.
+    second_link: Option<Link>,
+    backlog_seen: Instant,
+    lacks_second_link: bool,
     destination: String,
     /// Whether the database has refused a text for its encoding.
     needs_ascii: bool,
@@ -169,10 +174,11 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) async fn open(options: &PgConnectOptions, destination: &str) -> sqlx::Result<Self> {
-        let connection = connect(options).await?;
         Ok(Self {
-            connection,
-            options: options.clone(),
+            link: Link::open(options).await?,
+            second_link: None,
+            backlog_seen: Instant::now(),
+            lacks_second_link: false,
             destination: destination.to_owned(),
             needs_ascii: false,
             sight: NEAR,
@@ -182,7 +188,7 @@ impl Queue {
         })
     }
 
-    /// In one transaction. Without `progress`, no message waits for the other branches of its transaction.
+    /// Without `progress`, no message waits for the other branches of its transaction.
     pub(crate) async fn exchange(
         &mut self,
         mut exchange: Exchange,
@@ -190,6 +196,44 @@ impl Queue {
     ) -> sqlx::Result<Option<Rows>> {
         exchange.deletes.sort_unstable();
         self.round.note(&exchange.deletes);
+        if let Some(read) = &mut exchange.read
+            && exchange.deletes.len() >= DELETES_APART_MIN
+            && let Some(second_link) = self.take_second_link().await
+        {
+            // The read may still see these rows. If only one of the two transactions commits, messages are repeated at worst.
+            let deletes = std::mem::take(&mut exchange.deletes);
+            read.skip(&deletes);
+            let destination = self.destination.clone();
+            let deleting = second_link.run(|| Vec::from_iter(delete(&destination, &deletes)));
+            let (_, rows) = try_join(deleting, self.write_and_read(exchange, progress)).await?;
+            self.second_link = Some(second_link);
+            self.backlog_seen = Instant::now();
+            return Ok(rows);
+        }
+        if self.backlog_seen.elapsed() > SECOND_LINK_IDLE {
+            self.second_link = None;
+        }
+        self.write_and_read(exchange, progress).await
+    }
+
+    /// A role may be limited to the two connections that a relay needs. It is then not asked again.
+    async fn take_second_link(&mut self) -> Option<Link> {
+        if self.second_link.is_some() || self.lacks_second_link {
+            return self.second_link.take();
+        }
+        let opened = Link::open(self.link.options()).await;
+        self.lacks_second_link = opened.is_err();
+        opened
+            .inspect_err(|error| tracing::info!(%error, "the relay reads and deletes on one connection"))
+            .ok()
+    }
+
+    /// In one transaction.
+    async fn write_and_read(
+        &mut self,
+        mut exchange: Exchange,
+        progress: Option<&dyn Progress>,
+    ) -> sqlx::Result<Option<Rows>> {
         if let Some(read) = exchange.read.as_mut().filter(|read| read.source == Source::Held) {
             // Never twice in a row, or the other held messages would wait for all rounds after a repair.
             self.begins_round = !self.begins_round && self.round.is_over();
@@ -201,21 +245,20 @@ impl Queue {
             }
         }
         let began = Instant::now();
-        let found = match self.run(&exchange).await {
+        let found = match self.link.run(|| self.statements(&exchange)).await {
             Err(error) if encoding::is_cause_of(&error) => {
                 self.needs_ascii = true;
-                let statements =
-                    [sqlx::query(REJECT_UNREADABLE)].into_iter().chain(self.statements(&exchange));
-                run(&mut self.connection, BEGIN, statements.collect()).await?
+                let reject = || std::iter::once(sqlx::query(REJECT_UNREADABLE));
+                self.link.run(|| reject().chain(self.statements(&exchange)).collect()).await?
             }
             found => found?,
         };
-        let (Some(Read { source, rows_max, mut positions, keys, .. }), took) =
-            (exchange.read, began.elapsed())
-        else {
-            return Ok(None);
-        };
-        let mut due = found.iter().map(due).collect::<sqlx::Result<Vec<_>>>()?;
+        let took = began.elapsed();
+        let Some(Read { source, rows_max, mut positions, keys, .. }) = exchange.read else { return Ok(None) };
+        let mut due = Vec::with_capacity(found.len());
+        for row in &found {
+            due.push(decode(row)?);
+        }
         if let Some(progress) = progress {
             let branches = found.iter().map(|row| row.try_get(2)).collect::<sqlx::Result<Vec<_>>>()?;
             for (due, why) in due.iter_mut().zip(why_unfinished(progress, &branches).await) {
@@ -225,7 +268,7 @@ impl Queue {
         let bytes: usize = due.iter().map(|due| due.message.body.len()).sum();
         let is_full = due.len() == usize::from(rows_max) || bytes >= BYTES_MAX as usize;
         if source == Source::New {
-            due.sort_by_key(|due| due.row);
+            due.sort_unstable_by_key(|due| due.row);
             self.sight = if is_full { NEAR } else { FAR };
         } else if self.begins_round {
             // Large messages may have filled the read before it had all. The others of these come in the next line.
@@ -242,38 +285,24 @@ impl Queue {
     /// Lines up the rejected messages, except those with these keys or positions.
     async fn line_up(&mut self, keys: Vec<String>, mut positions: Vec<i64>) -> sqlx::Result<()> {
         positions.sort_unstable();
-        let statement = sqlx::query(LINE_UP)
-            .bind(&self.destination)
-            .bind(LINE_MAX)
-            .bind(0_i64)
-            .bind(keys)
-            .bind(positions);
-        for row in run(&mut self.connection, BEGIN, vec![statement]).await? {
+        let statement = || {
+            sqlx::query(LINE_UP)
+                .bind(&self.destination)
+                .bind(LINE_MAX)
+                .bind(0_i64)
+                .bind(&keys)
+                .bind(&positions)
+        };
+        let rows = self.link.run(|| vec![statement()]).await?;
+        for row in rows {
             self.line.extend(row.try_get::<Vec<i64>, _>(0)?);
         }
         Ok(())
     }
 
-    /// No transaction can lift `idle_session_timeout`. If the exchange failed for it, a slow receiver would get the same
-    /// messages again and again.
-    async fn run(&mut self, exchange: &Exchange) -> sqlx::Result<Vec<PgRow>> {
-        let statements = self.statements(exchange);
-        match run(&mut self.connection, BEGIN, statements).await {
-            Err(error) if was_closed_while_idle(&error) => {
-                self.connection = connect(&self.options).await?;
-                let statements = self.statements(exchange);
-                run(&mut self.connection, BEGIN, statements).await
-            }
-            found => found,
-        }
-    }
-
     fn statements(&self, Exchange { deletes, holds, read }: &Exchange) -> Vec<Statement<'static>> {
-        let (query, mut all) = (|sql: &'static str| sqlx::query(sql).bind(&self.destination), Vec::new());
-        if !deletes.is_empty() {
-            let (positions, ids): (Vec<_>, Vec<_>) = deletes.iter().copied().unzip();
-            all.push(query(DELETE).bind(positions).bind(ids));
-        }
+        let query = |sql: &'static str| sqlx::query(sql).bind(&self.destination);
+        let mut all = Vec::from_iter(delete(&self.destination, deletes));
         if !holds.is_empty() {
             let columns = |hold: &Hold| {
                 let why: String =
@@ -302,17 +331,15 @@ impl Queue {
     }
 }
 
-async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
-    in_time(session::open(options, Pooler::Tolerated)).await
+/// `rows` must be sorted.
+fn delete(destination: &str, rows: &[RowId]) -> Option<Statement<'static>> {
+    let span = rows.last()?.0.abs_diff(rows.first()?.0);
+    let sql = if span / RANGE_PER_ROW_MAX < rows.len() as u64 { DELETE_IN_RANGE } else { DELETE };
+    let (positions, ids): (Vec<_>, Vec<_>) = rows.iter().copied().unzip();
+    Some(sqlx::query(sql).bind(destination).bind(positions).bind(ids))
 }
 
-/// On a Unix socket the request fails before the server's reason is read.
-fn was_closed_while_idle(error: &sqlx::Error) -> bool {
-    matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::BrokenPipe)
-        || error.as_database_error().is_some_and(|error| error.code().as_deref() == Some("57P05"))
-}
-
-fn due(row: &PgRow) -> sqlx::Result<Due> {
+fn decode(row: &PgRow) -> sqlx::Result<Due> {
     // Only a row that was not written by `publish` can have other headers than strings.
     let headers = row.try_get::<Option<&str>, _>(5)?.map(serde_json::from_str).transpose();
     let obstacle = headers

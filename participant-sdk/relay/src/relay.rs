@@ -41,7 +41,8 @@ impl Relay {
     /// transaction's changes in every database. It asks the coordinators of your [`Pactum`](pactum::Pactum) about this, and
     /// messages wait while none answers.
     ///
-    /// The relay opens two connections of its own, with the current options of `pool`.
+    /// The relay opens two connections of its own, with the current options of `pool`. While it sends a backlog, it uses a
+    /// third if it can get one.
     ///
     /// # Errors
     /// The destination's name is invalid, or the outbox cannot be used.

@@ -1,7 +1,12 @@
 //! Decides what a relay reads, sends and writes. It takes events and the time, opens no socket and reads no clock.
 //!
+//! Topics take [turns], and each key has one message in flight. One [window] limits all messages in flight: it grows with
+//! deliveries, and halves when the receiver is overloaded. A message that fails is *held* in the database, for a pause that
+//! doubles. A topic that keeps failing backs off to one message at a time, and all such topics together get at most half of the
+//! places. Within a topic, repetitions and untried keys wait in [lanes](lane) of their own, which count like topics.
+//!
 //! ```text
-//!  outbox ── exchange ──▶ keys ── the first of each ──▶ flows ── within the window ──▶ sink
+//!  outbox ── exchange ──▶ keys ── the first of each ──▶ lanes ── within the window ──▶ sink
 //!     ▲                                                                                 │
 //!     └────────────────────── deletes and holds ◀───────────────────────────────────────┘
 //! ```
@@ -10,21 +15,27 @@
 //! and then reads what is not in memory. Messages leave memory undelivered only when an exchange begins, and only from the end
 //! of their key. So a read always continues a key where memory ends.
 
-mod flows;
 mod keys;
+mod lane;
+mod pauses;
+mod reading;
 mod recent;
 pub(crate) mod rows;
 #[cfg(test)]
 mod simulation;
+mod turns;
 mod window;
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use self::flows::{Class, Flows};
 use self::keys::{KeyId, Keys};
+use self::lane::Kind;
+use self::pauses::Pauses;
+use self::reading::{AHEAD, POLL, Reading, WEIGHT_MAX};
 use self::recent::Recent;
 use self::rows::{Due, Exchange, Hold, ROWS, Read, Rows, Source};
+use self::turns::{Turn, Turns};
 use crate::sink::{Delivery, Limits, Outgoing};
 
 /// The time since the scheduler was made.
@@ -32,11 +43,6 @@ pub(crate) type Time = Duration;
 
 /// How long a write waits for others, and how often messages that may not be sent yet are looked at.
 const TICK: Duration = Duration::from_millis(10);
-
-/// The pause after a read that has found the end. NOTIFY cannot wake the relay, since a transaction that uses it cannot be
-/// prepared. Slow reads get a longer pause.
-const POLL: Duration = Duration::from_millis(100);
-const POLL_MAX: Duration = Duration::from_secs(5);
 
 /// The pause after a failed delivery doubles between these. With the time until the next read, it is at most 10 s.
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -48,28 +54,20 @@ const HOLD_AFTER: Duration = Duration::from_secs(1);
 /// Messages that wait in memory are read again after this time, since an operator may have dropped them.
 const REFRESH: Duration = Duration::from_secs(30);
 
-/// Above this [weight](Due::weight) in memory, nothing is read. It is about 64 MiB at most.
-const WEIGHT_MAX: usize = 8000;
+/// Exponential backoff.
+fn doubled(pause: Duration, times: usize) -> Duration {
+    pause * (1 << times.min(16))
+}
 
 /// One call of the sink. Its messages come back with the answer.
 pub(crate) struct Call {
-    pub(crate) number: u64,
+    turn: Turn,
     pub(crate) messages: Vec<Outgoing>,
-}
-
-/// When to read one [`Source`].
-#[derive(Clone, Copy, Default)]
-struct Reading {
-    next: Time,
-    /// The next read that may pass a whole backlog and find nothing.
-    next_search: Time,
-    /// A key may have more in the database: it was full and has sent half of its share, or another topic has filled the read.
-    is_hungry: bool,
 }
 
 pub(crate) struct Scheduler {
     keys: Keys,
-    flows: Flows,
+    turns: Turns,
     /// Keys whose first message has failed for the first time, and when it is sent again.
     sleeping: VecDeque<(Time, KeyId)>,
     /// Keys whose first message is held for a pause that the receiver has asked for.
@@ -88,7 +86,7 @@ impl Scheduler {
     pub(crate) fn new(limits: Limits, batch_max: usize) -> Self {
         Self {
             keys: Keys::default(),
-            flows: Flows::new(limits, batch_max),
+            turns: Turns::new(limits, batch_max),
             sleeping: VecDeque::new(),
             paused: Recent::default(),
             writes: Exchange::default(),
@@ -107,12 +105,13 @@ impl Scheduler {
 
     /// Whether all answers have come and are written, after a stop.
     pub(crate) fn has_stopped(&self) -> bool {
-        self.is_stopping && !self.flows.has_calls() && !self.is_exchanging && self.write_at.is_none()
+        self.is_stopping && self.turns.in_flight() == 0 && !self.is_exchanging && self.write_at.is_none()
     }
 
     /// When to poll again if nothing happens.
     pub(crate) fn poll_timeout(&self, now: Time) -> Time {
-        let is_waiting = self.flows.has_queued() || !self.sleeping.is_empty() || self.write_at.is_some();
+        let is_waiting =
+            self.turns.waiting_lanes() > 0 || !self.sleeping.is_empty() || self.write_at.is_some();
         let reads = self.readings.iter().map(|reading| reading.next).filter(|at| *at > now);
         reads.fold(now + if is_waiting { TICK } else { POLL }, Time::min)
     }
@@ -125,53 +124,55 @@ impl Scheduler {
         while let Some((_, key)) = self.sleeping.pop_front_if(|(at, _)| *at <= now) {
             self.queue(key);
         }
-        let (number, keys) = self.flows.next(now)?;
-        let messages = keys.iter().filter_map(|key| self.keys.first(*key)?.message.take()).collect();
-        if let Some(source) = self.flows.take_hunger() {
-            self.readings[source as usize].next = now;
+        let turn = self.turns.next(now)?;
+        if let Some(source) = turn.has_emptied {
+            self.readings[source as usize].ran_dry();
         }
-        Some(Call { number, messages })
+        let mut messages = Vec::with_capacity(turn.keys.len());
+        messages.extend(turn.keys.iter().filter_map(|key| self.keys.first(*key)?.message.take()));
+        Some(Call { turn, messages })
     }
 
     /// The sink has answered, with one result for each message.
-    pub(crate) fn answered(&mut self, call: Call, deliveries: Vec<Delivery>, now: Time) {
-        let Some(landed) = self.flows.answered(call.number, &deliveries, now) else { return };
+    pub(crate) fn answered(&mut self, Call { turn, messages }: Call, deliveries: Vec<Delivery>, now: Time) {
+        self.turns.answered(&turn, &deliveries, now);
         self.write_at.get_or_insert(now + TICK);
-        for ((key, message), delivery) in landed.keys.into_iter().zip(call.messages).zip(deliveries) {
+        for ((&key, message), delivery) in turn.keys.iter().zip(messages).zip(deliveries) {
             let Some(first) = self.keys.first(key) else { continue };
-            let (row, asked) = (first.row, delivery.pause());
+            self.readings[first.source as usize].sent(first.weight);
+            let row = first.row;
+            let asked = delivery.pause().unwrap_or_default();
             let (why, pause) = match delivery {
                 Delivery::Delivered => {
+                    // It has failed a moment ago, so the load was the likely cause, and not the message.
                     if let Some(call) = first.failed_in {
-                        self.flows.window.passed_later(call);
+                        self.turns.window.halve(call);
                     }
-                    let reading = &mut self.readings[Source::New as usize];
-                    reading.is_hungry |= self.keys.remove_first(key);
-                    if reading.is_hungry && landed.is_short_of_keys {
-                        reading.next = now;
+                    if self.keys.remove_first(key) {
+                        self.readings[Source::New as usize].ran_dry();
                     }
                     self.writes.deletes.push(row);
                     self.queue(key);
                     continue;
                 }
-                Delivery::Again(why) => (
-                    why,
-                    Some(
-                        RETRY_MAX
-                            .min(RETRY_MIN * (1 << first.attempts.min(16)))
-                            .max(asked.unwrap_or_default()),
-                    ),
-                ),
+                Delivery::Again(why) => {
+                    let backoff = doubled(RETRY_MIN, first.attempts as usize).min(RETRY_MAX);
+                    (why, Some(backoff.max(asked)))
+                }
                 Delivery::Rejected(why) => (why, None),
             };
+            let is_timeout = self.turns.window.is_timeout(now.saturating_sub(turn.flight.sent_at));
+            let may_be_chance = first.attempts == 0 && !is_timeout && !self.turns.keeps_failing(&turn);
             // A single failure must not put a key behind all those that always fail.
-            if first.attempts == 0 && pause == Some(RETRY_MIN) && landed.may_be_chance {
-                (first.message, first.attempts, first.failed_in) = (Some(message), 1, Some(call.number));
+            if may_be_chance && pause == Some(RETRY_MIN) {
+                first.message = Some(message);
+                first.attempts = 1;
+                first.failed_in = Some(turn.flight.number);
                 self.sleeping.push_back((now + RETRY_MIN, key));
             } else {
-                self.keys.hold(key, landed.is_timeout);
+                self.keys.hold(key, is_timeout);
             }
-            if asked.is_some_and(|asked| asked > RETRY_MIN) {
+            if asked > RETRY_MIN {
                 self.paused.insert(key);
             }
             self.hold(Hold { row, why, pause, attempts: 1 });
@@ -180,11 +181,12 @@ impl Scheduler {
 
     /// The next exchange with the database, if one is due and none runs.
     pub(crate) fn poll_exchange(&mut self, now: Time) -> Option<Exchange> {
-        let due_at = |source: &Source| self.readings[*source as usize].next;
         let source = [Source::New, Source::Held]
             .into_iter()
-            .min_by_key(due_at)
-            .filter(|it| due_at(it) <= now && !self.is_stopping);
+            .filter(|source| {
+                !self.is_stopping && self.readings[*source as usize].is_due(self.keys.weight(), now)
+            })
+            .min_by_key(|source| self.readings[*source as usize].next);
         if self.is_exchanging || source.is_none() && self.write_at.is_none_or(|at| now < at) {
             return None;
         }
@@ -198,50 +200,37 @@ impl Scheduler {
     pub(crate) fn exchanged(&mut self, rows: Option<Rows>, now: Time) {
         self.is_exchanging = false;
         let Some(Rows { source, due, is_full, took }) = rows else { return };
-        let last = due.last().map(|due| (due.key(), due.message.topic.clone()));
-        let has_moved = self.take_in(source, due, now);
-        let (keys, topics) = (self.keys.full(), self.flows.full(source));
-        let reading = &mut self.readings[source as usize];
-        if !(is_full && has_moved) {
-            let is_in_vain = !(has_moved || keys.is_empty() && topics.is_empty());
-            reading.next_search = now + (took * if is_in_vain { 20 } else { 5 }).clamp(POLL, POLL_MAX);
-            reading.next = reading.next.min(reading.next_search);
-        } else if let Some((key, topic)) = last
-            && (keys.contains(&key) || topics.contains(&topic))
-        {
-            reading.is_hungry |= topics.contains(&topic);
-            reading.next = reading.next.min(reading.next_search.max(now));
-        } else {
-            reading.next = now;
-        }
+        let found = self.take_in(source, due, now);
+        self.readings[source as usize].ended(found, is_full, took, now);
     }
 
-    /// Leaves out the keys and topics that have their share of memory, so that it finds those behind them.
+    /// Makes room for a read. Returns `None` if memory stays full.
     fn read(&mut self, source: Source, now: Time) -> Option<Read> {
         let refreshes = now >= self.refresh_at;
         if refreshes {
-            (self.refresh_at, self.readings) = (now + REFRESH, Default::default());
+            self.refresh_at = now + REFRESH;
+            self.readings = Default::default();
         }
+        let is_search = !refreshes && self.keys.weight() >= AHEAD;
         if refreshes || self.keys.weight() > WEIGHT_MAX {
-            self.keys.trim(&self.flows.trim(refreshes), refreshes);
+            self.keys.trim(&self.turns.trim(refreshes), refreshes);
         }
-        let is_over = self.keys.weight() > WEIGHT_MAX;
+        self.turns.forget_idle(now);
         let reading = &mut self.readings[source as usize];
-        (reading.next, reading.is_hungry) = (if is_over { now + POLL } else { Time::MAX }, false);
-        if is_over {
+        reading.begin(is_search);
+        if self.keys.weight() > WEIGHT_MAX {
+            reading.ended(0, false, Duration::ZERO, now);
             return None;
         }
-        let keys: Vec<_> = self.keys.full().into_iter().filter_map(|key| self.keys.name(key)).collect();
-        let topics = self.flows.full(source);
-        // If the sink is about as fast as the database, larger reads save round trips. Otherwise they would only fill memory.
-        let keeps_up = topics.is_empty() && self.writes.deletes.len() >= usize::from(ROWS / 2);
-        let rows_max = if keeps_up { 2 * ROWS } else { ROWS };
-        Some(Read { source, rows_max, positions: self.keys.positions(), keys, topics })
+        let keys = if is_search { self.keys.leave_out() } else { Vec::new() };
+        let topics = if is_search { self.turns.leave_out(source) } else { Vec::new() };
+        Some(Read { source, rows_max: ROWS, positions: self.keys.positions(), keys, topics })
     }
 
-    /// Returns whether any of these is taken or held, so that the next read would have others.
-    fn take_in(&mut self, source: Source, all: Vec<Due>, now: Time) -> bool {
-        let (mut left_out, mut has_moved) = (HashSet::new(), false);
+    /// Returns the weight of those that are taken or held. The next read will have others in their place.
+    fn take_in(&mut self, source: Source, all: Vec<Due>, now: Time) -> usize {
+        let mut left_out = HashSet::new();
+        let mut found = 0;
         for mut due in all {
             let key = due.key();
             if left_out.contains(&key) {
@@ -249,10 +238,10 @@ impl Scheduler {
             }
             // Only an operator makes a held message new again.
             if due.attempts > 0 && self.paused.remove(key) && source == Source::New {
-                self.flows.resume();
+                self.turns.pauses = Pauses::default();
             }
             let Some(obstacle) = due.obstacle.take() else {
-                has_moved = true;
+                found += due.weight();
                 if self.keys.push(key, source, due) {
                     self.queue(key);
                 }
@@ -260,27 +249,24 @@ impl Scheduler {
             };
             left_out.insert(key);
             if (obstacle.is_final || due.age >= HOLD_AFTER) && self.keys.first(key).is_none() {
-                has_moved = true;
+                found += due.weight();
                 let pause = (!obstacle.is_final).then(|| RETRY_MAX.min(due.age / 4));
                 self.hold(Hold { row: due.row, why: obstacle.why, pause, attempts: 0 });
                 self.write_at.get_or_insert(now + TICK);
             }
         }
-        has_moved
+        found
     }
 
     /// Lets the first message of a key wait for its turn.
     fn queue(&mut self, key: KeyId) {
-        let (is_known, is_hopeful) = (self.keys.known.contains(key), self.keys.hopeful.contains(key));
+        let is_responsive = self.keys.responsive.contains(key);
         let Some(first) = self.keys.first(key) else { return };
-        let class = match first.source {
-            Source::Held if is_hopeful || first.attempts == 0 => Class::Hopeful,
-            Source::Held => Class::Held,
-            Source::New if is_known => Class::Known,
-            Source::New => Class::Unknown,
-        };
+        // A message that has only waited for its transaction does not belong behind those that hang.
+        let has_only_waited = first.source == Source::Held && first.attempts == 0;
+        let kind = Kind { source: first.source, is_responsive: is_responsive || has_only_waited };
         if let Some(message) = &first.message {
-            self.flows.push(&message.topic, class, (key, first.weight), first.failed_in.is_some());
+            self.turns.push(&message.topic, kind, (key, first.weight), first.failed_in.is_some());
         }
     }
 

@@ -8,6 +8,8 @@ use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use pactum_timers::relay::SINK_GRACE;
+use tokio::task::coop::unconstrained;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -26,9 +28,12 @@ pub(crate) async fn send(
     stop: &CancellationToken,
     warn: impl Fn(&str),
 ) -> sqlx::Result<()> {
-    let (start, limits) = (Instant::now(), sink.limits());
+    let start = Instant::now();
+    let limits = sink.limits();
     let mut scheduler = Scheduler::new(limits, sink.batch_max());
-    let (mut calls, mut idle, mut exchanging) = (FuturesUnordered::new(), Some(queue), None);
+    let mut calls = FuturesUnordered::new();
+    let mut idle = Some(queue);
+    let mut exchanging = None;
     loop {
         if stop.is_cancelled() {
             scheduler.stop();
@@ -46,19 +51,23 @@ pub(crate) async fn send(
             report(&exchange, &warn);
             exchanging = Some(spawn(queue, exchange, progress.cloned()));
         }
+        // The exchange and the sink's client may need this thread, and a sink that never waits would keep it.
+        yield_now().await;
         tokio::select! {
             biased;
             Some(ended) = OptionFuture::from(exchanging.as_mut()) => {
                 let (queue, rows) = ended.unwrap_or(Err(sqlx::Error::WorkerCrashed))?;
-                (idle, exchanging) = (Some(queue), None);
+                idle = Some(queue);
+                exchanging = None;
                 scheduler.exchanged(rows, start.elapsed());
             }
-            Some(first) = calls.next() => {
-                for (call, deliveries) in std::iter::successors(Some(first), |_| calls.next().now_or_never().flatten()) {
-                    scheduler.answered(call, deliveries, start.elapsed());
+            // Once tokio's budget for a task is used up, all other calls would be polled in vain, again and again.
+            Some(first) = unconstrained(calls.next()) => {
+                let now = start.elapsed();
+                let others = std::iter::from_fn(|| unconstrained(calls.next()).now_or_never().flatten());
+                for (call, deliveries) in std::iter::once(first).chain(others) {
+                    scheduler.answered(call, deliveries, now);
                 }
-                // A sink that never waits must not keep the thread.
-                tokio::task::coop::consume_budget().await;
             }
             () = sleep_until(start + scheduler.poll_timeout(now)) => {}
         }
@@ -91,8 +100,8 @@ fn report(exchange: &Exchange, warn: &dyn Fn(&str)) {
 }
 
 async fn deliver(sink: &impl Sink, call: Call, limit: Duration) -> (Call, Vec<Delivery>) {
-    let (count, sent) =
-        (call.messages.len(), AssertUnwindSafe(async { sink.send(&call.messages).await }).catch_unwind());
+    let count = call.messages.len();
+    let sent = AssertUnwindSafe(async { sink.send(&call.messages).await }).catch_unwind();
     let problem = match timeout(limit, sent).await {
         Ok(Ok(deliveries)) if deliveries.len() == count => return (call, deliveries),
         Ok(Ok(deliveries)) => format!("the sink gave {} results for {count} messages", deliveries.len()),

@@ -2,13 +2,10 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use super::reading::share;
 use super::recent::Recent;
 use super::rows::{Due, Hasher, RowId, Source};
 use crate::sink::Outgoing;
-
-/// The weight that all keys share, and the most of one. A key that has its share is *full*, and is left out of reads.
-const SHARED: usize = 3000;
-const SHARE_MAX: usize = 200;
 
 pub(super) type KeyId = u64;
 
@@ -27,9 +24,9 @@ pub(super) struct Entry {
 struct Key {
     name: Option<String>,
     entries: VecDeque<Entry>,
+    /// A search has left it out, so the database may have more of it.
+    was_left_out: bool,
     weight: usize,
-    /// It was full, so the database may have more of it.
-    was_full: bool,
 }
 
 #[derive(Default)]
@@ -37,10 +34,9 @@ pub(super) struct Keys {
     all: HashMap<KeyId, Key, Hasher>,
     /// They stay until their hold is written, so that nothing overtakes it.
     held: Vec<KeyId>,
-    /// Their last message was delivered.
-    pub(super) known: Recent,
-    /// They are held, and unlikely to hang.
-    pub(super) hopeful: Recent,
+    /// The keys for which the receiver has recently answered in time.
+    pub(super) responsive: Recent,
+    weight: usize,
 }
 
 impl Keys {
@@ -50,6 +46,7 @@ impl Keys {
         let Due { row, attempts, message, .. } = due;
         let key = self.all.entry(id).or_insert_with(|| Key { name: message.key.clone(), ..Key::default() });
         key.weight += weight;
+        self.weight += weight;
         key.entries.push_back(Entry {
             row,
             source,
@@ -65,48 +62,45 @@ impl Keys {
         self.all.get_mut(&id)?.entries.front_mut()
     }
 
-    pub(super) fn name(&self, id: KeyId) -> Option<String> {
-        self.all.get(&id)?.name.clone()
-    }
-
-    /// Its first message is delivered. Returns whether it was full, and needs more soon.
+    /// Its first message is delivered. Returns whether it is empty now, although the database may have more of it.
     pub(super) fn remove_first(&mut self, id: KeyId) -> bool {
-        let share = self.share();
         let Some(key) = self.all.get_mut(&id) else { return false };
-        key.weight -= key.entries.pop_front().map_or(0, |entry| entry.weight);
-        let is_hungry = key.weight <= share / 2 && std::mem::take(&mut key.was_full);
+        let weight = key.entries.pop_front().map_or(0, |entry| entry.weight);
+        key.weight -= weight;
+        self.weight -= weight;
         if key.name.is_some() {
-            self.known.insert(id);
+            self.responsive.insert(id);
         }
-        if key.entries.is_empty() {
-            self.all.remove(&id);
-        }
-        is_hungry
+        key.entries.is_empty() && self.all.remove(&id).is_some_and(|key| key.was_left_out)
     }
 
-    pub(super) fn hold(&mut self, id: KeyId, has_hung: bool) {
+    /// Its first message has failed, and will wait in the database. One timeout may be chance, but not a second.
+    pub(super) fn hold(&mut self, id: KeyId, is_timeout: bool) {
         self.held.push(id);
-        if self.known.remove(id) || !has_hung {
-            self.hopeful.insert(id);
-        } else {
-            self.hopeful.remove(id);
+        if !is_timeout {
+            self.responsive.insert(id);
+        } else if self.first(id).is_some_and(|first| first.attempts > 0) {
+            self.responsive.remove(id);
         }
     }
 
     pub(super) fn forget_held(&mut self) {
         for id in self.held.drain(..) {
-            self.all.remove(&id);
+            self.weight -= self.all.remove(&id).map_or(0, |key| key.weight);
         }
     }
 
-    pub(super) fn full(&mut self) -> Vec<KeyId> {
-        let share = self.share();
-        let full = self.all.iter_mut().filter(|(_, key)| key.entries.len() > 1 && key.weight >= share);
-        full.map(|(id, key)| {
-            key.was_full = true;
-            *id
-        })
-        .collect()
+    /// The keys that have their share of memory.
+    pub(super) fn leave_out(&mut self) -> Vec<String> {
+        let share = share(self.all.len());
+        let mut names = Vec::new();
+        for key in self.all.values_mut() {
+            key.was_left_out = key.entries.len() > 1 && key.weight >= share;
+            if key.was_left_out {
+                names.extend(key.name.clone());
+            }
+        }
+        names
     }
 
     /// Forgets these keys, and of the others what is beyond their share, or `all` but their first message.
@@ -114,7 +108,7 @@ impl Keys {
         for id in gone {
             self.all.remove(id);
         }
-        let (count, share) = if all { (1, 0) } else { (2, self.share()) };
+        let (count, share) = if all { (1, 0) } else { (2, share(self.all.len())) };
         for key in self.all.values_mut() {
             while key.entries.len() > count
                 && let Some(last) = key.entries.pop_back_if(|last| key.weight - last.weight >= share)
@@ -123,10 +117,11 @@ impl Keys {
             }
             key.entries.shrink_to_fit();
         }
+        self.weight = self.all.values().map(|key| key.weight).sum();
     }
 
     pub(super) fn weight(&self) -> usize {
-        self.all.values().map(|key| key.weight).sum()
+        self.weight
     }
 
     pub(super) fn positions(&self) -> Vec<i64> {
@@ -134,9 +129,5 @@ impl Keys {
             self.all.values().flat_map(|key| &key.entries).map(|entry| entry.row.0).collect();
         all.sort_unstable();
         all
-    }
-
-    fn share(&self) -> usize {
-        (SHARED / self.all.len().max(1)).clamp(2, SHARE_MAX)
     }
 }

@@ -8,14 +8,14 @@ use uuid::Uuid;
 
 use crate::sink::Outgoing;
 
-/// The usual limit of rows, and about the most bytes, of one read.
-pub(crate) const ROWS: u16 = 1000;
+/// The most rows, and about the most bytes, of one read. The rows can fill the default window of a broker.
+pub(crate) const ROWS: u16 = 2000;
 pub(crate) const BYTES_MAX: u32 = 8 << 20;
 
 /// A row's position and id.
 pub(crate) type RowId = (i64, Uuid);
 
-/// Names a key or a flow. Two with the same hash only wait for each other. It has no random seed, so that a simulation can be
+/// Names a key or a lane. Two with the same hash only wait for each other. It has no random seed, so that a simulation can be
 /// repeated.
 pub(super) fn hash(name: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
@@ -41,7 +41,7 @@ impl std::hash::Hasher for Hashed {
     }
 }
 
-/// What to do at the database, in this order.
+/// What to do at the database. The read sees the holds, and returns none of the deleted rows.
 #[derive(Default)]
 pub(crate) struct Exchange {
     pub(crate) deletes: Vec<RowId>,
@@ -60,7 +60,7 @@ pub(crate) struct Hold {
     pub(crate) attempts: i32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Source {
     /// The messages that are not held, and whose key is not, by position.
     New,
@@ -77,6 +77,13 @@ pub(crate) struct Read {
     pub(crate) keys: Vec<String>,
     /// A message that is left out for its topic hides the later ones of its key.
     pub(crate) topics: Vec<String>,
+}
+
+impl Read {
+    pub(crate) fn skip(&mut self, rows: &[RowId]) {
+        self.positions.extend(rows.iter().map(|row| row.0));
+        self.positions.sort_unstable();
+    }
 }
 
 /// The result of a read.

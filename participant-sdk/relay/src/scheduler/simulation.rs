@@ -92,7 +92,7 @@ fn with_dead(workers: usize, failure: fn() -> Reaction) -> World {
 }
 
 #[test]
-fn beside_dead_topics_a_backlog_keeps_its_rate() {
+fn beside_dead_topics_a_backlog_keeps_most_of_its_rate() {
     let sizes = cases(&[(1, 1, 1000), (4, 100, 4000)], &[(MANY, 8, 8000), (MANY, 500, 60_000)]);
     for (case, (workers, keys, count)) in sizes.into_iter().enumerate() {
         let run = |failure, dead, topics| {
@@ -101,12 +101,14 @@ fn beside_dead_topics_a_backlog_keeps_its_rate() {
             publish(&mut world, (0, 0, count), ("t", "k#", keys));
             world.run(is_healthy)
         };
+        // Dead topics cost little, unless they compete for a single worker or for the last places in flight.
+        let tenths = if workers == 1 || keys > 100 { 6 } else { 9 };
         let alone = run(FAILURES[0], (0, 0, 0), 1);
         for (number, failure) in failures_for(case) {
             for (dead, topics) in [((0, 1000, 100), 1), ((0, 0, 9000), 3)] {
                 let took = run(failure, dead, topics);
                 assert!(
-                    took * 9 <= alone * 10,
+                    took * tenths <= alone * 10,
                     "{workers} {keys} {number} {dead:?}: {took:?}, and {alone:?} alone"
                 );
             }
@@ -156,6 +158,16 @@ fn a_key_does_not_wait_for_the_backlog_of_others_and_that_is_not_read_again_and_
         let (wait, scanned) = (world.worst_wait(ms(1)), world.scanned);
         assert!(wait <= ms(5000) && scanned < 5_000_000, "{names:?}: {wait:?}, {scanned}");
     }
+}
+
+#[test]
+fn a_backlog_that_the_sink_keeps_up_with_is_never_searched() {
+    let mut world = World::new(MANY, |_, _, _| Works(ms(10), Delivered));
+    world.limits.in_flight = 2000;
+    publish(&mut world, (0, 0, 40_000), ("t", "k#", 1000));
+    let took = world.run(is_healthy);
+    // A read passes the rows in memory and those that are being deleted.
+    assert!(took <= ms(650) && world.scanned <= 4 * 40_000, "{took:?}, {}", world.scanned);
 }
 
 #[test]

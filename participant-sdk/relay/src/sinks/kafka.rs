@@ -94,10 +94,11 @@ impl Sink for Kafka {
 }
 
 fn enqueue(producer: &FutureProducer, message: &Outgoing) -> Result<DeliveryFuture, KafkaError> {
-    let id = message.id.to_string();
-    let given = message.headers.iter().map(|(name, value)| (name.as_str(), value));
+    let mut buffer = uuid::Uuid::encode_buffer();
+    let id: &str = message.id.hyphenated().encode_lower(&mut buffer);
+    let given = message.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let headers =
-        given.chain([(Outgoing::ID_HEADER, &id)]).fold(OwnedHeaders::new(), |headers, (key, value)| {
+        given.chain([(Outgoing::ID_HEADER, id)]).fold(OwnedHeaders::new(), |headers, (key, value)| {
             headers.insert(Header { key, value: Some(value) })
         });
     let mut record = FutureRecord::to(&message.topic).payload(&message.body[..]).headers(headers);

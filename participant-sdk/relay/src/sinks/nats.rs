@@ -10,11 +10,11 @@ use std::error::Error as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_nats::HeaderMap;
 use async_nats::connection::State;
 use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErrorKind};
 use async_nats::jetstream::{self, ErrorCode};
+use async_nats::{HeaderMap, HeaderName};
 use futures::future::join_all;
 use uuid::Uuid;
 
@@ -68,17 +68,19 @@ impl Nats {
             }
             headers.insert(name.as_str(), value.as_str());
         }
-        headers.insert(Outgoing::ID_HEADER, message.id.to_string());
+        headers.insert(HeaderName::from_static(Outgoing::ID_HEADER), message.id.to_string());
         headers.insert(NATS_MESSAGE_ID, nats_id.to_string());
         if let Some(key) = &message.key {
-            headers.insert(Outgoing::KEY_HEADER, key.as_str());
+            headers.insert(HeaderName::from_static(Outgoing::KEY_HEADER), key.as_str());
         }
         let published =
             self.context.publish_with_headers(message.topic.clone(), headers, message.body.clone());
         published.await.map_err(|error| failed(&error))
     }
 
-    async fn delivery(&self, message: &Outgoing, sent: Result<PublishAckFuture, Delivery>) -> Delivery {
+    async fn deliver(&self, message: &Outgoing) -> Delivery {
+        // This future is large and ends at once. In a box, it takes no memory while the answer is awaited.
+        let sent = Box::pin(self.publish(message, message.id)).await;
         let was_refused = self.refused().remove(&message.id);
         let mut answer = Answer::to(sent).await;
         if was_refused && matches!(answer, Answer::IdBlocked) {
@@ -116,11 +118,10 @@ impl Sink for Nats {
                 batch.len()
             ];
         }
-        let mut sent = Vec::with_capacity(batch.len());
-        for message in batch {
-            sent.push(self.delivery(message, self.publish(message, message.id).await));
+        if let [message] = batch {
+            return vec![self.deliver(message).await];
         }
-        join_all(sent).await
+        join_all(batch.iter().map(|message| self.deliver(message)).collect::<Vec<_>>()).await
     }
 
     fn batch_max(&self) -> usize {
