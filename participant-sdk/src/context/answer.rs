@@ -27,7 +27,9 @@ impl Context {
     /// returned, also with an error.
     pub fn response_headers(&self) -> HeaderMap {
         let mut enlisted = self.lock();
-        enlisted.running.is_answered = !self.is_own();
+        if !self.is_own() {
+            enlisted.respond();
+        }
         let mut all = HeaderMap::new();
         let mut append = |name: &'static str, value: Option<String>| {
             if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
@@ -62,6 +64,9 @@ impl Context {
                     }
                 }
             }
+            if enlisted.unanswered == 0 {
+                enlisted.statements.note_all_answered();
+            }
         });
     }
 
@@ -74,7 +79,7 @@ impl Context {
         if self.is_own() {
             return if enlisted.spoilt { Vec::new() } else { enlisted.sorted() };
         }
-        enlisted.running.is_answered = true;
+        enlisted.respond();
         enlisted.failure().map_or_else(
             || enlisted.sorted(),
             |reason| vec![headers::stand_in(reason.kind, enlisted.branches.first())],
@@ -109,9 +114,6 @@ impl Context {
     pub(super) fn respond(&self, is_server_error: bool) -> HeaderMap {
         {
             let mut enlisted = self.lock();
-            if enlisted.running.respond() {
-                enlisted.break_for(incomplete("a part of its work was still running when it answered"));
-            }
             if is_server_error && enlisted.answer.has_hidden_failure {
                 let why = "a statement has failed, perhaps in a conflict with another transaction";
                 enlisted.break_for(AbortReason::new(AbortKind::LockTimeout, why));
@@ -122,6 +124,12 @@ impl Context {
 }
 
 impl Enlisted {
+    fn respond(&mut self) {
+        if self.running.respond() {
+            self.break_for(incomplete("a part of its work was still running when it answered"));
+        }
+    }
+
     /// Why the work that is done so far must not commit.
     pub(super) fn failure(&self) -> Option<AbortReason> {
         self.broken.clone().or_else(|| (self.joined > 0).then(|| incomplete(STILL_JOINED)))

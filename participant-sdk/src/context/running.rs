@@ -3,7 +3,9 @@
 //! It is given a moment. If it has not ended by then, or has failed, the transaction aborts. A called service has answered
 //! by that time, so its branches say so in their votes.
 
+use std::cell::RefCell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use pactum_timers::sdk::TASKS_PATIENCE;
@@ -17,14 +19,21 @@ const LOOK_AGAIN: Duration = Duration::from_millis(2);
 const STILL_RUNNING: &str =
     "work that was given the transaction was still running at the commit: wait for its task";
 
+static NEXT_SCOPE: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    /// The futures of `with` that this thread is polling. The code that runs now is inside of them.
+    static ENCLOSING: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) };
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Running {
     /// The futures of `with` that have not ended.
-    scopes: usize,
-    /// Whether these must end before the commit. Otherwise one may be around the code that commits or answers.
+    scopes: Vec<u64>,
+    /// Whether these must end before the commit. Until then, one may be around the code that will commit or answer.
     awaits_scopes: bool,
     /// Whether the caller may have been told the branches, so that no answer can report a failure any more.
-    pub(super) is_answered: bool,
+    is_answered: bool,
     /// Whether a branch of this process asks for the [objection](Context::objection).
     has_voter: bool,
 }
@@ -32,13 +41,21 @@ pub(super) struct Running {
 impl Running {
     /// The handler has returned. Returns whether work goes on that no vote would wait for.
     pub(super) fn respond(&mut self) -> bool {
-        (self.is_answered, self.awaits_scopes) = (true, true);
-        self.scopes > 0 && !self.has_voter
+        self.is_answered = true;
+        self.await_other_scopes();
+        !self.scopes.is_empty() && !self.has_voter
+    }
+
+    /// The code that commits or answers cannot wait for the futures that it is a part of.
+    fn await_other_scopes(&mut self) {
+        ENCLOSING.with_borrow(|enclosing| self.scopes.retain(|scope| !enclosing.contains(scope)));
+        self.awaits_scopes = true;
     }
 }
 
 /// Counts a future of `with`.
 pub(super) struct Scope {
+    id: u64,
     context: Context,
     /// Whether it has used a connection in strict mode, and has not run to its end.
     is_half_done: bool,
@@ -46,13 +63,15 @@ pub(super) struct Scope {
 
 impl Scope {
     pub(super) fn new(context: &Context) -> Self {
-        context.lock().running.scopes += 1;
-        Self { context: context.clone(), is_half_done: false }
+        let id = NEXT_SCOPE.fetch_add(1, Ordering::Relaxed);
+        context.lock().running.scopes.push(id);
+        Self { id, context: context.clone(), is_half_done: false }
     }
 
     /// Keep the result while the future is polled.
-    pub(super) fn watch(&mut self) -> UseWatch<'_> {
-        UseWatch::new(&mut self.is_half_done)
+    pub(super) fn watch(&mut self) -> Polled<'_> {
+        ENCLOSING.with_borrow_mut(|enclosing| enclosing.push(self.id));
+        Polled { _uses: UseWatch::new(&mut self.is_half_done) }
     }
 
     pub(super) fn finish(mut self) {
@@ -63,10 +82,21 @@ impl Scope {
 impl Drop for Scope {
     fn drop(&mut self) {
         let mut enlisted = self.context.lock();
-        enlisted.running.scopes -= 1;
+        enlisted.running.scopes.retain(|scope| *scope != self.id);
         if self.is_half_done {
             enlisted.spoil("work that was given the transaction was cancelled half-way, or has panicked");
         }
+    }
+}
+
+/// One poll of a [`Scope`].
+pub(super) struct Polled<'a> {
+    _uses: UseWatch<'a>,
+}
+
+impl Drop for Polled<'_> {
+    fn drop(&mut self) {
+        ENCLOSING.with_borrow_mut(Vec::pop);
     }
 }
 
@@ -86,10 +116,10 @@ impl Context {
         }
     }
 
-    /// Waits for the work that was given the application's transaction, unless this is called from inside of it.
+    /// Waits for the work that was given the application's transaction.
     pub(crate) async fn await_work(&self) {
         self.await_statements().await;
-        self.lock().running.awaits_scopes = Self::current().is_none_or(|current| !current.is_same(self));
+        self.lock().running.await_other_scopes();
         self.objection().await;
     }
 
@@ -99,8 +129,8 @@ impl Context {
         loop {
             {
                 let mut enlisted = self.lock();
-                let is_running =
-                    enlisted.joined > 0 || enlisted.running.awaits_scopes && enlisted.running.scopes > 0;
+                let is_running = enlisted.joined > 0
+                    || enlisted.running.awaits_scopes && !enlisted.running.scopes.is_empty();
                 if is_running && Instant::now() >= until {
                     enlisted.spoil(STILL_RUNNING);
                 }

@@ -24,7 +24,7 @@ pub(super) struct Statements {
     running: Option<Vec<Waker>>,
     /// A resource of another service whose statements wait for the vote.
     elsewhere: Option<ResourceName>,
-    /// A resource whose statements still waited when a call was sent.
+    /// A resource whose statements still waited when a call was sent that is not yet answered.
     overtaken: Option<ResourceName>,
 }
 
@@ -37,6 +37,10 @@ impl Statements {
     /// Only the answer of a call is seen, branch by branch. Statements that wait elsewhere may be of the same call.
     pub(super) fn note_unseen_call(&mut self) {
         self.overtaken = self.overtaken.take().or_else(|| self.waiting.keys().next().cloned());
+    }
+
+    pub(super) fn note_all_answered(&mut self) {
+        self.overtaken = None;
     }
 
     pub(super) fn note_elsewhere(&mut self, resource: &ResourceName) {

@@ -71,3 +71,30 @@ async fn work_that_is_cancelled_half_way_aborts() {
     });
     shop.assert_refused(done.await, "cancelled half-way").await;
 }
+
+#[tokio::test]
+async fn an_answer_by_hand_waits_for_all_work_but_the_future_around_it() {
+    TASKS_PATIENCE.set(Duration::from_millis(50));
+    let shop = Shop::lenient().await;
+    for leaves_work in [true, false] {
+        let tx = shop.pactum.begin().await.unwrap();
+        let call = Context::parse(&tx.context().header_value()).unwrap();
+        let _left = leaves_work.then(|| std::future::pending::<()>().with(&call));
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        let handler = async {
+            shop.joined(INSERT).await.unwrap();
+            answer.send(call.response_headers()).unwrap();
+            std::future::pending::<()>().await;
+        };
+        let mut handler = Box::pin(handler.with(&call));
+        tokio::select! {
+            () = &mut handler => unreachable!(),
+            headers = answered => tx.context().record_response(&headers.unwrap()),
+        }
+        let done = tx.commit().or_fail().await;
+        if leaves_work {
+            shop.assert_refused(done.map_err(Into::into), "still running").await;
+        }
+    }
+    assert_eq!(shop.amounts(OUTER).await, [0]);
+}

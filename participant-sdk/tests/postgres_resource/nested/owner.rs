@@ -120,6 +120,20 @@ async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked() {
 }
 
 #[tokio::test]
+async fn a_call_by_hand_without_work_does_not_hinder_a_later_call() {
+    let shop = Shop::strict().await;
+    let done = shop.pactum.atomic(async |tx| -> Done {
+        shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
+        let call = Context::parse(&tx.header_value())?;
+        tx.record_response(&call.response_headers());
+        shop.called(INNER, INSERT).await
+    });
+    done.await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [0]);
+    assert_eq!(shop.amounts(INNER).await, [0]);
+}
+
+#[tokio::test]
 async fn a_stream_of_rows_can_be_left_early() {
     let shop = Shop::strict().await;
     let done = shop.pactum.atomic(async |tx| -> Done {
