@@ -159,7 +159,7 @@ pub struct Config {
     /// depends on it.
     #[serde(with = "humantime_serde")]
     pub prepare_record_after: Duration,
-    /// How many ended gids are remembered, all shards together. Default 200 000. More costs memory, about 100 bytes
+    /// How many ended gids are remembered, all shards together. Default 200 000. More costs memory, 20 to 300 bytes
     /// each; with fewer, slow applications more often need a new gid.
     pub remembered_max: usize,
 

@@ -256,8 +256,8 @@ impl Coordinator {
         let writer = LogWriter::start_measured(Arc::clone(&log), writer_config, metrics.log_meter());
         let finisher = Finisher::start(Arc::clone(&log), FinisherConfig::default());
         let journal = Journal::start(Arc::clone(&log), writer, finisher, &tasks);
-        let shards =
-            start_shards(&config, &journal, &registry, &lifecycle, &tasks, &metrics, log.last_branches());
+        let has_admin = admin.is_some();
+        let shards = start_shards(&config, &journal, &registry, &lifecycle, &tasks, &metrics, has_admin);
         let examiner = Examiner::new(Arc::clone(&registry), config.examine_timeout);
         let (latest, history) = (Latest::default(), History::default());
         tasks.spawn(history.clone().follow(metrics.clone()));

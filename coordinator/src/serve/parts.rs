@@ -7,7 +7,6 @@ use std::sync::Arc;
 use pactum_core::coordinator as core;
 use pactum_core::id::Gid;
 use pactum_core::time::Timestamp;
-use pactum_guards::last_branch::LastBranches;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::decisions_service_server::DecisionsServiceServer;
@@ -66,8 +65,10 @@ pub(super) fn start_shards(
     lifecycle: &Arc<Lifecycle>,
     tasks: &Tasks,
     metrics: &Metrics,
-    last_branches: Option<&LastBranches>,
+    has_admin: bool,
 ) -> Arc<Shards> {
+    // Only the admin address shows the steps of transactions.
+    let steps_max = if has_admin { STEPS_MAX.div_ceil(config.shards) } else { 0 };
     let (mut inputs, mut all_calls) = (Vec::new(), Vec::new());
     let (mut answers, mut gauges) = (Vec::new(), Vec::new());
     let origin = Instant::now();
@@ -88,7 +89,7 @@ pub(super) fn start_shards(
             gauge: Arc::clone(&gauge),
             progress: TransactionProgress::new(
                 metrics,
-                STEPS_MAX.div_ceil(config.shards),
+                steps_max,
                 config.tracer.clone(),
                 Timestamp::from_origin(origin.elapsed()),
             ),
@@ -102,7 +103,7 @@ pub(super) fn start_shards(
             recovered: HashSet::new(),
             turn: 0,
             new_gids: lifecycle.new_gids(),
-            last_branches: last_branches.cloned(),
+            last_branches: journal.log.last_branches().cloned(),
         };
         tasks.spawn_necessary("a shard", || false, shard.run());
         inputs.push(input_sender);

@@ -369,7 +369,7 @@ impl Coordinator {
         if let Some(told) = told {
             return told;
         }
-        let ended = self.memory.get(id.gid).filter(|ended| ended.id == id).map(|ended| &ended.ending);
+        let ended = self.memory.get(id.gid).filter(|ended| ended.id == id).map(|ended| ended.ending);
         let outcome = match ended {
             // A database can lose a branch after its commit (D19).
             Some(Ending::Committed { heuristic: None, .. })

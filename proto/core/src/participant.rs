@@ -30,6 +30,7 @@
 mod branch;
 mod config;
 mod event;
+mod memory;
 #[cfg(pactum_mutants)]
 mod probe;
 
@@ -39,7 +40,8 @@ pub use config::{Config, Mutant};
 pub use event::{BranchKey, Command, Event, SessionId};
 
 use crate::time::Timestamp;
-use branch::{EndedBranch, HeldBranch, Step};
+use branch::{HeldBranch, Step};
+use memory::Memory;
 
 /// An event that is not allowed in the branch's state: a fault of the shell. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,9 +64,7 @@ pub struct Participant {
     /// The deadlines of `branches`.
     deadlines: BTreeSet<(Timestamp, BranchKey)>,
     /// Branches that have ended and are remembered.
-    ended: BTreeMap<BranchKey, EndedBranch>,
-    /// The keys of `ended`, the oldest end first.
-    ends: VecDeque<BranchKey>,
+    ended: Memory,
     commands: VecDeque<Command>,
 }
 
@@ -72,11 +72,10 @@ impl Participant {
     /// A participant without branches.
     pub fn new(config: Config) -> Self {
         Self {
+            ended: Memory::new(config.remembered_max),
             config,
             branches: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            ended: BTreeMap::new(),
-            ends: VecDeque::new(),
             commands: VecDeque::new(),
         }
     }
@@ -166,7 +165,7 @@ impl Participant {
                 .is_ok();
         }
         if self.config.plays(Mutant::AbortsAloneInDoubt) {
-            let keys: BTreeSet<BranchKey> = self.branches.keys().chain(self.ended.keys()).copied().collect();
+            let keys: BTreeSet<BranchKey> = self.branches.keys().copied().chain(self.ended.keys()).collect();
             for key in keys {
                 let _aborted = self.with(key, None, now, |held, step| {
                     held.abort(None, step);
@@ -212,18 +211,27 @@ impl Participant {
             let (is_due, stays) = (held.deadline(), !held.is_ended() && !held.is_blank());
             self.set_deadline(key, was_due, is_due);
             if !stays && let Some(held) = self.branches.remove(&key) {
-                self.store(key, held, false, now);
+                self.store(key, held, now);
             }
             return result;
         }
-        let (mut held, was_ended) = match (self.ended.remove(&key), named) {
-            (Some(ended), _) => (Box::new(ended.into_held(key)), true),
+        let (mut held, was_ended) = match (self.ended.get(key), named) {
+            (Some(ended), _) => (Box::new(ended), true),
             (None, Some(branch)) => (Box::new(HeldBranch::unknown(key.id, branch)), false),
             (None, None) => return Err(IllegalEvent { key, event: "answer", state: "not held" }),
         };
         let result = act(&mut held, &mut step);
+        if was_ended {
+            if held.is_ended() {
+                // It has only answered, since an end is final (rule 3).
+                debug_assert_eq!(self.ended.get(key), Some(*held));
+                return result;
+            }
+            // For example, a scan has found it prepared again (D5).
+            self.ended.remove(key);
+        }
         self.set_deadline(key, None, held.deadline());
-        self.store(key, held, was_ended, now);
+        self.store(key, held, now);
         result
     }
 
@@ -239,32 +247,15 @@ impl Participant {
     }
 
     /// Stores a branch after its step, in `branches` or in `ended`.
-    fn store(&mut self, key: BranchKey, mut held: Box<HeldBranch>, was_ended: bool, now: Timestamp) {
+    fn store(&mut self, key: BranchKey, held: Box<HeldBranch>, now: Timestamp) {
         if held.is_blank() {
             // For example because its register could not be read.
             return;
         }
-        if held.is_ended() && !was_ended {
-            held.ended(now);
-            self.ends.push_back(key);
-        }
-        match held.into_ended() {
-            Ok(ended) => {
-                self.ended.insert(key, ended);
-            }
-            Err(held) => {
-                if was_ended {
-                    // A scan has found it prepared again (D5).
-                    self.ends.retain(|ended| *ended != key);
-                }
-                self.branches.insert(key, held);
-            }
-        }
-        while self.ends.len() > self.config.remembered_max {
-            let Some(oldest) = self.ends.pop_front() else { break };
-            if let Some(ended) = self.ended.remove(&oldest) {
-                self.commands.push_back(ended.forget(oldest));
-            }
+        if !held.is_ended() {
+            self.branches.insert(key, held);
+        } else if let Some(oldest) = self.ended.insert(*held, now) {
+            self.commands.push_back(oldest.forget());
         }
     }
 }

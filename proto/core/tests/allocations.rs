@@ -1,4 +1,4 @@
-//! What a transaction costs the core in memory: allocations on its way, and bytes while it is open.
+//! What a transaction costs the core in memory: allocations on its way, and bytes while it is open or remembered.
 //!
 //! Counted and not timed, so the same in every run. A bound is what was measured and a little more;
 //! whoever makes it better lowers the bound, and whoever must raise it says why.
@@ -9,8 +9,11 @@ mod course;
 
 use allocation_counter::{measure, opt_out};
 use course::{BRANCHES, after_prepare, commit, core, enlist, finished, open, refuse, submit, tell, vote};
-use pactum_core::coordinator::{Coordinator, Event};
+use pactum_core::coordinator::{Config, Coordinator, Event};
+use pactum_core::id::{Branch, BranchId, Gid};
 use pactum_core::outcome::BranchOutcome;
+use pactum_core::participant::{self, BranchKey, Participant, SessionId};
+use pactum_core::vote::Evidence;
 
 /// Transactions that are counted, after as many that only make the tables grow.
 const TRANSACTIONS: u64 = 10_000;
@@ -87,4 +90,45 @@ fn a_transaction_in_doubt_holds_few_bytes() {
     });
     // 1017 measured: beside what an active one holds, the record with both branches and their evidence.
     assert!(held <= 1024, "in doubt: {held} bytes");
+}
+
+/// Bytes of live memory for each of `TRANSACTIONS` that are remembered, after `end` has ended twice as many.
+fn bytes_remembered(end: impl FnMut(u64)) -> i64 {
+    // As with 64 in flight, they do not end in the order of their gids.
+    let numbers = (0..2 * TRANSACTIONS).map(|n| 1 + (n ^ 0b10_1010));
+    measure(|| numbers.for_each(end)).bytes_current / 10_000
+}
+
+#[test]
+fn a_coordinator_remembers_a_commit_in_few_bytes() {
+    let config = Config { remembered_max: 10_000, ..Config::default() };
+    let mut core = Coordinator::new(config, Some(course::id(1).incarnation), Gid::NIL);
+    let held = bytes_remembered(|n| {
+        for event in std::iter::once(commit(n)).chain(after_prepare(n)) {
+            tell(&mut core, event);
+        }
+        assert!(core.ending(course::id(n).gid).is_some());
+    });
+    // 16 measured: the gid.
+    assert!(held <= 20, "{held} bytes");
+}
+
+#[test]
+fn a_participant_remembers_a_commit_in_few_bytes() {
+    let mut core = Participant::new(participant::Config { remembered_max: 10_000, ..Default::default() });
+    let held = bytes_remembered(|n| {
+        let key = BranchKey { id: course::id(n), branch: BranchId::new(n) };
+        let decision = participant::Event::CommitReceived {
+            from: SessionId(1),
+            id: key.id,
+            branch: Branch { id: key.branch, ..course::branch(1) },
+            evidence: Evidence::new(n.to_string(), format!("7312345678901234567/1/{n:X}")),
+        };
+        for event in [decision, participant::Event::BranchEnded { key, outcome: BranchOutcome::Committed }] {
+            core.handle_event(event, course::NOW).unwrap();
+        }
+        while core.poll_command().is_some() {}
+    });
+    // 61 measured: 48 for the branch, and spare capacity that the larger blocks of the default limit do not have.
+    assert!(held <= 64, "{held} bytes");
 }

@@ -21,7 +21,7 @@ pub struct Config {
     pub retry: RetryDelay,
     /// After this time an undecided transaction is recorded for operators. Zero: at once.
     pub undecided_record_after: Duration,
-    /// How many ended gids are remembered. More costs memory (about 100 bytes each); fewer raises
+    /// How many ended gids are remembered. More costs memory (20 to 300 bytes each); fewer raises
     /// the start floor sooner, so that slow applications must draw a new gid.
     pub remembered_max: usize,
     /// The faulty variant to run, for the checkers.

@@ -1,7 +1,10 @@
 //! What the owner remembers of transactions that have ended: a gid starts once (law 10).
 
+mod gids;
+
 use std::collections::BTreeMap;
 
+use self::gids::GidSet;
 use super::command::TransactionOutcome;
 use crate::id::{Gid, Incarnation, TransactionId};
 use crate::outcome::HeuristicOutcome;
@@ -64,27 +67,58 @@ impl Ended {
     }
 }
 
+/// All that is known of an ordinary commit, besides its gid. Most transactions end like this.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+struct PlainCommit {
+    incarnation: Incarnation,
+    read_only: bool,
+}
+
+impl PlainCommit {
+    /// Returns `None` if there is more to remember.
+    fn of(ended: &Ended) -> Option<Self> {
+        let Ending::Committed { read_only, .. } = ended.ending else { return None };
+        let plain = Self { incarnation: ended.id.incarnation, read_only };
+        (plain.ended(ended.id.gid) == *ended).then_some(plain)
+    }
+
+    fn ended(self, gid: Gid) -> Ended {
+        Ended {
+            id: TransactionId { incarnation: self.incarnation, gid },
+            ending: Ending::Committed { read_only: self.read_only, heuristic: None },
+            digest: None,
+            is_disputed: false,
+            is_adopted: false,
+        }
+    }
+}
+
 /// The ended transactions, and the start floor: a gid at or below it that is not remembered is never started, but
 /// answered from the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Memory {
-    ended: BTreeMap<Gid, Ended>,
+    /// These sets are few, since only our own incarnations have any. None is empty.
+    commits: BTreeMap<PlainCommit, GidSet>,
+    others: BTreeMap<Gid, Ended>,
     start_floor: Gid,
     remembered_max: usize,
 }
 
 impl Memory {
     pub(super) fn new(remembered_max: usize) -> Self {
-        Self { ended: BTreeMap::new(), start_floor: Gid::NIL, remembered_max }
+        Self { commits: BTreeMap::new(), others: BTreeMap::new(), start_floor: Gid::NIL, remembered_max }
     }
 
-    pub(super) fn get(&self, gid: Gid) -> Option<&Ended> {
-        self.ended.get(&gid)
+    pub(super) fn get(&self, gid: Gid) -> Option<Ended> {
+        match self.commits.iter().find(|(_, gids)| gids.contains(gid)) {
+            Some((plain, _)) => Some(plain.ended(gid)),
+            None => self.others.get(&gid).cloned(),
+        }
     }
 
     pub(super) fn dispute(&mut self, id: TransactionId) {
-        if let Some(ended) = self.ended.get_mut(&id.gid).filter(|ended| ended.id == id) {
-            ended.is_disputed = true;
+        if let Some(ended) = self.get(id.gid).filter(|ended| ended.id == id) {
+            self.store(Ended { is_disputed: true, ..ended });
         }
     }
 
@@ -103,12 +137,87 @@ impl Memory {
     /// The smallest, not the one that ended first: a clock that is ahead makes gids above all others, and the floor
     /// must not follow them.
     pub(super) fn insert(&mut self, ended: Ended, own: Option<Incarnation>) {
-        self.ended.insert(ended.id.gid, ended);
-        while self.ended.len() > self.remembered_max
-            && let Some((smallest, ended)) = self.ended.pop_first()
+        self.store(ended);
+        if self.len() > self.remembered_max
+            && let Some(smallest) = self.pop_smallest()
+            && Some(smallest.incarnation) == own
         {
-            if Some(ended.id.incarnation) == own {
-                self.start_floor = self.start_floor.max(smallest);
+            self.start_floor = self.start_floor.max(smallest.gid);
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.others.len() + self.commits.values().map(GidSet::len).sum::<usize>()
+    }
+
+    /// Replaces what is known of this gid.
+    fn store(&mut self, ended: Ended) {
+        let gid = ended.id.gid;
+        self.remove_commit(gid);
+        if let Some(plain) = PlainCommit::of(&ended) {
+            self.others.remove(&gid);
+            self.commits.entry(plain).or_default().insert(gid);
+        } else {
+            self.others.insert(gid, ended);
+        }
+    }
+
+    fn pop_smallest(&mut self) -> Option<TransactionId> {
+        let commits = self.commits.iter().filter_map(|(plain, gids)| Some(plain.ended(gids.first()?).id));
+        let other = self.others.values().next().map(|ended| ended.id);
+        let smallest = commits.chain(other).min_by_key(|id| id.gid)?;
+        self.remove_commit(smallest.gid);
+        self.others.remove(&smallest.gid);
+        Some(smallest)
+    }
+
+    fn remove_commit(&mut self, gid: Gid) {
+        self.commits.retain(|_, gids| {
+            gids.remove(gid);
+            gids.first().is_some()
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn plain_commits_and_other_endings_are_one_map() {
+        let gid = |number| Gid::from_uuid(Uuid::from_u128(number));
+        let incarnation = |number| Incarnation::from_uuid(Uuid::from_u128(number));
+        let own = incarnation(0);
+        let mut memory = Memory::new(20);
+        let mut expected = BTreeMap::new();
+        let mut floor = Gid::NIL;
+        for step in 0..1000 {
+            let plain = PlainCommit { incarnation: incarnation(step % 2), read_only: step % 3 == 0 };
+            // Most gids end several times, and in different ways.
+            let mut ended = plain.ended(gid(step / 10 + step * step % 31));
+            match step % 7 {
+                0 => ended.digest = Some([1; 16]),
+                1 => ended.is_adopted = true,
+                2 => ended.ending = Ending::Forgotten,
+                _ => {}
+            }
+            memory.insert(ended.clone(), Some(own));
+            if step % 11 == 0 {
+                memory.dispute(ended.id);
+                ended.is_disputed = true;
+            }
+            expected.insert(ended.id.gid, ended);
+            if expected.len() > 20
+                && let Some((smallest, ended)) = expected.pop_first()
+                && ended.id.incarnation == own
+            {
+                floor = floor.max(smallest);
+            }
+            assert_eq!(memory.start_floor(), floor);
+            for gid in (0..131).map(gid) {
+                assert_eq!(memory.get(gid).as_ref(), expected.get(&gid));
             }
         }
     }

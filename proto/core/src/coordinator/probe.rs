@@ -31,7 +31,7 @@ impl Coordinator {
         if let Some(open) = self.open.get(&id.gid).filter(|open| open.id() == id) {
             return open.state_name();
         }
-        match self.memory.get(id.gid).filter(|ended| ended.id == id).map(|ended| &ended.ending) {
+        match self.memory.get(id.gid).filter(|ended| ended.id == id).map(|ended| ended.ending) {
             Some(Ending::Committed { read_only: false, .. }) => "ended committed",
             Some(Ending::Committed { read_only: true, .. }) => "ended read-only",
             Some(Ending::Aborted { .. }) => "ended aborted",

@@ -319,11 +319,11 @@ impl Coordinator {
             return;
         }
         let ended = self.memory.get(id.gid).filter(|ended| ended.id == id);
-        match ended.map(|ended| &ended.ending) {
+        match ended.as_ref().map(|ended| &ended.ending) {
             Some(Ending::Aborted { heuristic, .. }) => {
                 // Abort is also sent as a decision. The branch then reports how it ended, since it may have been
                 // ended by hand (D8).
-                if let (None, Some(ended)) = (heuristic, ended.cloned()) {
+                if let (None, Some(ended)) = (*heuristic, ended) {
                     self.start(now, |step| Transaction::abort_again(ended, branch.clone(), evidence, step));
                 } else {
                     self.commands.push_back(Command::SendAbort { id, branch: branch.clone(), attempt: 1 });
@@ -362,7 +362,7 @@ impl Coordinator {
         let Vote::Commit(evidence) = &vote else {
             return;
         };
-        match self.memory.get(id.gid).filter(|ended| ended.id == id).map(|ended| &ended.ending) {
+        match self.memory.get(id.gid).filter(|ended| ended.id == id).map(|ended| ended.ending) {
             Some(Ending::Aborted { .. }) => {
                 self.commands.push_back(Command::SendAbort { id, branch, attempt: 1 });
             }

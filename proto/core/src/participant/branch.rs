@@ -135,10 +135,6 @@ impl HeldBranch {
         self.state == State::Unknown && self.decided.is_none()
     }
 
-    pub(super) fn ended(&mut self, at: Timestamp) {
-        self.ended_at = Some(at);
-    }
-
     /// When to roll back open work, to run the abort hook again, or to inquire.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         match self.state {

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The settings of one participant's core.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
-    /// How many ended branches are remembered, to answer repeated and late messages. The oldest is
-    /// forgotten first. Each takes about 400 bytes.
+    /// How many ended branches are remembered, to answer repeated and late messages. The oldest are
+    /// forgotten first. Each takes about 50 bytes, or 300 if its execution is not a number.
     pub remembered_max: usize,
     /// How long a branch waits for the decision after its vote before it inquires. A longer time keeps
     /// its locks longer if its coordinator has died; a shorter one asks about transactions that are

@@ -29,7 +29,7 @@ impl Participant {
 
     /// The state of a branch. It is "not held" if it was forgotten, or if only an earlier process knew it.
     pub fn state_of(&self, key: BranchKey) -> &'static str {
-        let ended = || self.ended.get(&key).map(|ended| ended.clone().into_held(key).state_name());
+        let ended = || self.ended.get(key).map(|ended| ended.state_name());
         self.branches.get(&key).map(|held| held.state_name()).or_else(ended).unwrap_or("not held")
     }
 }

@@ -3,6 +3,7 @@
 
 mod inquiring;
 mod register;
+mod remembering;
 
 use std::time::Duration;
 

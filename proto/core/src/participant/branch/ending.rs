@@ -187,9 +187,9 @@ impl HeldBranch {
         };
         self.state = State::Ended(End::Outcome { outcome: outcome.clone(), evidence });
         self.answer_end(outcome, step);
-        let reason = AbortReason::new(AbortKind::LocalFailure, "the branch was already aborted");
         for to in std::mem::take(&mut self.awaiting_vote) {
-            self.send_vote(to, Vote::Abort(reason.clone()), step);
+            let reason = AbortReason::new(AbortKind::LocalFailure, "the branch was already aborted");
+            self.send_vote(to, Vote::Abort(reason), step);
         }
         Ok(())
     }
