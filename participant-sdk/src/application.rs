@@ -105,6 +105,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use self::ask::{Ask, Asked, Whom, query};
 use self::claims::Claims;
 pub use self::connector::Connector;
+use self::description::Descriptions;
 use self::details::Details;
 pub use self::endpoint::Tls;
 use self::gates::Gates;
@@ -385,6 +386,7 @@ impl Builder {
         let shared = Arc::new(Shared {
             pipelines: RwLock::new(pipelines.collect()),
             changes,
+            descriptions: Descriptions::default(),
             gids: GidMaker::default(),
             gates: Gates::default(),
             connect_timeout: self.connect_timeout,
@@ -396,6 +398,9 @@ impl Builder {
             faults: OnceLock::new(),
             shutdown: AssertUnwindSafe(tokio::sync::Mutex::default()),
         });
+        if is_application {
+            description::start(&shared);
+        }
         if follows {
             let shared = Arc::downgrade(&shared);
             let follow = move || Follower::new(dialer.clone()).run(shared.clone(), states.clone());
@@ -411,6 +416,7 @@ pub(crate) struct Shared {
     pipelines: RwLock<Vec<Arc<Pipeline>>>,
     /// Incremented whenever the state of a pipeline changes.
     changes: watch::Sender<u64>,
+    descriptions: Descriptions,
     gids: GidMaker,
     gates: Gates,
     connect_timeout: Duration,

@@ -146,9 +146,9 @@ impl Shared {
         *self.draining.borrow()
     }
 
-    /// The result of the resource's last check.
-    pub(crate) fn registration(&self, resource: &ResourceName) -> Option<Registration> {
-        self.lock_registrations().get(resource).cloned()
+    /// Whether the resource's last check has found a marker table. `None` if the resource is not registered.
+    pub(crate) fn has_marker(&self, resource: &ResourceName) -> Option<bool> {
+        self.lock_registrations().get(resource).map(|registration| registration.marker)
     }
 
     pub(crate) fn lock_registrations(&self) -> MutexGuard<'_, BTreeMap<ResourceName, Registration>> {

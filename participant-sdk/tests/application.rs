@@ -65,6 +65,17 @@ async fn begin_makes_no_call_and_commit_names_what_enlisted() {
 }
 
 #[tokio::test]
+async fn an_open_transaction_has_no_task_of_its_own() {
+    let coordinator = Coordinator::start(|_, _| committed()).await;
+    let pactum = connect(&coordinator).await;
+    let mut open = Vec::new();
+    for _ in 0..100 {
+        open.push(pactum.begin().await.unwrap());
+    }
+    assert!(tokio::runtime::Handle::current().metrics().num_alive_tasks() < open.len());
+}
+
+#[tokio::test]
 async fn an_abort_is_an_outcome_with_its_reason() {
     let coordinator = Coordinator::start(|_, _| aborted(AbortKind::VotedNo)).await;
     let pactum = connect(&coordinator).await;

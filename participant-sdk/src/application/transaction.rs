@@ -11,13 +11,12 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use pactum_timers::sdk::ABORT_WAIT;
-use tokio_util::task::AbortOnDropHandle;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::Shared;
 use super::ask::{Ask, Asked, Whom, query, wire_branches};
 use super::details::{Details, as_name, details_options};
 use super::outcome::{Outcome, Standing};
-use super::{Shared, description};
 use crate::context::{BranchSet, Context};
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
 use crate::lone_commit;
@@ -81,8 +80,8 @@ impl Begin {
         if self.shared.mode.is_strict {
             context.make_strict();
         }
+        self.shared.descriptions.insert(id, self.details.clone());
         Ok(Transaction {
-            describing: description::start(&self.shared, id, self.details.clone()),
             shared: self.shared,
             context,
             details: self.details,
@@ -110,7 +109,6 @@ pub struct Transaction {
     shared: Arc<Shared>,
     context: Context,
     details: Details,
-    describing: Option<AbortOnDropHandle<()>>,
     /// A coordinator was told how it should end, so that dropping sends nothing.
     ended: bool,
     /// A shutdown waits until this is dropped.
@@ -131,7 +129,7 @@ impl Transaction {
         for &(key, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
             self.details.labels.insert(key.to_owned(), as_name(value).to_owned());
         }
-        self.describing = description::start(&self.shared, self.id(), self.details.clone());
+        self.shared.descriptions.insert(self.id(), self.details.clone());
     }
 
     /// The context that travels with calls inside the transaction.
@@ -242,6 +240,7 @@ impl fmt::Debug for Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
+        self.shared.descriptions.remove(self.id());
         if !self.ended {
             let set = self.context.branch_set();
             // If no coordinator can know the transaction, it needs no abort.
@@ -305,7 +304,7 @@ impl Commit {
         if self.transaction.shared.mode.is_strict {
             self.transaction.context.await_work().await;
         }
-        drop(self.transaction.describing.take());
+        self.transaction.shared.descriptions.remove(self.transaction.id());
         let result = self.ask().await;
         // If the request was not carried out, the branches must not wait for the deadline.
         self.transaction.ended =
@@ -451,7 +450,7 @@ impl Abort {
     }
 
     async fn run(mut self) -> Result<Outcome, AbortError> {
-        drop(self.transaction.describing.take());
+        self.transaction.shared.descriptions.remove(self.transaction.id());
         let result = self.ask().await;
         self.transaction.rolled_back(result).await
     }

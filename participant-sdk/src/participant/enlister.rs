@@ -150,10 +150,10 @@ impl Enlister {
             return self.add(context, resource, branch).await.map(drop);
         }
         self.check_alive()?;
-        let registration = self.shared.registration(resource);
-        let registration =
-            registration.ok_or_else(|| EnlistError::UnknownResource { resource: resource.clone() })?;
-        let (instance, marker) = (self.shared.instance, registration.marker);
+        let Some(marker) = self.shared.has_marker(resource) else {
+            return Err(EnlistError::UnknownResource { resource: resource.clone() });
+        };
+        let instance = self.shared.instance;
         let branch = Branch { id: branch, resource: resource.clone(), instance, marker };
         let deadline = Instant::from_std(context.deadline());
         let declare = Input::Declare { id: context.id(), branch: branch.clone(), deadline };

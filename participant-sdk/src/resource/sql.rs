@@ -24,7 +24,7 @@ impl Splice for u64 {}
 impl Splice for &'static str {}
 
 /// SQL text made of literals of this crate and of [`Splice`] values.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Sql {
     text: String,
     /// Where the commands after the first begin. Only a literal of this crate can end one.
@@ -35,6 +35,15 @@ pub(super) struct Sql {
 
 /// What stands between two commands. No literal has it anywhere else.
 const NEXT: &str = "; ";
+
+/// Room for a few commands with a branch's name, which has up to 116 bytes. An empty text would be copied several times as it grows.
+const USUAL_BYTES: usize = 512;
+
+impl Default for Sql {
+    fn default() -> Self {
+        Self { text: String::with_capacity(USUAL_BYTES), starts: Vec::new(), asked: None }
+    }
+}
 
 impl Sql {
     /// Appends a literal of this crate.

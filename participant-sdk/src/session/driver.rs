@@ -234,7 +234,7 @@ impl Driver {
             Input::Answered { to, message } => self.send(to, message),
             Input::Enlist { id, resource, branch, deadline, reply } => {
                 let key = BranchKey { id, branch };
-                let Some(registration) = self.shared.registration(&resource) else {
+                let Some(marker) = self.shared.has_marker(&resource) else {
                     reply.send(Err(EnlistError::UnknownResource { resource })).ok();
                     return;
                 };
@@ -246,12 +246,7 @@ impl Driver {
                     reply.send(Err(EnlistError::Draining)).ok();
                     return;
                 }
-                let branch = Branch {
-                    id: branch,
-                    resource,
-                    instance: self.shared.instance,
-                    marker: registration.marker,
-                };
+                let branch = Branch { id: branch, resource, instance: self.shared.instance, marker };
                 if self.enlists.add(key, branch.clone(), deadline, reply) {
                     self.open.insert(key);
                     self.tell(Event::Enlisted { branch, id, deadline: self.clock.at(deadline) });

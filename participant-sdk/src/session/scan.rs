@@ -87,7 +87,7 @@ async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) 
             return Vec::new();
         }
     };
-    let marker = shared.registration(name).is_some_and(|registration| registration.marker);
+    let marker = shared.has_marker(name).unwrap_or(false);
     let events: Vec<Event> = found
         .into_iter()
         .map(|found| Event::FoundPrepared {
