@@ -6,6 +6,8 @@ mod bank;
 mod begin;
 mod checks;
 mod contract;
+#[cfg(feature = "embedded")]
+mod cost;
 #[cfg(all(feature = "embedded", feature = "tokio-postgres", feature = "sea-orm", feature = "diesel"))]
 mod drivers;
 mod examine;

@@ -24,18 +24,33 @@ macro_rules! place {
     };
 }
 
-/// A condition: whether the running transaction could insert a commit record. The insert must see a fence that was set
-/// after the transaction began, and needs [`Insert::LOCK`].
+/// A condition: whether the running transaction could insert a commit record.
+#[macro_export]
+macro_rules! may_insert_record {
+    () => {
+        concat!("(", $crate::work_fits_record!(), " AND ", $crate::may_write_log!(), ")")
+    };
+}
+
+/// The part of [`may_insert_record`] that depends on the transaction. The insert must see a fence that was set after the
+/// transaction began.
 ///
 /// A COMMIT accepts what only a PREPARE refuses. A foreign server commits before this one, which can still fail (H7), and a
 /// temporary table would stay in the session. So a transaction that may have used either does not fit.
 #[macro_export]
-macro_rules! may_insert_record {
+macro_rules! work_fits_record {
     () => {
         "(current_setting('transaction_isolation') = 'read committed' \
          AND NOT current_setting('transaction_read_only')::bool \
-         AND pg_my_temp_schema() = 0 AND NOT EXISTS (SELECT FROM pg_catalog.pg_foreign_server) \
-         AND CASE WHEN has_schema_privilege(to_regnamespace('pactum'), 'USAGE') \
+         AND pg_my_temp_schema() = 0 AND NOT EXISTS (SELECT FROM pg_catalog.pg_foreign_server))"
+    };
+}
+
+/// The part that depends on the role. [`Insert::LOCK`] needs the right to update. It is NULL without a right to the schema.
+#[macro_export]
+macro_rules! may_write_log {
+    () => {
+        "(CASE WHEN has_schema_privilege(to_regnamespace('pactum'), 'USAGE') \
              THEN has_table_privilege(to_regclass('pactum.decisions'), 'INSERT') \
               AND has_table_privilege(to_regclass('pactum.incarnations'), 'SELECT') \
               AND has_table_privilege(to_regclass('pactum.incarnations'), 'UPDATE') \

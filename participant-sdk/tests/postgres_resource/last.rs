@@ -89,7 +89,7 @@ const BLOCKED: &str = "FROM pg_stat_activity WHERE datname = current_database() 
 
 /// Finds a last branch that has voted.
 const WAITING: &str = "FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' \
-    AND application_name LIKE 'pactum %' AND query ~ 'SET CONSTRAINTS|^SELECT hashtext|^SELECT set_config..pactum.backend|^SELECT .current_setting..synchronous_standby'";
+    AND application_name LIKE 'pactum %' AND query ~ 'SET CONSTRAINTS|^SELECT hashtext|^SELECT .CASE WHEN has_schema|^SELECT set_config..pactum.backend|^SELECT .current_setting..synchronous_standby'";
 
 #[tokio::test]
 async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
@@ -150,6 +150,54 @@ async fn a_service_may_deallocate_the_statement_of_the_record() {
         if key == 1 {
             pool.get().await.unwrap().batch_execute("DEALLOCATE pactum_decide").await.unwrap();
         }
+    }
+}
+
+#[tokio::test]
+async fn a_session_of_sqlx_is_asked_again_after_it_has_lost_all_statements() {
+    let mut service = Service::start().await;
+    let pool = pool(&service.banks[0].url, 2);
+    service.resources[0] = service.pactum.postgres("two", pool.clone()).await.unwrap();
+    // So all branches get the other one.
+    let _taken = pool.acquire().await.unwrap();
+    for (key, then) in (1..).zip(["DEALLOCATE ALL", "DISCARD ALL", NOTHING, NOTHING]) {
+        service.commit(key, false, NOTHING).await.unwrap();
+        assert!(service.was_last(key).await);
+        let mut session = pool.acquire().await.unwrap();
+        sqlx::Connection::clear_cached_statements(&mut *session).await.unwrap();
+        sqlx::raw_sql(then).execute(&mut *session).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared() {
+    const AS_CLERK: &str = "SELECT set_config('role', 'clerk_of_log', true)";
+    Bank::open().await.run("CREATE ROLE clerk_of_log").await;
+    for declared in [false, true] {
+        let service = Service::start().await;
+        let grant = "GRANT USAGE ON SCHEMA pactum TO clerk_of_log; \
+                     GRANT ALL ON ALL TABLES IN SCHEMA pactum, public TO clerk_of_log";
+        service.banks[0].run(grant).await;
+        for key in 0..8 {
+            service.commit(key, declared, AS_CLERK).await.unwrap();
+            assert!(service.was_last(key).await);
+        }
+        service.banks[0].run("REVOKE INSERT ON pactum.decisions FROM clerk_of_log").await;
+        let mut aborted = 0;
+        for key in 8..16 {
+            let work = async |tx| {
+                service.write(&tx, key, declared, AS_CLERK).await.map_err(TransactionError::Failed)
+            };
+            match service.pactum.transaction_once(work).await {
+                Ok(()) => assert!(!service.was_last(key).await),
+                Err(TransactionError::Aborted { .. }) => {
+                    service.has_lost(key).await;
+                    aborted += 1;
+                }
+                Err(error) => panic!("{error}"),
+            }
+        }
+        assert_eq!(aborted, 1);
     }
 }
 

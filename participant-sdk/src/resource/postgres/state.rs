@@ -8,6 +8,7 @@ use pactum_guards::last_branch::LastBranches;
 use pactum_guards::primary::Follower;
 use sqlx::PgPool;
 
+use super::branch::deciders::Deciders;
 use super::branch::early_votes::Early;
 use super::branch::end_limits::Ending;
 use super::branch::last::Room;
@@ -72,6 +73,7 @@ pub(super) struct Inner {
     pub(super) cancelling: Arc<Cancelling>,
     /// The usual settings of the pool's connections.
     pub(super) usual: Arc<settings::Usual>,
+    pub(super) deciders: Deciders,
     /// For the connections that run statements, and for those of the service's pool.
     last_sessions: OnceLock<Room>,
     last_connections: OnceLock<Room>,
@@ -133,6 +135,7 @@ impl Inner {
             ages: Arc::default(),
             cancelling: Arc::default(),
             usual: Arc::default(),
+            deciders: Deciders::default(),
             last_sessions: OnceLock::new(),
             last_connections: OnceLock::new(),
             passed: OnceLock::new(),

@@ -43,6 +43,7 @@ fn statement(
     name: &PreparedName,
     left: Duration,
     before: Before,
+    tracking: Option<Tracking>,
 ) -> Sql {
     let if_allowed =
         |sql: Sql, command| if before.may_pause_tracking { sql.text("; ").text(command) } else { sql };
@@ -56,7 +57,10 @@ fn statement(
     let sql = guard.set(if_allowed(sql, PAUSE));
     let sql = if_allowed(sql, PAUSE);
     let sql = if with_cursor { sql.text("; ").text(CURSOR) } else { sql };
-    let sql = name_and_limit(sql, with_cursor, options, name, left, before.limits);
+    // `pg_stat_statements` may keep an entry for each value of a `SET`, but has only one for a query. A query must be planned,
+    // and takes the transaction's snapshot. So it is used only where it saves entries, and the cursor has taken the snapshot.
+    let by_query = with_cursor && tracking.is_some() && !before.may_pause_tracking;
+    let sql = name_and_limit(sql, by_query, options, name, left, before.limits);
     let sql = if_allowed(sql, RESUME);
     if options.read_only && options.may_write_later {
         sql.text("; SAVEPOINT pactum_part").text(READ_ONLY_PART)
@@ -71,18 +75,15 @@ fn send_ahead(command: SqlFuture<'_, ()>) {
 }
 
 /// Gives the transaction the name and the time limits of its branch.
-///
-/// `pg_stat_statements` before PostgreSQL 18 keeps an entry for each value of a `SET`, but only one for a query. A query
-/// takes the transaction's snapshot, so it is used only if the transaction `has_snapshot` anyway (`guard.rs`).
 fn name_and_limit(
     sql: Sql,
-    has_snapshot: bool,
+    by_query: bool,
     options: BeginOptions,
     name: &PreparedName,
     left: Duration,
     usual: Limits,
 ) -> Sql {
-    let [start, between, end] = if has_snapshot {
+    let [start, between, end] = if by_query {
         [
             "; SELECT pg_catalog.set_config('pactum.branch', '",
             "', true), pg_catalog.set_config('application_name', '",
@@ -376,7 +377,9 @@ pub(crate) async fn begin_on(
     let keeps_snapshot = options.isolation.map_or(keeps_snapshot, |level| level != Isolation::ReadCommitted);
     let is_cursor_due =
         guard.commit && keeps_snapshot && (options.read_only || beginning.session().sends_at_once());
-    let commands = |before| statement(options, guard, guard.commit && !is_cursor_due, &name, left, before);
+    let with_cursor = guard.commit && !is_cursor_due;
+    let tracking = inner.usual.tracking();
+    let commands = |before| statement(options, guard, with_cursor, &name, left, before, tracking);
     let session = beginning.session();
     let sending = async {
         let begun = session.begin(commands(before).as_str()).await.map_err(sqlx::Error::from);
@@ -410,7 +413,7 @@ pub(crate) async fn begin_on(
                 settings,
                 unmet: None,
                 limits,
-                tracking: inner.usual.tracking(),
+                tracking,
                 declared: Vec::new(),
                 is_placeholder: false,
                 keeps_snapshot,

@@ -107,17 +107,7 @@ impl<D: Driver> PostgresBranch<D> {
     pub(crate) fn hold_unseen(self, xid: Option<u64>) {
         // Any values will do: if the branch wrongly got a yes vote, the test would notice.
         let server = Some((String::from("1"), String::from("00000001")));
-        self.0.hold_unseen(Probe {
-            xid,
-            is_read_only: false,
-            pid: 0,
-            server,
-            other_role: false,
-            settings_changed: false,
-            may_be_last_in: None,
-            knows_insert: false,
-            may_have_deferred: true,
-        });
+        self.0.hold_unseen(Probe { xid, server, ..Probe::default() });
     }
 }
 

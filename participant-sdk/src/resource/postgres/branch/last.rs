@@ -21,6 +21,7 @@ use pactum_timers::sdk::{ABANDONED_GRACE, LAST_BRANCH_ROOM};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::begin::LocalTransaction;
+use super::deciders::{Ability, Deciders};
 use super::probe::{Probe, ask_settings_left, read_settings};
 use super::settings::{Usual, milliseconds};
 use crate::resource::database::Local as _;
@@ -151,6 +152,14 @@ pub(crate) fn reserve(
     Some((inner.last_branches()?.reserve(branch.name.id, place)?, evidence))
 }
 
+/// Whether its role may write the log. This completes its probe.
+pub(crate) async fn has_rights(inner: &Inner, open: &mut Open) -> Result<bool, sqlx::Error> {
+    let Some(decider) = &open.checked.decider else { return Ok(true) };
+    let ability = bounded(inner.deciders.ability(decider, open.local.session())).await?;
+    open.checked.knows_insert = ability == Ability::KnowsInsert;
+    Ok(ability != Ability::LacksRights)
+}
+
 /// The vote of such work.
 pub(crate) async fn vote(
     inner: &Inner,
@@ -161,15 +170,17 @@ pub(crate) async fn vote(
 ) -> Result<Prepared, AbortReason> {
     let Open { mut local, checked: probe } = open;
     if let Err(error) = run_deferred(inner, local.session(), branch, &probe).await {
-        give_up(local, &error).await;
-        return Err(abort_reason("the branch cannot be prepared", &error));
+        return Err(refuse(local, &error).await);
     }
-    Ok(offer(
-        reservation,
-        branch,
-        evidence,
-        OnPool { local, probe, usual: Arc::clone(&inner.usual), _permit: permit },
-    ))
+    let usual = Arc::clone(&inner.usual);
+    let work = OnPool { local, probe, usual, deciders: inner.deciders.clone(), _permit: permit };
+    Ok(offer(reservation, branch, evidence, work))
+}
+
+/// Ends the work after a statement of its vote has failed, and returns the reason of the no vote.
+pub(crate) async fn refuse(local: LocalTransaction, error: &sqlx::Error) -> AbortReason {
+    give_up(local, error).await;
+    abort_reason("the branch cannot be prepared", error)
 }
 
 async fn give_up(local: LocalTransaction, error: &sqlx::Error) {
@@ -181,18 +192,22 @@ struct OnPool {
     local: LocalTransaction,
     probe: Probe,
     usual: Arc<Usual>,
+    deciders: Deciders,
     _permit: OwnedSemaphorePermit,
 }
 
 impl LastBranch for OnPool {
     fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
-        let Self { mut local, probe, usual, _permit: _ } = *self;
+        let Self { mut local, mut probe, usual, deciders, _permit: _ } = *self;
         Box::pin(async move {
             let answer = bounded(unwarned(
                 local.session(),
                 ask_settings_left(commit(&insert, probe.knows_insert), &probe),
             ))
             .await;
+            if let Some(decider) = probe.decider.take() {
+                deciders.note(decider, answer.is_ok());
+            }
             match answer.and_then(|answer| read_settings(&probe, &answer)) {
                 Ok(settings) => {
                     local.let_go(&usual, settings);

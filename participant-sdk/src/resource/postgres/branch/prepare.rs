@@ -20,7 +20,8 @@ use pactum_core::vote::{AbortReason, Evidence};
 
 use super::begin::LocalTransaction;
 use super::last::Room;
-use super::probe::{Probe, as_owner, ask_settings_left, read_settings, settings_left};
+use super::probe::{Probe, as_owner, ask_settings_left, read_settings};
+use super::settings::SESSION_SETTINGS;
 use super::{finish, last, marker};
 use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
@@ -44,7 +45,7 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_sta
 pub(crate) async fn prepare(
     inner: &Inner,
     branch: &BranchContext,
-    open: Open,
+    mut open: Open,
     room: Option<&Room>,
 ) -> Result<Prepared, AbortReason> {
     let Some(xid) = open.checked.xid else { return end_read_only(inner, open.local, open.checked).await };
@@ -52,9 +53,13 @@ pub(crate) async fn prepare(
     if let Some(room) = room
         && let Some(reserved) = last::reserve(inner, branch, &open.checked)
     {
-        match room.wait().await {
-            Some(permit) => return last::vote(inner, branch, open, reserved, permit).await,
-            None => full = Some(room),
+        match last::has_rights(inner, &mut open).await {
+            Ok(true) => match room.wait().await {
+                Some(permit) => return last::vote(inner, branch, open, reserved, permit).await,
+                None => full = Some(room),
+            },
+            Ok(false) => {}
+            Err(error) => return Err(last::refuse(open.local, &error).await),
         }
     }
     let prepared = prepare_open(inner, branch, open.local, xid, open.checked).await;
@@ -205,7 +210,7 @@ pub(crate) async fn undo(
 fn read_prepared(probe: &Probe, answer: &Answer) -> Result<(Anchor, Option<i64>), sqlx::Error> {
     let settings = read_settings(probe, answer)?;
     let (system, timeline) = probe.server.as_ref().ok_or(sqlx::Error::RowNotFound)?;
-    let position: String = answer.last_row()?.get(1)?;
+    let position: String = answer.last_row()?.get(usize::from(probe.settings_changed))?;
     let anchor = Anchor::from_columns(system, timeline, &position);
     let unreadable = || sqlx::Error::Protocol(String::from("the server's identity cannot be read"));
     Ok((anchor.ok_or_else(unreadable)?, settings))
@@ -240,12 +245,16 @@ pub(crate) fn prepare_message(
     } else {
         sql
     };
-    // The savepoint comes after the marker, which would otherwise belong to a subtransaction.
-    let sql = sql.text("SAVEPOINT pactum; PREPARE TRANSACTION '").splice(name);
-    settings_left(sql.text("'").text(then.sql()).text("; ").ask("SELECT "), probe)
-        .text(", ")
-        .text(ANCHOR_POSITION)
-        .text("::text")
+    let sql = match then {
+        // The savepoint comes after the marker, which would otherwise belong to a subtransaction.
+        Then::Open => sql.text("SAVEPOINT pactum; "),
+        // The message of a lent session has closed the guard's cursor by name, which fails in the same cases.
+        Then::Idle => sql,
+    };
+    let sql = sql.text("PREPARE TRANSACTION '").splice(name).text("'").text(then.sql());
+    let sql = sql.text("; ").ask("SELECT ");
+    let sql = if probe.settings_changed { sql.text(SESSION_SETTINGS).text(", ") } else { sql };
+    sql.text(ANCHOR_POSITION).text("::text")
 }
 
 /// Checks once. A server may finish a PREPARE after the connection was lost. The xid shows when that is over: it is in

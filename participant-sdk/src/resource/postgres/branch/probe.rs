@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::{knows_insert, may_insert_record};
+use pactum_guards::{knows_insert, may_insert_record, work_fits_record};
 
 use super::begin::LocalTransaction;
+use super::deciders::{Decider, parsed_at};
 use super::same_database;
 use super::settings::{SESSION_SETTINGS, milliseconds};
 use crate::resource::database::Local as _;
@@ -44,6 +45,8 @@ pub(crate) struct Probe {
     pub(crate) may_be_last_in: Option<String>,
     /// See [`pactum_guards::knows_insert`].
     pub(crate) knows_insert: bool,
+    /// Set if its rights to the log and `knows_insert` were not read. See `deciders.rs`.
+    pub(crate) decider: Option<Decider>,
     /// Whether a last branch may have constraints that are not checked yet.
     pub(crate) may_have_deferred: bool,
 }
@@ -112,14 +115,13 @@ const PROBE: &str = probe!();
 /// The same in the log's database. `$2` is how long the session may wait for the decision. A database with many triggers counts as
 /// one with deferrable constraints, since reading them all would cost more than a message.
 macro_rules! probe_beside_log {
-    ($also:literal) => {
+    ($fits:expr, $of_session:expr) => {
         concat!(
             probe!(),
             ", (",
-            may_insert_record!(),
-            $also,
+            $fits,
             ")::text, ",
-            knows_insert!(),
+            $of_session,
             "::text, ",
             waits_for_standby!(),
             ", EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable OR ctid > '(8,0)')::text, \
@@ -128,11 +130,18 @@ macro_rules! probe_beside_log {
     };
 }
 
-const PROBE_BESIDE_LOG: &str = probe_beside_log!("");
+const PROBE_BESIDE_LOG: &str = probe_beside_log!(work_fits_record!(), parsed_at!());
+
+/// Only sqlx is known to keep the statement prepared. With other drivers a session is not recognised, so all is asked at once.
+const PROBE_ALL_BESIDE_LOG: &str = probe_beside_log!(may_insert_record!(), knows_insert!());
 
 /// A last branch closes all cursors. The program of a lent session may still need some.
 const PROBE_LENT_BESIDE_LOG: &str = probe_beside_log!(
-    " AND ARRAY(SELECT name FROM pg_catalog.pg_cursor() WHERE is_holdable) = '{pactum_guard}'"
+    concat!(
+        may_insert_record!(),
+        " AND ARRAY(SELECT name FROM pg_catalog.pg_cursor() WHERE is_holdable) = '{pactum_guard}'"
+    ),
+    knows_insert!()
 );
 
 /// Assigns an xid if `$1`; or if `$2`, and the database has foreign servers; or if the branch has more locks than a query takes.
@@ -169,8 +178,15 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
     let is_beside_log = work.may_be_last && inner.last_branches().is_some();
     let looked = async {
         let is_lent = inner.settings().is_lent;
+        let is_recognised = inner.own_is_like_pool && !is_lent;
         let row = if is_beside_log {
-            let query = if is_lent { PROBE_LENT_BESIDE_LOG } else { PROBE_BESIDE_LOG };
+            let query = if is_recognised {
+                PROBE_BESIDE_LOG
+            } else if is_lent {
+                PROBE_LENT_BESIDE_LOG
+            } else {
+                PROBE_ALL_BESIDE_LOG
+            };
             one_row(session, query, &[Some(&name), Some(&milliseconds(work.time_max).to_string())]).await?
         } else {
             one_row(session, PROBE, &[Some(&name)]).await?
@@ -192,15 +208,23 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
         let may_be_last = is_beside_log
             && row.is(7, "true")
             && (!saw(&row.get::<String>(9)?) || inner.own_is_like_pool || is_lent);
+        let Hex(role) = row.get(2)?;
+        let other_role = role != owner.name();
+        let decider = if may_be_last && is_recognised {
+            Some(Decider { pid, role, parsed_at: row.get(8)? })
+        } else {
+            None
+        };
         let probe = Probe {
             may_be_last_in: may_be_last.then(|| place.clone()),
-            knows_insert: may_be_last && row.get(8)?,
+            knows_insert: may_be_last && row.is(8, "true"),
+            decider,
             may_have_deferred: may_be_last && row.get(10)?,
             xid,
             is_read_only: still_read_only,
             pid,
             server,
-            other_role: row.get::<Hex>(2)?.0 != owner.name(),
+            other_role,
             settings_changed: row.get::<i64>(0)? != work.settings,
         };
         Ok((probe, place, is_stale))
@@ -261,18 +285,13 @@ pub(crate) fn as_owner(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
         .text("', 'hex'), 'UTF8'), true) IS NULL; ")
 }
 
-/// Adds the session's settings to the last query of a message, which runs after the transaction has ended. Those that
-/// were set only for the transaction are restored by then.
-pub(crate) fn settings_left(sql: Sql, probe: &Probe) -> Sql {
-    sql.text(if probe.settings_changed { SESSION_SETTINGS } else { "NULL::text" })
-}
-
-/// The same as a query of its own, if it is needed.
+/// Adds a query for the session's settings, if they have changed. It runs after the transaction has ended. Those that were set
+/// only for the transaction are restored by then.
 pub(crate) fn ask_settings_left(sql: Sql, probe: &Probe) -> Sql {
-    if probe.settings_changed { settings_left(sql.text("; ").ask("SELECT "), probe) } else { sql }
+    if probe.settings_changed { sql.text("; ").ask("SELECT ").text(SESSION_SETTINGS) } else { sql }
 }
 
-/// Reads the answer to [`settings_left`], which is the first column.
+/// Reads the answer to [`ask_settings_left`], which is the first column.
 pub(crate) fn read_settings(probe: &Probe, answer: &Answer) -> Result<Option<i64>, sqlx::Error> {
     probe.settings_changed.then(|| answer.last_row()?.get(0)).transpose()
 }

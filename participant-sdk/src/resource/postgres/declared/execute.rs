@@ -29,6 +29,7 @@ use crate::resource::ages::Age;
 use crate::resource::ending::{self, Phase2 as _};
 use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::{bounded, prompt};
+use crate::resource::postgres::branch::deciders::{Ability, Decider, Deciders};
 use crate::resource::postgres::branch::prepare::confirmed;
 use crate::resource::postgres::branch::probe::as_owner;
 use crate::resource::postgres::branch::{last, marker};
@@ -204,18 +205,16 @@ impl Trial {
             return Err(reason);
         }
         let Self { reservation, place, permit } = self;
-        if let [.., promise, fits] = answers.rows.as_slice()
-            && let (Ok(xid), Ok(knows_insert)) = (promise.get(0), fits.get(1))
-            && fits.get::<String>(0).is_ok_and(|found| found == place)
-        {
-            let (system, timeline) = &session.control.known().statements.server;
-            let evidence = evidence::of_last_branch(xid, system, timeline);
-            return Ok(ControlFlow::Break(last::offer(
-                reservation,
-                branch,
-                evidence,
-                Last { session, knows_insert, _permit: permit },
-            )));
+        if let Some((evidence, decider)) = session.as_last_branch(&answers, &place) {
+            // After an error the session is closed.
+            let ability = bounded(inner.deciders.ability(&decider, session.control.session())).await;
+            let ability = ability.map_err(|error| abort_reason("the branch failed", &error))?;
+            if ability != Ability::LacksRights {
+                let knows_insert = ability == Ability::KnowsInsert;
+                let deciders = inner.deciders.clone();
+                let work = Last { session, knows_insert, decider, deciders, _permit: permit };
+                return Ok(ControlFlow::Break(last::offer(reservation, branch, evidence, work)));
+            }
         }
         tokio::spawn(async move {
             tokio::time::sleep(UNFIT_PAUSE.get()).await;
@@ -240,6 +239,8 @@ impl Trial {
 struct Last {
     session: Session,
     knows_insert: bool,
+    decider: Decider,
+    deciders: Deciders,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -248,8 +249,9 @@ impl LastBranch for Last {
         Box::pin(async move {
             let sql = last::commit(&insert, self.knows_insert).text("; COMMIT; EXECUTE pactum_position");
             // After an error the session is closed.
-            let answers = bounded(unwarned(self.session.control.session(), sql)).await?;
-            self.session.release(&answers);
+            let answers = bounded(unwarned(self.session.control.session(), sql)).await;
+            self.deciders.note(self.decider, answers.is_ok());
+            self.session.release(&answers?);
             Ok(())
         })
     }
@@ -430,6 +432,18 @@ impl Session {
         if prompt(run(session, Sql::default().text(RESET))).await.is_ok() {
             self.control.answered();
         }
+    }
+
+    /// Reads the answers to `pactum_promise` and `pactum_last`. `None` if the work cannot commit with a record in this `place`.
+    fn as_last_branch(&self, answers: &Answer, place: &str) -> Option<(Evidence, Decider)> {
+        let [.., promise, fits] = answers.rows.as_slice() else { return None };
+        let known = self.control.known();
+        if !fits.is(0, "true") || *known.place != *place {
+            return None;
+        }
+        let (system, timeline) = &known.statements.server;
+        let evidence = evidence::of_last_branch(promise.get(0).ok()?, system, timeline);
+        Some((evidence, Decider { pid: self.pid(), role: fits.get(1).ok()?, parsed_at: fits.get(2).ok()? }))
     }
 
     /// The xid, and the position after the PREPARE: the last two rows.

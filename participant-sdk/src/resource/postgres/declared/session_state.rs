@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use super::plans::{Message, Plans};
 use crate::resource::hooks::BranchContext;
 use crate::resource::options::BeginOptions;
+use crate::resource::postgres::branch::deciders::parsed_at;
 use crate::resource::postgres::branch::settings::{
     Limits, milliseconds, rounded, session_limits, session_settings, shorter,
 };
@@ -33,13 +34,11 @@ macro_rules! own_statements {
             PREPARE pactum_promise AS SELECT pg_current_xact_id()::text, set_config('statement_timeout', '0', true), \
                    set_config('client_min_messages', 'warning', true), ",
             synchronous!(),
-            "; PREPARE pactum_last AS SELECT CASE WHEN ",
-            pactum_guards::may_insert_record!(),
-            " THEN ",
-            pactum_guards::place!(),
-            " END, ",
-            pactum_guards::knows_insert!(),
-            "::text; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
+            "; PREPARE pactum_last AS SELECT ",
+            pactum_guards::work_fits_record!(),
+            "::text, current_user::text, ",
+            parsed_at!(),
+            "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
             session_settings!()
         )
     };

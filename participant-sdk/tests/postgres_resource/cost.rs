@@ -1,0 +1,128 @@
+//! Counts what a transfer sends to its databases, so that it cannot grow unnoticed. `src/resource/postgres/branch.rs` gives the
+//! reason for each statement.
+
+use std::sync::{Arc, Mutex};
+
+use pactum::{BoxError, Context, Pactum, Statement};
+use pactum_process::Forwarder;
+use sqlx::PgPool;
+use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgSslMode};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::bank::{Bank, server, until};
+
+const INSERT: &str = "INSERT INTO ledger (key) VALUES ($1)";
+
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    round_trips: usize,
+    statements: usize,
+    /// Queries that are sent as text. The server plans them each time, which costs as much as several other statements.
+    unprepared_queries: usize,
+}
+
+/// Removes the whole messages from what a server has sent, and returns how many of them complete a statement.
+fn take_completions(received: &mut Vec<u8>) -> usize {
+    let mut completions = 0;
+    while let Some(&[kind, length @ ..]) = received.first_chunk::<5>() {
+        let end = 1 + u32::from_be_bytes(length) as usize;
+        if received.len() < end {
+            break;
+        }
+        received.drain(..end);
+        completions += usize::from(kind == b'C');
+    }
+    completions
+}
+
+/// Forwards one connection. A round trip begins when the client speaks after the server has.
+async fn count(mut client: TcpStream, cost: Arc<Mutex<Cost>>) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", server().port())).await?;
+    client.set_nodelay(true)?;
+    let mut up = vec![0; 65536];
+    let mut down = vec![0; 65536];
+    let mut received = Vec::new();
+    let mut is_answered = true;
+    loop {
+        let (bytes, to) = tokio::select! {
+            read = client.read(&mut up) => {
+                let bytes = &up[..read?];
+                let mut cost = cost.lock().unwrap();
+                cost.round_trips += usize::from(std::mem::take(&mut is_answered));
+                cost.unprepared_queries += String::from_utf8_lossy(bytes).matches("SELECT").count();
+                (bytes, &mut server)
+            }
+            read = server.read(&mut down) => {
+                let bytes = &down[..read?];
+                is_answered = true;
+                received.extend_from_slice(bytes);
+                cost.lock().unwrap().statements += take_completions(&mut received);
+                (bytes, &mut client)
+            }
+        };
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        to.write_all(bytes).await?;
+    }
+}
+
+/// The README's program, with the log in the second database. Returns the cheapest of some transfers, since others include
+/// the first use of a session or a periodic scan.
+async fn cost_of_a_transfer(at_commit: bool) -> Cost {
+    let cost = Arc::<Mutex<Cost>>::default();
+    let counted = Arc::clone(&cost);
+    let forwarder = Forwarder::start(move |socket| {
+        let counting = count(socket, Arc::clone(&counted));
+        async { drop(counting.await) }
+    });
+    let forwarder = forwarder.await.unwrap();
+    let banks = [Bank::open().await, Bank::open().await];
+    let pools: [PgPool; 2] = banks.each_ref().map(|bank| {
+        let options: PgConnectOptions = forwarder.url(&bank.url).parse().unwrap();
+        PgPoolOptions::new()
+            .test_before_acquire(false)
+            .connect_lazy_with(options.ssl_mode(PgSslMode::Disable))
+    });
+    let pactum = Pactum::embedded_strict(banks[1].url.as_str()).await.unwrap();
+    let first = pactum.postgres("first", pools[0].clone()).await.unwrap();
+    let second = pactum.postgres("second", pools[1].clone()).await.unwrap();
+    let mut costs = Vec::new();
+    for key in 0..20_i64 {
+        let transfer = async |tx: Context| -> Result<(), BoxError> {
+            for resource in [&first, &second] {
+                if at_commit {
+                    resource.at_commit(&tx, Statement::new(INSERT).bind(key)).await?;
+                } else {
+                    let mut branch = resource.begin(&tx).await?;
+                    sqlx::query(INSERT).bind(key).execute(&mut *branch).await?;
+                }
+            }
+            Ok(())
+        };
+        pactum.atomic(transfer).await.unwrap();
+        let is_idle = |pool: &PgPool| pool.num_idle() == pool.size() as usize;
+        until("the connections are back", async || pools.iter().all(is_idle).then_some(())).await;
+        costs.push(std::mem::take(&mut *cost.lock().unwrap()));
+    }
+    costs.into_iter().min().unwrap()
+}
+
+/// Each branch has a round trip for its begin, its work, its check, its PREPARE or COMMIT, and its return to the pool. The
+/// eleventh is the COMMIT PREPARED.
+#[tokio::test]
+async fn a_transfer_on_connections_of_sqlx() {
+    assert_eq!(
+        cost_of_a_transfer(false).await,
+        Cost { round_trips: 11, statements: 37, unprepared_queries: 3 }
+    );
+}
+
+#[tokio::test]
+async fn a_transfer_with_at_commit() {
+    assert_eq!(
+        cost_of_a_transfer(true).await,
+        Cost { round_trips: 4, statements: 22, unprepared_queries: 0 }
+    );
+}
