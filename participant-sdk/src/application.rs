@@ -70,11 +70,11 @@ mod description;
 mod details;
 mod drivers;
 pub(crate) mod endpoint;
-mod gates;
 mod gid;
 pub(crate) mod here;
 mod injection;
 mod local;
+mod losers;
 mod members;
 pub(crate) mod mode;
 pub(crate) mod outcome;
@@ -108,10 +108,10 @@ pub use self::connector::Connector;
 use self::description::Descriptions;
 use self::details::Details;
 pub use self::endpoint::Tls;
-use self::gates::Gates;
 use self::gid::GidMaker;
 use self::here::Calls;
 use self::local::Local;
+use self::losers::Losers;
 use self::members::Follower;
 use self::mode::{Mode, mode_options};
 pub use self::outcome::{Outcome, Standing};
@@ -219,9 +219,9 @@ impl Pactum {
         })
     }
 
-    /// How many calls wait because their closure often ends in deadlocks. For your metrics.
+    /// How many calls wait to run again after a deadlock. For your metrics.
     pub fn held_back(&self) -> usize {
-        self.shared.gates.waiting()
+        self.shared.losers.waiting()
     }
 
     /// The cluster's name. `None` while no coordinator is connected.
@@ -388,7 +388,7 @@ impl Builder {
             changes,
             descriptions: Descriptions::default(),
             gids: GidMaker::default(),
-            gates: Gates::default(),
+            losers: Losers::default(),
             connect_timeout: self.connect_timeout,
             grace: self.grace,
             mode: self.mode,
@@ -418,7 +418,7 @@ pub(crate) struct Shared {
     changes: watch::Sender<u64>,
     descriptions: Descriptions,
     gids: GidMaker,
-    gates: Gates,
+    losers: Losers,
     connect_timeout: Duration,
     grace: Duration,
     mode: Mode,

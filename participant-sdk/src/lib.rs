@@ -84,6 +84,7 @@
 //! * Before migrations, wait for [`Pactum::recovered`].
 
 pub mod application;
+mod blocked;
 pub mod catch_up;
 pub mod context;
 #[cfg(feature = "embedded-lean")]

@@ -110,6 +110,65 @@ async fn a_closure_runs_again_after_a_deadlock() {
     town.nothing_is_left().await;
 }
 
+/// Three younger calls wait for a row of the loser, and one for a row that has no part in the deadlock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
+    let town = Town::new().await;
+    let (winner, bystander) = (town.begin().await, town.begin().await);
+    town.b.apply(winner.context(), &entry("0")).await.unwrap();
+    town.a.apply(bystander.context(), &entry("3")).await.unwrap();
+    let begin = || town.pactum.begin().timeout(Duration::from_mins(1));
+    let waiting = async |bank: &Bank, count: i64| {
+        let sql = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+        until_ok("the lock waits", || async {
+            let found: i64 = sqlx::query_scalar(sql).fetch_one(bank.books.pool()).await.unwrap();
+            if found == count { Ok(()) } else { Err(format!("{found} wait")) }
+        })
+        .await;
+    };
+    let loser = begin().run(async |tx| {
+        for (bank, account) in [(&town.a, "2"), (&town.a, "0"), (&town.b, "0")] {
+            drop(bank.work(&tx, &entry(account)).await?);
+        }
+        Ok(())
+    });
+    let runs = [(); 4].map(|()| AtomicUsize::new(0));
+    let work = async |tx: Context, call: usize, account: &'static str| {
+        runs[call].fetch_add(1, Ordering::Relaxed);
+        drop(town.a.work(&tx, &entry(account)).await?);
+        // The first call must not get through between the loser's abort and its own.
+        if call == 0 {
+            drop(town.a.work(&tx, &entry("3")).await?);
+        }
+        Ok::<_, BoxError>(())
+    };
+    let others = async {
+        waiting(&town.b, 1).await;
+        tokio::try_join!(
+            begin().atomic(|tx| work(tx, 0, "0")),
+            begin().total_timeout(SOON * 2).atomic(|tx| work(tx, 1, "0")),
+            town.pactum.transaction_once(|tx| work(tx, 2, "0")),
+            begin().atomic(|tx| work(tx, 3, "3")),
+        )
+    };
+    let close_the_circle = async {
+        waiting(&town.a, 4).await;
+        town.a.apply(winner.context(), &entry("2")).await.unwrap();
+        until_ok("the second run", || async {
+            if runs[0].load(Ordering::Relaxed) > 1 { Ok(()) } else { Err(String::from("it has run once")) }
+        })
+        .await;
+        assert!(winner.commit().await.unwrap().is_committed());
+        assert!(bystander.commit().await.unwrap().is_committed());
+    };
+    let (loser, others, ()) = tokio::join!(loser, others, close_the_circle);
+    loser.unwrap();
+    others.unwrap();
+    assert_eq!(runs.each_ref().map(|runs| runs.load(Ordering::Relaxed)), [2, 1, 1, 1]);
+    assert_eq!(town.a.books.ledger().await.unwrap().len(), 9);
+    town.nothing_is_left().await;
+}
+
 fn add(account: &'static str) -> Statement {
     Statement::new("UPDATE accounts SET balance = balance + 1 WHERE id = $1").bind(account).rows(1)
 }

@@ -7,7 +7,6 @@ use std::fmt::Display;
 use std::future::Future;
 
 use super::Pactum;
-use super::gates::Site;
 use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs, give_up};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
@@ -41,7 +40,8 @@ impl Pactum {
     /// * Each run gets a clone of the closure. So it may own and consume values that are `Clone`. It cannot change a variable
     ///   outside of it, since that would keep the changes of an aborted run. Return the new value instead.
     /// * Runs that Pactum aborts to end a deadlock do not count, until the timeout of the first run has passed. The next
-    ///   run is as old as the first, and the youngest transaction of a deadlock aborts. So each one gets through.
+    ///   run is as old as the first, and the youngest transaction of a deadlock aborts. So each one gets through. Younger
+    ///   runs that wait behind the aborted one are aborted with it, and all of them run again one at a time.
     ///
     /// # Errors
     /// The closure's error, unchanged: the transaction aborts. Or a [`TransactionError`] that was converted into that
@@ -125,15 +125,16 @@ where
 }
 
 /// Runs the closure in at most `max` transactions. The inner result is that of its last run.
-async fn repeat<T, E, W: Future<Output = Result<T, E>>, F: FnMut(Context) -> W>(
+async fn repeat<T, E, W: Future<Output = Result<T, E>>>(
     begin: Begin,
     max: usize,
-    mut work: F,
+    mut work: impl FnMut(Context) -> W,
     judge: fn(&E) -> Failure,
 ) -> Result<Result<T, E>, TransactionError> {
-    let mut runs = Runs::new(begin.named_after::<W>(), max, Site::of::<F, W>())?;
+    let mut runs = Runs::new(begin.named_after::<W>(), max)?;
     loop {
         let transaction = runs.begin().await?;
+        let run = runs.register(&transaction);
         let result = tokio::select! {
             biased;
             result = inside(transaction.context(), &mut work) => Some(result),
@@ -141,7 +142,7 @@ async fn repeat<T, E, W: Future<Output = Result<T, E>>, F: FnMut(Context) -> W>(
         };
         let Some(result) = result else { return Err(give_up(transaction).await) };
         let failure = result.as_ref().err().map(judge);
-        match runs.end(transaction, failure).await {
+        match runs.end(transaction, run, failure).await {
             Next::Return => return Ok(result),
             Next::Fail(error) => return Err(error),
             Next::Repeat => {}

@@ -4,14 +4,16 @@
 //! lock, a serialization failure, a coordinator that ended or was overloaded, a commit record that was not written.
 //! If the outcome is unknown or heuristic it never runs again, because the work might be done twice (law 5).
 //!
-//! A run that is aborted to end a deadlock has lost only to an older transaction. So it is repeated soon, with the age of the
-//! first run, until that run's timeout has passed. `gates.rs` keeps such deadlocks rare.
+//! A run that is aborted to end a deadlock has lost only to an older transaction. So it is repeated, with the age of the
+//! first run, until that run's timeout has passed. The runs that wait behind it give way too (`blocked.rs`), and all of them
+//! take turns (`losers.rs`).
 //!
 //! Nothing here is generic and the futures are boxed, so a service does not compile this again for each closure.
 
 use std::error::Error;
 use std::fmt::Display;
 use std::future::{Ready, pending, ready};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -20,13 +22,14 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
-use super::gates::{Place, Site, Ticket};
+use super::losers::Turn;
 use super::outcome::Outcome;
 use super::transaction::{Begin, Transaction};
+use crate::blocked::{Abort, Run};
 use crate::context::Context;
 use crate::error::statuses::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
@@ -49,6 +52,8 @@ const RUN_TIME_MIN: Duration = Duration::from_millis(250);
 /// The SQLSTATE of each statement after one that has failed.
 const FAILED_BEFORE: &str = "25P02";
 
+const GAVE_WAY: &str = "it waited behind a deadlock, and runs again";
+
 /// The runs of one closure. Each is a transaction of its own.
 pub(super) struct Runs {
     begin: Begin,
@@ -59,10 +64,14 @@ pub(super) struct Runs {
     /// The pause before the next run. `None` before the first.
     pause: Option<Duration>,
     may_repeat: bool,
-    /// `None` inside another transaction, which must not wait at a gate with its locks.
-    ticket: Option<Ticket>,
-    /// That of the present run.
-    place: Option<Place>,
+    /// Inside another transaction, a call must not wait for a turn with that one's locks.
+    is_nested: bool,
+    /// When the latest run began.
+    began: Instant,
+    /// How long that run took, if the next one must wait for a turn.
+    lost: Option<Duration>,
+    /// A call keeps its turn for all further runs.
+    turn: Option<Turn>,
     /// The gid and the deadline of the first run, once it has ended.
     first: Option<(Gid, Instant)>,
     /// The gid whose age the next run has.
@@ -97,10 +106,10 @@ type Begun = Result<Transaction, BeginError>;
 
 impl Runs {
     /// Allows 1 to `max` runs.
-    pub(super) fn new(begin: Begin, max: usize, site: Site) -> Result<Self, BeginError> {
+    pub(super) fn new(begin: Begin, max: usize) -> Result<Self, BeginError> {
         let running = begin.shared.admit(&begin.details)?;
         let outer = Context::current();
-        let ticket = outer.is_none().then(|| begin.shared.gates.ticket(site));
+        let is_nested = outer.is_some();
         if let Some(outer) = outer
             && !begin.details.is_independent
             && !begin.shared.warned_of_nesting.swap(true, Ordering::Relaxed)
@@ -124,8 +133,10 @@ impl Runs {
             pauses,
             pause: None,
             may_repeat: max > 1,
-            ticket,
-            place: None,
+            is_nested,
+            began: Instant::now(),
+            lost: None,
+            turn: None,
             first: None,
             age: None,
         })
@@ -150,38 +161,63 @@ impl Runs {
     /// Begins the transaction of the next run.
     pub(super) fn begin(&mut self) -> Either<Ready<Begun>, BoxFuture<'_, Begun>> {
         // Usually a coordinator is connected, and there is nothing to wait for and no box.
-        if self.pause.is_none() {
-            self.place = self.ticket.as_ref().and_then(Ticket::try_enter);
-            if self.place.is_some() == self.ticket.is_some()
-                && let Some(begun) = self.next().begin_admitted(self.running.clone(), None).now_or_never()
-            {
-                return Either::Left(ready(begun));
-            }
+        if self.pause.is_none()
+            && let Some(begun) = self.next().begin_admitted(self.running.clone(), None).now_or_never()
+        {
+            return Either::Left(ready(begun));
         }
         Either::Right(Box::pin(async move {
             if let Some(pause) = self.pause {
                 tokio::time::sleep(pause).await;
             }
-            if let (Some(ticket), None) = (&self.ticket, &self.place) {
-                self.place = Some(ticket.enter(self.begin.details.timeout.min(self.time_left() / 2)).await);
+            if let Some(lost) = self.lost.take() {
+                // Most of a total timeout is left for the run itself.
+                let patience = self.begin.details.timeout.min(self.time_left().saturating_sub(lost) / 2);
+                self.turn = tokio::time::timeout(patience, self.begin.shared.losers.turn(lost)).await.ok();
             }
             self.next().begin_admitted(self.running.clone(), self.age).await
         }))
     }
 
+    /// Notes the run that has just begun.
+    pub(super) fn register(&mut self, transaction: &Transaction) -> Run {
+        self.began = Instant::now();
+        let id = transaction.id();
+        // A total timeout might leave no time for another run.
+        let may_give_way = self.may_repeat && self.until.is_none() && self.needs_turn();
+        let abort = may_give_way.then(|| -> Abort {
+            let shared = Arc::clone(&self.begin.shared);
+            Box::new(move || shared.tell_abort(id, &[], GAVE_WAY))
+        });
+        Run::new(id.gid, abort)
+    }
+
+    fn needs_turn(&self) -> bool {
+        !self.is_nested && self.turn.is_none()
+    }
+
     /// Commits the transaction of a run, or aborts it if the closure has failed.
-    pub(super) fn end(&mut self, transaction: Transaction, failure: Option<Failure>) -> BoxFuture<'_, Next> {
+    pub(super) fn end(
+        &mut self,
+        transaction: Transaction,
+        run: Run,
+        failure: Option<Failure>,
+    ) -> BoxFuture<'_, Next> {
         Box::pin(async move {
             let (first, deadline) = *self.first.get_or_insert((transaction.id().gid, transaction.deadline()));
+            let gives_way = run.finish() && failure.as_ref().is_none_or(|failure| failure.is_certain);
             let (error, again) = match &failure {
+                _ if gives_way => give_way(transaction).await,
                 None => commit(transaction).await,
                 Some(failure) => abort(transaction, failure).await,
             };
             let has_lost = error.as_ref().is_some_and(has_lost_deadlock);
-            if let Some(place) = self.place.take() {
-                place.leave(has_lost);
+            if has_lost {
+                run.abort_those_behind();
+                self.lost = self.needs_turn().then(|| self.began.elapsed());
             }
-            let pause = if has_lost && self.may_repeat && tokio::time::Instant::now() < deadline.into() {
+            let is_in_time = tokio::time::Instant::now() < deadline.into();
+            let pause = if gives_way || (has_lost && self.may_repeat && is_in_time) {
                 self.age = Some(first);
                 Some(PAUSE_AFTER_DEADLOCK.mul_f32(rand::random()))
             } else {
@@ -240,6 +276,19 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
             (Some(TransactionError::Heuristic { id, outcome }), None)
         }
         Ok(_) | Err(_) => (None, failure.again.or(is_conflict.then_some(Duration::ZERO))),
+    }
+}
+
+/// Ends a run that was aborted because it waited behind a deadlock, whatever its closure has returned.
+async fn give_way(transaction: Transaction) -> Ended {
+    let id = transaction.id();
+    let failure = Failure::last(&GAVE_WAY);
+    match abort(transaction, &failure).await {
+        (None, _) => {
+            let reason = AbortReason::caused_by(AbortCause::Deadlock, GAVE_WAY);
+            (Some(TransactionError::Aborted { id, reason }), Some(Duration::ZERO))
+        }
+        ended => ended,
     }
 }
 

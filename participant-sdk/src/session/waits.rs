@@ -12,6 +12,7 @@ use tracing::debug;
 
 use super::hooks::caught;
 use super::{Input, Shared};
+use crate::blocked;
 use crate::resource::DynResource;
 use crate::resource::LockWait;
 
@@ -34,6 +35,7 @@ pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
 
 async fn report(resource: &dyn DynResource, shared: &Shared) {
     let (mut known, mut pace, mut deadlocks) = (Vec::new(), Pace::new(), shared.reported.deadlocks());
+    let blocked = blocked::Waits::new();
     loop {
         tokio::select! {
             () = sleep(pace.interval) => {}
@@ -48,6 +50,7 @@ async fn report(resource: &dyn DynResource, shared: &Shared) {
         pace.looked(asked.elapsed(), !waits.is_empty(), is_new);
         if is_new {
             shared.reported.set(resource.name(), &waits);
+            blocked.set(&waits);
             known.clone_from(&waits);
         }
         // The last waits must be taken back.

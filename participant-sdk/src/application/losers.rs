@@ -1,0 +1,85 @@
+//! Calls that have lost a deadlock run again one at a time.
+//!
+//! The more transactions wait for the same rows, the more of them are in a circle, until hardly any commits. A call that waits
+//! here holds no lock and no connection. Calls that have met no deadlock never wait here.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+
+/// The queue of one application.
+#[derive(Debug, Default)]
+pub(super) struct Losers {
+    /// Closes when the latest turn ends. The mutex is fair, so its waiters are the queue.
+    latest: AssertUnwindSafe<Mutex<Option<oneshot::Receiver<()>>>>,
+    waiting: TaskTracker,
+    has_warned: AtomicBool,
+}
+
+/// The next call runs when this is dropped.
+#[derive(Debug)]
+pub(super) struct Turn {
+    _end: oneshot::Sender<()>,
+}
+
+impl Losers {
+    /// Waits for the turn of a call whose lost run has taken this long.
+    pub(super) async fn turn(&self, lost: Duration) -> Turn {
+        if !self.waiting.is_empty() && !self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "calls wait to run again after deadlocks: use the databases in the same order everywhere"
+            );
+        }
+        let _waiting = self.waiting.token();
+        let mut latest = self.latest.lock().await;
+        if let Some(ended) = &mut *latest {
+            // The call ahead may be slow, or wait for this one. To wait longer would cost more than to lose again.
+            timeout(lost, ended).await.ok();
+        }
+        let (end, ended) = oneshot::channel();
+        *latest = Some(ended);
+        Turn { _end: end }
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    const LOST: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_take_turns_and_a_cancelled_one_leaves_nothing() {
+        let losers = Losers::default();
+        let first = losers.turn(LOST).now_or_never().unwrap();
+        let mut queue = [(); 3].map(|()| losers.turn(LOST).boxed());
+        assert!(queue.iter_mut().all(|call| call.now_or_never().is_none()));
+        let [cancelled, mut second, mut third] = queue;
+        drop(cancelled);
+        assert!((&mut second).now_or_never().is_none());
+        assert_eq!(losers.waiting(), 2);
+        drop(first);
+        let second = second.now_or_never().unwrap();
+        assert!((&mut third).now_or_never().is_none());
+        drop(second);
+        assert!(third.now_or_never().is_some());
+        assert_eq!(losers.waiting(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_does_not_end_does_not_stop_the_queue() {
+        let losers = Losers::default();
+        let _endless = losers.turn(LOST).await;
+        timeout(LOST * 2, losers.turn(LOST)).await.unwrap();
+    }
+}
