@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import requests
-from gateway_django_pair import Pair, shown
+from gateway_django_pair import Pair
 from gateway_stage import ENVIRONMENT, postgres, processes, report, say, start_server
 from patroni_cluster import reserve_port
 
@@ -147,7 +147,6 @@ def run(command: str, has_peer_ports: bool, log: Any) -> int:
     processes.run([*django, "shell", "-c", "import catalogue"], **options)
     for name in names:
         sql(server, name, (PROJECT / f"{name}.sql").read_text())
-    sql(server, "orders", *(block for block in shown("sql", "gateway") if "procrastinate" in block))
 
     address, ready = f"127.0.0.1:{reserve_port()}", Path(log.name)
     gunicorn = (
