@@ -167,8 +167,10 @@ impl Link {
             return Err(SqlError::lost(Closed::Server));
         }
         send(&mut self.proxy);
-        let Some(Event::Replied(reply)) = self.next(false).await.map_err(SqlError::lost)? else {
-            return Err(SqlError::lost("the server has answered something else"));
+        let reply = match self.next(false).await.map_err(SqlError::lost)? {
+            Some(Event::Replied(reply)) => reply,
+            Some(Event::NotBegun(_)) => return Err(SqlError::lost("the server has refused BEGIN")),
+            _ => return Err(SqlError::lost("the server has answered something else")),
         };
         self.is_lost = false;
         let Some(error) = reply.error else { return Ok(reply) };

@@ -132,6 +132,7 @@ impl Session {
                 }
             }
             Event::Ping => return Break(refusals::stopping()),
+            Event::NotBegun(error) => return Break(error),
             Event::Escaped => {
                 let transaction = self.open.as_ref().map(|open| tracing::field::display(open.context.id()));
                 tracing::error!(

@@ -80,13 +80,15 @@ async fn random_pipelines_get_the_servers_answers_and_a_transaction_can_follow()
     let mut through = stand.client("a").await;
     for seed in crate::seeds(200, 50_000) {
         let mut dice = StdRng::seed_from_u64(seed);
-        let messages: Vec<_> = (0..dice.random_range(1..12)).map(|_| step(&mut dice)).collect();
-        let expected = transcript(&mut direct, &messages, false).await;
-        assert_eq!(transcript(&mut through, &messages, seed % 4 == 0).await, expected, "seed {seed}");
-        if seed % 10 == 0 {
+        let mut messages: Vec<_> = (0..dice.random_range(1..12)).map(|_| step(&mut dice)).collect();
+        if dice.random() {
+            // After a branch, the gateway answers the BEGIN itself.
             through.begin().await;
             through.run("COMMIT").await;
+            messages.insert(0, query("BEGIN"));
         }
+        let expected = transcript(&mut direct, &messages, false).await;
+        assert_eq!(transcript(&mut through, &messages, seed % 4 == 0).await, expected, "seed {seed}");
     }
 }
 

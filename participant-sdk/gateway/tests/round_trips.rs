@@ -1,7 +1,6 @@
 //! The gateway sends its statements together with those of its client.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 use pactum_gateway::{Database, Options};
 use pactum_process::Forwarder;
@@ -9,21 +8,70 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::client::{Client, bind, execute, extended, message, query, sync};
-use crate::stand::{Stand, server};
+use crate::stand::{NONE, Stand, server};
 
-/// Counts how often the gateway speaks after the server has. Its own sessions count only when they commit.
-async fn count(mut gateway: TcpStream, trips: Arc<AtomicU32>) -> std::io::Result<()> {
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    /// How often the gateway has spoken after the server.
+    round_trips: usize,
+    statements: usize,
+    /// The statements that were not prepared before.
+    parsed: usize,
+}
+
+/// What stands between the gateway and its server.
+#[derive(Default)]
+struct Wire {
+    counts: Counts,
+    /// Whether a BEGIN gets a syntax error.
+    breaks_begin: bool,
+}
+
+impl Wire {
+    /// `bytes` are whole messages.
+    fn pass(&mut self, mut bytes: &mut [u8]) {
+        while let Some(length) = bytes.get(1..5) {
+            let length = u32::from_be_bytes(length.try_into().unwrap()) as usize;
+            let (message, rest) = bytes.split_at_mut(1 + length);
+            let in_text = String::from_utf8_lossy(&message[5..]).split("; ").count();
+            match message[0] {
+                b'Q' => {
+                    self.counts.statements += in_text;
+                    self.counts.parsed += in_text;
+                }
+                b'P' => self.counts.parsed += 1,
+                b'E' => self.counts.statements += 1,
+                _ => {}
+            }
+            if self.breaks_begin
+                && let Some(start) = message.windows(5).position(|word| word == b"BEGIN")
+            {
+                message[start] = b'X';
+            }
+            bytes = rest;
+        }
+    }
+}
+
+/// A client's session counts from its first branch on. The gateway's own sessions count only when they commit.
+async fn forward(mut gateway: TcpStream, wire: Arc<Mutex<Wire>>) -> std::io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", server().port())).await?;
-    let (mut up, mut down, mut is_lent, mut is_answered) = (vec![0; 65536], vec![0; 65536], false, true);
+    let (mut up, mut down) = (vec![0; 65536], vec![0; 65536]);
+    let mut is_lent = false;
+    let mut is_answered = true;
     loop {
         let (bytes, to) = tokio::select! {
             read = gateway.read(&mut up) => {
-                let bytes = &up[..read?];
-                let text = String::from_utf8_lossy(bytes);
+                let bytes = &mut up[..read?];
+                let text = String::from_utf8_lossy(bytes).into_owned();
                 is_lent |= text.contains("pactum_guard");
-                let counts = std::mem::take(&mut is_answered) && (is_lent || text.contains("COMMIT PREPARED"));
-                trips.fetch_add(counts.into(), Relaxed);
-                (bytes, &mut server)
+                if is_lent || text.contains("COMMIT PREPARED") {
+                    let mut wire = wire.lock().unwrap();
+                    wire.counts.round_trips += usize::from(is_answered);
+                    wire.pass(bytes);
+                }
+                is_answered = false;
+                (&*bytes, &mut server)
             }
             read = server.read(&mut down) => {
                 is_answered = true;
@@ -37,47 +85,152 @@ async fn count(mut gateway: TcpStream, trips: Arc<AtomicU32>) -> std::io::Result
     }
 }
 
-/// The log has one more. By hand there are eight, and one for the decision.
-#[tokio::test]
-async fn a_transfer_takes_ten_round_trips_and_eleven_in_the_extended_protocol() {
-    let trips = Arc::new(AtomicU32::new(0));
-    let counted = Arc::clone(&trips);
+async fn watched() -> (Stand, Arc<Mutex<Wire>>, Forwarder) {
+    let wire = Arc::<Mutex<Wire>>::default();
+    let shared = Arc::clone(&wire);
     let forwarder = Forwarder::start(move |socket| {
-        let counting = count(socket, Arc::clone(&counted));
-        async { drop(counting.await) }
+        let forwarding = forward(socket, Arc::clone(&shared));
+        async { drop(forwarding.await) }
     });
     let forwarder = forwarder.await.unwrap();
-    let stand = Stand::with(server(), Options::default(), |name, url| {
-        Database::new(name, &forwarder.url(url)).unwrap()
-    })
-    .await;
-    let (mut a, mut b) = stand.both().await;
-    let mut counts = Vec::new();
-    // The first also asks which server each session has.
-    for (id, is_extended) in [(1, false), (2, false), (3, true)] {
-        let run = async |client: &mut Client, text: &str| {
-            let messages = if is_extended {
-                vec![extended(text), message(b'C', b"P\0"), sync()]
-            } else {
-                vec![query(text)]
-            };
-            let answers = client.exchange(&messages).await;
-            answers.iter().find_map(|answer| answer.strip_prefix("D ")).unwrap_or_default().to_owned()
+    let database = |name: &str, url: &str| Database::new(name, &forwarder.url(url)).unwrap();
+    let stand = Stand::with(server(), Options::default(), database).await;
+    (stand, wire, forwarder)
+}
+
+/// A client whose next BEGIN is delayed.
+async fn after_a_branch(stand: &Stand, database: &str) -> Client {
+    let mut client = stand.client(database).await;
+    client.begin().await;
+    client.run("COMMIT").await;
+    client
+}
+
+#[derive(Clone, Copy)]
+enum Protocol {
+    Simple,
+    Extended,
+    /// BEGIN and COMMIT are simple, and the pool checks a connection that returns.
+    LikeSqlx,
+}
+
+impl Protocol {
+    async fn run(self, client: &mut Client, text: &str) -> String {
+        let answers = match (self, text) {
+            (Self::Simple, _) | (Self::LikeSqlx, "BEGIN") => client.ask(text).await,
+            (Self::LikeSqlx, "COMMIT") => {
+                client.run(text).await;
+                client.exchange(&[sync()]).await
+            }
+            _ => client.exchange(&[extended(text), message(b'C', b"P\0"), sync()]).await,
         };
-        let insert = format!("INSERT INTO items VALUES ({id})");
-        run(&mut a, "BEGIN").await;
-        let context = run(&mut a, "SELECT pactum.begin(600)").await;
-        run(&mut a, &insert).await;
-        run(&mut b, "BEGIN").await;
-        let branch = run(&mut b, &format!("SELECT pactum.join('{context}')")).await;
-        run(&mut b, &insert).await;
-        run(&mut b, "COMMIT").await;
-        run(&mut a, &format!("SELECT pactum.include('{branch}')")).await;
-        run(&mut a, "COMMIT").await;
-        assert_eq!(stand.items().await.map(|items| items.len()), [id; 2]);
-        counts.push(trips.swap(0, Relaxed));
+        answers.iter().find_map(|answer| answer.strip_prefix("D ")).unwrap_or_default().to_owned()
     }
-    assert_eq!(counts[1..], [10, 11]);
+
+    async fn transfer(self, a: &mut Client, b: &mut Client, id: usize) {
+        let insert = format!("INSERT INTO items VALUES ({id})");
+        self.run(a, "BEGIN").await;
+        let context = self.run(a, "SELECT pactum.begin(600)").await;
+        self.run(a, &insert).await;
+        self.run(b, "BEGIN").await;
+        let branch = self.run(b, &format!("SELECT pactum.join('{context}')")).await;
+        self.run(b, &insert).await;
+        self.run(b, "COMMIT").await;
+        self.run(a, &format!("SELECT pactum.include('{branch}')")).await;
+        self.run(a, "COMMIT").await;
+    }
+}
+
+/// Each branch has four round trips, and the log has one more that is not counted here:
+/// 1. BEGIN, the query that marks the branch, and its guard;
+/// 2. the client's INSERT;
+/// 3. the check, the end of the guard, PREPARE TRANSACTION, and the WAL position. Since the gateway is no superuser here, three more
+///    statements switch to its role;
+/// 4. COMMIT PREPARED.
+///
+/// In the extended protocol, the server also gets the Parse and Bind of each call and COMMIT. `include` and BEGIN then have round
+/// trips of their own.
+#[tokio::test]
+async fn a_transfer_takes_these_round_trips_and_statements() {
+    let (stand, wire, _forwarder) = watched().await;
+    let (mut a, mut b) = stand.both().await;
+    let take_counts = || std::mem::take(&mut wire.lock().unwrap().counts);
+    // The first one prepares the statements, and asks which server each session has.
+    Protocol::Simple.transfer(&mut a, &mut b, 1).await;
+    stand.items().await;
+    take_counts();
+    let cases = [
+        (Protocol::Simple, Counts { round_trips: 8, statements: 24, parsed: 8 }),
+        (Protocol::LikeSqlx, Counts { round_trips: 9, statements: 24, parsed: 11 }),
+        (Protocol::Extended, Counts { round_trips: 11, statements: 24, parsed: 13 }),
+    ];
+    for (id, (protocol, expected)) in (2..).zip(cases) {
+        protocol.transfer(&mut a, &mut b, id).await;
+        assert_eq!(stand.items().await.map(|items| items.len()), [id; 2]);
+        assert_eq!(take_counts(), expected);
+    }
+    assert_eq!(a.exchange(&[sync()]).await, ["Z I"]);
+    assert_eq!(take_counts().round_trips, 1, "a later check of the connection reaches the server");
+}
+
+#[tokio::test]
+async fn nothing_runs_after_a_delayed_begin_that_fails() {
+    let (stand, wire, _forwarder) = watched().await;
+    let insert = "INSERT INTO items VALUES (1)";
+    let call = "SELECT pactum.begin()";
+    let starts = [
+        vec![],
+        sync(),
+        extended(insert),
+        query(call),
+        extended(call),
+        query("SELECT pactum.begin(0)"),
+        query("SAVEPOINT s"),
+        query("COMMIT"),
+    ];
+    for database in ["b", "b_strict"] {
+        for start in &starts {
+            let mut client = after_a_branch(&stand, database).await;
+            wire.lock().unwrap().breaks_begin = true;
+            assert_eq!(client.ask("BEGIN").await, ["C BEGIN", "Z T"]);
+            let answers = client.exchange(&[start.clone(), query(insert), sync(), query(insert)]).await;
+            assert!(
+                matches!(&answers[..], [only] if only.starts_with("F ")),
+                "{}: {answers:?}",
+                start.escape_ascii()
+            );
+            wire.lock().unwrap().breaks_begin = false;
+        }
+    }
+    assert_eq!(stand.items().await, NONE);
+}
+
+#[tokio::test]
+async fn a_statement_that_travels_with_its_begin_can_be_cancelled() {
+    let stand = Stand::start().await;
+    let mut holder = stand.client("b").await;
+    holder.run("SELECT pg_advisory_lock(1)").await;
+    let mut client = after_a_branch(&stand, "b").await;
+    client.run("BEGIN").await;
+    client.send(&query("SELECT pg_advisory_lock(1)")).await;
+    stand.waiting(1, 1).await;
+    let mut canceller = Client::open(stand.port).await;
+    let request = [&80_877_102_u32.to_be_bytes()[..], &client.key].concat();
+    canceller.send(&message(0, &request)[1..]).await;
+    assert_eq!(client.answers().await[1..], ["E 57014", "Z E"]);
+}
+
+#[tokio::test]
+async fn a_level_that_travels_with_its_begin_does_not_count_as_work() {
+    let stand = Stand::start().await;
+    let mut a = stand.client("a").await;
+    let context = a.begin().await;
+    let mut b = after_a_branch(&stand, "b").await;
+    b.run("BEGIN").await;
+    b.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await;
+    b.run(&format!("SELECT pactum.join('{context}')")).await;
+    stand.send(1, "INSERT INTO items VALUES (1)").await;
+    assert_eq!(b.run("SELECT count(*) FROM items").await, "1");
 }
 
 #[tokio::test]

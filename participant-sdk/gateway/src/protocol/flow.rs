@@ -23,6 +23,8 @@ const DUE_MAX: usize = 4096;
 pub(super) enum Owner {
     Client,
     Gateway,
+    /// It belongs to a delayed BEGIN, whose client has its answer already (`proxy/shortcuts.rs`).
+    Begin,
     /// It precedes a message of the client, who gets only an error.
     Nobody,
     /// It fails on purpose. The client gets this error instead of the server's.
@@ -73,17 +75,25 @@ impl Flow {
 
     /// Whether another Sync would change nothing.
     pub(super) fn is_synced(&self) -> bool {
-        self.last == Some(Frontend::Sync) && self.is_quiet()
+        matches!(self.last, Some(Frontend::Sync | Frontend::Query)) && self.is_quiet()
     }
 
-    /// Whether nothing is under way but messages of the client that run no statement.
+    /// Whether a statement that is sent now would run even if a delayed BEGIN fails. An error skips only up to a Sync.
+    pub(super) fn awaits_begin(&self) -> bool {
+        self.last == Some(Frontend::Sync) && self.due.front().is_some_and(|due| due.owner == Owner::Begin)
+    }
+
+    /// Whether nothing is under way but a delayed BEGIN.
+    pub(super) fn only_begins(&self) -> bool {
+        !self.is_deaf() && self.due.iter().all(|due| due.owner == Owner::Begin)
+    }
+
+    /// The same, but messages of the client that run no statement may be under way too.
     pub(super) fn only_prepares(&self) -> bool {
         use Frontend::{Bind, Close, Describe, Parse};
-        !self.is_deaf()
-            && self
-                .due
-                .iter()
-                .all(|due| due.owner == Owner::Client && matches!(due.kind, Parse | Bind | Describe | Close))
+        let prepares =
+            |due: &Due| due.owner == Owner::Client && matches!(due.kind, Parse | Bind | Describe | Close);
+        !self.is_deaf() && self.due.iter().all(|due| due.owner == Owner::Begin || prepares(due))
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -7,18 +7,22 @@
 //! The server parses and describes a stand-in for a call, and the gateway adds the row. The server also gets a statement that fails
 //! whenever the client gets an error. So both agree on the state of the transaction, and on what is skipped.
 
+mod own;
+mod shortcuts;
 mod statements;
 
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
 
+use self::own::Prepared;
+pub use self::own::Reply;
+use self::shortcuts::Begin;
 use self::statements::{Taken, begins_call};
 use super::block::{Block, End, Role};
 use super::flow::{Flow, Owner};
 use super::message::{Backend, Field, Frontend, Status};
 use super::names::Names;
-use super::own::{self, Prepared, Reply};
 use super::savepoints::Name;
 use super::scan::{Function, Statement, scan};
 use super::wire::{self, Fault, HEAD, Reader, Report, put};
@@ -80,6 +84,8 @@ pub enum Event {
     LocalCommit,
     /// With [`Proxy::is_leaving`]: a pool checks this idle connection. If it ends now, the pool opens another one.
     Ping,
+    /// The server has refused a BEGIN that the gateway had answered. Nothing has run since, and the session must end.
+    NotBegun(Report),
 }
 
 /// The client's message that waits for an answer to its event.
@@ -138,8 +144,9 @@ pub struct Proxy {
     portals: Names,
     prepared: Prepared,
     held: Option<Held>,
-    /// The gateway has answered the last Execute, and can answer the end of its batch too.
+    /// The gateway has answered the last Execute or COMMIT, and can answer a Sync after it too.
     has_answered: bool,
+    begin: Begin,
     /// The name of the last call.
     called: &'static str,
     /// What has arrived of the answer to the gateway's own message.
@@ -176,7 +183,8 @@ impl Proxy {
             }
         }
         while self.to_server.len() < BUFFER_MAX && self.up.pass(&mut self.from_client, &mut self.to_server) {
-            if self.held.is_some() || self.reply.is_some() || self.flow.is_full() {
+            if self.held.is_some() || self.reply.is_some() || self.flow.is_full() || self.flow.awaits_begin()
+            {
                 break;
             }
             if self.block.must_be_cleared && !self.flow.is_deaf() {
@@ -206,6 +214,7 @@ impl Proxy {
                 }
             }
             let Some(needed) = self.arrived(kind, length)? else { break };
+            self.send_delayed_begin();
             let input = std::mem::take(&mut self.from_client);
             self.up = Rest { bytes: HEAD + length, is_hidden: false };
             let taken = self.take_of_client(kind, &input[HEAD..HEAD + needed], needed == length);
@@ -257,9 +266,16 @@ impl Proxy {
             | (Owner::Client, _)
             | (Owner::Nobody, Backend::Error)
             | (Owner::Refused(_), Backend::ReadyForQuery) => true,
-            (Owner::Gateway | Owner::Nobody | Owner::Refused(_), _) => false,
+            (Owner::Gateway | Owner::Begin | Owner::Nobody | Owner::Refused(_), _) => false,
         };
         self.down = Rest { bytes: HEAD + length, is_hidden: !is_shown };
+        if owner == Owner::Begin {
+            return Ok((kind == Backend::Error).then(|| Event::NotBegun(Report::read(body))));
+        }
+        if kind == Backend::CopyIn {
+            // A COPY may leave a ReadyForQuery that nothing waits for (`flow.rs`). The answer to a BEGIN must not overtake it.
+            self.begin = Begin::Passes;
+        }
         if let (Backend::Error, Owner::Client, Some(held @ Held::Execute)) = (kind, &owner, &mut self.held) {
             *held = Held::Skipped;
             self.reply.iter_mut().for_each(|reply| reply.add(kind, body));
@@ -330,59 +346,14 @@ impl Proxy {
 
     fn send(&mut self, kind: Frontend, parts: &[&[u8]], owner: &Owner) {
         put(&mut self.to_server, kind, parts);
-        self.count(&[kind], owner);
-    }
-
-    fn count(&mut self, kinds: &[Frontend], owner: &Owner) {
-        for kind in kinds {
-            self.flow.sent(*kind, owner.clone(), None, &mut self.statements);
-        }
-    }
-
-    /// Runs commands of the gateway, up to the first that fails. [`Event::Replied`] follows.
-    pub fn run<'a>(&mut self, commands: impl Iterator<Item = &'a str>) {
-        if matches!(self.held, Some(Held::Query(_))) {
-            // This costs the server less, and the client's own Query would end its unnamed statement too.
-            self.reply = Some(Reply::default());
-            return self.send(
-                Frontend::Query,
-                &[commands.collect::<Vec<_>>().join("; ").as_bytes(), &[0]],
-                &Owner::Gateway,
-            );
-        }
-        self.run_extended(commands);
-    }
-
-    fn run_extended<'a>(&mut self, commands: impl Iterator<Item = &'a str>) {
-        self.reply = Some(Reply::default());
-        for command in commands {
-            let kinds = own::command(&mut self.to_server, command);
-            self.count(kinds, &Owner::Gateway);
-        }
-        self.send(Frontend::Sync, &[], &Owner::Gateway);
-    }
-
-    /// The same for one query that comes often.
-    pub fn query(&mut self, query: &str, values: &[Option<&str>]) {
-        self.query_and_run(query, values, std::iter::empty());
-    }
-
-    /// The same for both at once.
-    pub fn query_and_run<'a>(
-        &mut self,
-        query: &str,
-        values: &[Option<&str>],
-        commands: impl Iterator<Item = &'a str>,
-    ) {
-        let kinds = self.prepared.query(&mut self.to_server, query, values);
-        self.count(kinds, &Owner::Gateway);
-        self.run_extended(commands);
+        self.flow.sent(kind, owner.clone(), None, &mut self.statements);
     }
 
     /// The open transaction has become a branch.
     pub fn joined(&mut self, role: Role) {
         self.block.role = Some(role);
         self.block.guards();
+        self.begin = Begin::MayBeDelayed;
     }
 
     /// The new branch keeps one snapshot for all its statements.
@@ -462,6 +433,8 @@ impl Proxy {
     pub fn committed(&mut self, warning: Option<&Report>) {
         warning.inspect(|warning| warning.put(&mut self.to_client));
         self.complete(b"COMMIT\0");
+        // Also after a Query: sqlx sends a Sync when the connection returns to its pool.
+        self.has_answered = true;
     }
 
     /// Answers the held message without the server.

@@ -2,9 +2,8 @@
 
 use super::{ALLOW_WRITES, CALL_MAX, Event, Held, Proxy};
 use crate::protocol::flow::Owner;
-use crate::protocol::message::{Backend, Frontend, Object, Status};
+use crate::protocol::message::{Frontend, Object, Status};
 use crate::protocol::names::{Meaning, Names, Undo, Value};
-use crate::protocol::own;
 use crate::protocol::savepoints::{Name, Savepoints};
 use crate::protocol::scan::{
     Function, Statement, Verb, beginning, deallocated, is_ping, isolation_level, scan,
@@ -48,7 +47,7 @@ fn cut_call(kind: Frontend, start: &[u8]) -> Option<Statement<'static>> {
 impl Proxy {
     /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
     pub(super) fn take_of_client(&mut self, kind: Frontend, body: &[u8], is_whole: bool) -> Taken {
-        if std::mem::take(&mut self.has_answered) && self.ends_batch(kind, body) {
+        if self.take_shortcut(kind, body) {
             return Taken::Passed;
         }
         let mut reader = Reader(body);
@@ -63,7 +62,7 @@ impl Proxy {
             return Taken::Held(Event::Ping);
         }
         if kind == Frontend::Query
-            && self.flow.is_quiet()
+            && self.flow.only_begins()
             && self.down.bytes == 0
             && let Some(is_repeatable_read) = text.and_then(isolation_level)
         {
@@ -89,8 +88,7 @@ impl Proxy {
                 return Taken::Waits;
             }
             if self.block.status == Status::Open {
-                let kinds = own::command(&mut self.to_server, ALLOW_WRITES);
-                self.count(kinds, &Owner::Nobody);
+                self.run_once(ALLOW_WRITES, &Owner::Nobody);
             }
         }
         let runs = match kind {
@@ -146,31 +144,15 @@ impl Proxy {
         }
     }
 
-    /// Answers what drivers send after an Execute, since the server has just had the gateway's own Sync. Returns whether it did.
-    fn ends_batch(&mut self, kind: Frontend, body: &[u8]) -> bool {
-        match (kind, body) {
-            _ if !self.flow.is_synced() || self.down.bytes > 0 => return false,
-            (Frontend::Sync, []) => {
-                put(&mut self.to_client, Backend::ReadyForQuery, &[self.block.status.body()]);
-            }
-            (Frontend::Close, b"P\0") => put(&mut self.to_client, Backend::CloseComplete, &[]),
-            _ => return false,
-        }
-        (self.up.is_hidden, self.has_answered) = (true, kind == Frontend::Close);
-        true
-    }
-
-    /// Whether the gateway's statements can be sent together with the Parse and Bind of this Execute.
+    /// Whether the gateway's statements can be sent together with a delayed BEGIN, and with the Parse and Bind of an Execute.
     fn may_follow_at_once(&self, kind: Frontend, meaning: &Meaning) -> bool {
         let asks_the_server =
             matches!(meaning, Meaning::Call(Function::Begin | Function::Join | Function::Include, _))
                 || *meaning == Meaning::Commit && self.block.role.is_some() && self.block.flaw().is_none();
         let is_open = self.block.status == Status::Open && self.block.doom.is_none();
-        kind == Frontend::Execute
-            && asks_the_server
-            && is_open
-            && self.flow.only_prepares()
-            && self.down.bytes == 0
+        let runs_nothing =
+            if kind == Frontend::Execute { self.flow.only_prepares() } else { self.flow.only_begins() };
+        asks_the_server && is_open && runs_nothing && self.down.bytes == 0
     }
 
     /// Whether this is a Parse or Bind of `begin` or `join`. It takes a snapshot, after which writes cannot be allowed.

@@ -1,0 +1,73 @@
+//! Messages whose answer the gateway knows without a round trip to the server.
+//!
+//! * **A Sync** directly after a statement that the gateway has answered. The server has just answered the gateway's own Sync.
+//! * **A plain BEGIN**, once the session has had a branch. The server gets it together with the next message.
+//!
+//! Even a BEGIN can fail, for example if it is cancelled. The client's next statements must not commit by themselves then. So the
+//! BEGIN is sent in the extended protocol, where an error makes the server skip everything up to the next Sync. Whatever follows
+//! that Sync waits for the answer to the BEGIN, and an error ends the session.
+
+use super::Proxy;
+use crate::protocol::flow::Owner;
+use crate::protocol::message::{Backend, Frontend, Object, Status};
+use crate::protocol::wire::put;
+
+/// What is done with a plain BEGIN.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Begin {
+    #[default]
+    Passes,
+    MayBeDelayed,
+    /// The client has its answer, and the server knows nothing yet.
+    IsDelayed,
+}
+
+impl Proxy {
+    /// Answers a message of the client without the server, if that is possible. Returns whether it did.
+    pub(super) fn take_shortcut(&mut self, kind: Frontend, body: &[u8]) -> bool {
+        let has_answered = std::mem::take(&mut self.has_answered);
+        if !self.flow.is_synced() || self.down.bytes > 0 {
+            return false;
+        }
+        match (kind, body) {
+            (Frontend::Sync, []) if has_answered => {
+                put(&mut self.to_client, Backend::ReadyForQuery, &[self.block.status.body()]);
+            }
+            // Some drivers close the unnamed portal before their Sync.
+            (Frontend::Close, b"P\0") if has_answered => {
+                put(&mut self.to_client, Backend::CloseComplete, &[]);
+                self.has_answered = true;
+            }
+            (Frontend::Query, _) if self.begin == Begin::MayBeDelayed && !self.is_in_transaction() => {
+                let Some(tag) = tag_of_plain_begin(body) else { return false };
+                self.begin = Begin::IsDelayed;
+                self.block.status = Status::Open;
+                put(&mut self.to_client, Backend::CommandComplete, &[tag]);
+                put(&mut self.to_client, Backend::ReadyForQuery, &[Status::Open.body()]);
+            }
+            _ => return false,
+        }
+        self.up.is_hidden = true;
+        true
+    }
+
+    /// Call this before each message of the client is taken.
+    pub(super) fn send_delayed_begin(&mut self) {
+        if self.begin != Begin::IsDelayed {
+            return;
+        }
+        self.begin = Begin::MayBeDelayed;
+        self.run_once("BEGIN", &Owner::Begin);
+        // As a Query, it would have ended the unnamed statement.
+        self.close(Object::Statement, b"\0", &Owner::Begin);
+        self.statements.set(b"", None);
+    }
+}
+
+/// A BEGIN with options is left to the server, which may refuse them.
+fn tag_of_plain_begin(query: &[u8]) -> Option<&'static [u8]> {
+    ["BEGIN\0", "START TRANSACTION\0"]
+        .map(str::as_bytes)
+        .into_iter()
+        .find(|tag| query.eq_ignore_ascii_case(tag))
+}
