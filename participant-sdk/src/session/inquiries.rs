@@ -16,7 +16,8 @@ use crate::participant::status::Quarantined;
 
 /// A coordinator only says that a branch is in quarantine, not why.
 const WHY: &str = "a coordinator answered that the decision cannot be known: either the decision log may have \
-                   deleted it, or the log went back in time and may have lost it";
+                   deleted it, or the log went back in time and may have lost it; or the decision names \
+                   another execution of the branch, which is not known to have committed";
 
 /// A branch that was asked about.
 #[derive(Debug)]

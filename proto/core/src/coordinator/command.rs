@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::event::{Operation, RequestId};
 use crate::id::{Branch, Gid, Incarnation, TransactionId};
 use crate::outcome::{BranchOutcome, DecisionRecord, Details, HeuristicOutcome};
-use crate::verdict::{Execution, Known, Verdict};
+use crate::verdict::{Execution, Fate, Known, Verdict};
 use crate::vote::{AbortReason, Evidence};
 
 /// An order to the shell.
@@ -201,26 +201,21 @@ pub enum InquiryAnswer {
         /// The owner.
         owner: Incarnation,
     },
-    /// The decision cannot be known: leave the branch prepared until an operator acts.
+    /// It cannot be known how the branch must end: leave it prepared until an operator acts.
     Quarantine,
 }
 
 impl InquiryAnswer {
     /// The answer to a participant that found a branch prepared.
     ///
-    /// `decided` is the evidence that the commit names for the branch. `unfinished`: the execution with that
-    /// evidence may not have committed yet. Another execution is rolled back only after it has (law 1, H3).
-    pub(super) fn new(
-        known: Known,
-        decided: Option<&Evidence>,
-        unfinished: bool,
-        owner: Incarnation,
-    ) -> Self {
+    /// `decided` is the evidence that the commit names for the branch. `fate` is what became of that execution.
+    /// Another one is rolled back only if it has committed, and may otherwise be the only copy of the work (law 1, H3).
+    pub(super) fn new(mut known: Known, decided: Option<&Evidence>, fate: Fate, owner: Incarnation) -> Self {
+        if let Known::Commit(Execution::Other(of_decided)) = &mut known {
+            *of_decided = Some(fate);
+        }
         match (known.verdict(), decided) {
             (Verdict::Commit, Some(decided)) => Self::Commit(decided.clone()),
-            (Verdict::Abort, _) if unfinished && matches!(known, Known::Commit(Execution::Other(_))) => {
-                Self::Wait { owner }
-            }
             (Verdict::Abort, _) => Self::Abort,
             (Verdict::Orphan | Verdict::Quarantined, _) => Self::Quarantine,
             (Verdict::Commit | Verdict::Owned | Verdict::Unknown, _) => Self::Wait { owner },

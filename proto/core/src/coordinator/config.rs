@@ -122,4 +122,7 @@ pub enum Mutant {
     /// Leaves out a branch that has voted commit, because its id is one for a call (law 9).
     #[cfg(pactum_mutants)]
     CallTakenForEmpty,
+    /// Rolls back a second execution once the decided one has ended, even heuristically (law 1, H3).
+    #[cfg(pactum_mutants)]
+    EndedTakenForCommitted,
 }

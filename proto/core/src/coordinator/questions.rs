@@ -21,7 +21,7 @@ use crate::outcome::{
 };
 use crate::proof::{History, Proof};
 use crate::time::Timestamp;
-use crate::verdict::{Known, Owner, Verdict};
+use crate::verdict::{Fate, Known, Owner};
 use crate::vote::{AbortKind, AbortReason, Evidence, Vote};
 
 /// How long a branch that has inquired before its turn is remembered. Longer than 64 branches can wait for each other.
@@ -417,6 +417,18 @@ impl Coordinator {
         waits
     }
 
+    /// What became of the executions that a commit names. The log may not have a heuristic outcome yet, and the
+    /// memory does not tell which branch had it. So one such outcome puts all branches in doubt (H3).
+    fn fate_of_decided(&self, id: TransactionId, heuristics: &[(BranchId, HeuristicOutcome)]) -> Fate {
+        let Some(ended) = self.memory.get(id.gid).filter(|it| it.id == id) else { return Fate::InProgress };
+        #[cfg(pactum_mutants)]
+        if self.config.plays(Mutant::EndedTakenForCommitted) {
+            return Fate::Committed;
+        }
+        let is_clean = matches!(ended.outcome(), TransactionOutcome::Committed { heuristic: None, .. });
+        if is_clean && heuristics.is_empty() { Fate::Committed } else { Fate::Unprovable }
+    }
+
     /// The log answered a look-up.
     pub(super) fn looked_up(
         &mut self,
@@ -460,17 +472,22 @@ impl Coordinator {
                     LookUpResult::NoRecord | LookUpResult::Forgotten => Known::Forgotten,
                     LookUpResult::Unknown => Known::NoAnswer,
                 };
-                let answer = InquiryAnswer::new(known, decided_by(&result, branch), pending, id.incarnation);
+                let fate = self.fate_of_decided(id, heuristics);
+                let answer = InquiryAnswer::new(known, decided_by(&result, branch), fate, id.incarnation);
                 self.reply(request, Answer::Inquiry(answer));
             }
             Question::Vote { branch, evidence } => {
                 if let LookUpResult::Stands(record) = &result {
                     let known = Known::from_record(record, id, branch.id, Some(&evidence));
-                    let order = match (known.verdict(), decided_by(&result, branch.id)) {
-                        (Verdict::Commit, Some(evidence)) => {
-                            Command::SendCommit { id, branch, evidence: evidence.clone(), attempt: 1 }
+                    let decided = decided_by(&result, branch.id);
+                    let fate = self.fate_of_decided(id, heuristics);
+                    let order = match InquiryAnswer::new(known, decided, fate, id.incarnation) {
+                        InquiryAnswer::Commit(evidence) => {
+                            Command::SendCommit { id, branch, evidence, attempt: 1 }
                         }
-                        _ => Command::SendAbort { id, branch, attempt: 1 },
+                        InquiryAnswer::Abort => Command::SendAbort { id, branch, attempt: 1 },
+                        // The branch stays prepared, and will inquire.
+                        InquiryAnswer::Wait { .. } | InquiryAnswer::Quarantine => return Ok(()),
                     };
                     self.commands.push_back(order);
                 }

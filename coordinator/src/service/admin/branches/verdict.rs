@@ -100,7 +100,7 @@ impl Facts<'_> {
             Known::Commit(Execution::Decided) => format!("commit is decided: {}", self.who_ends(prepared)),
             Known::Commit(Execution::Other(_)) => {
                 "commit is decided for another execution of this branch: this one is rolled back after that one has \
-                 committed"
+                 committed; after a heuristic outcome it waits for an operator: see `pactum branch list`"
                     .to_owned()
             }
             Known::Commit(Execution::NotNamed) => {

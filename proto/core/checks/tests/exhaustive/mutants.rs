@@ -7,8 +7,8 @@ use pactum_core_checked::participant::Mutant as ParticipantFault;
 use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
 use crate::scopes::{
-    NONE, ONE, PAIR, RESTORED, THREE, a_call, forgetful, gateway, last_branch, marker, nested, ordered,
-    two_instances, two_writes, unnamed,
+    NONE, ONE, PAIR, RESTORED, THREE, a_call, executed_again, forgetful, gateway, last_branch, marker,
+    nested, ordered, two_instances, two_writes, unnamed,
 };
 use crate::world::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
 
@@ -37,6 +37,7 @@ fn faults_of_the_coordinator_are_caught() {
             Explorer::new(1, THREE, Trouble { unblocks: 1, ..NONE }).with(two_writes).with(nested),
         ),
         (Fault::CallTakenForEmpty, Explorer::new(1, PAIR, NONE).with(a_call)),
+        (Fault::EndedTakenForCommitted, executed_again()),
         (Fault::DeadlineAfterProposed, Explorer::new(1, PAIR, late)),
         (Fault::UnknownTakenForAborted, Explorer::new(1, PAIR, Trouble { lost_answers: 1, ..late })),
         (Fault::StartsTwice, Explorer::new(1, PAIR, Trouble { retries: 1, refusals: 1, ..late })),

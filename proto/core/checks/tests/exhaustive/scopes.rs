@@ -234,6 +234,18 @@ fn branches_ended_by_hand() {
         .explore("two branches, ended by hand");
 }
 
+/// A person rolls back the decided execution, and a late Prepare executes the work again.
+pub fn executed_again() -> Explorer {
+    let trouble = Trouble { by_hand: 1, repeats: 1, scans: 1, ..NONE };
+    Explorer::new(1, ONE, trouble).with(|scope| scope.one_shot = true).with(forgetful)
+}
+
+/// Law 1, H3: the second execution is the only copy of the work, and stays prepared.
+#[test]
+fn a_second_execution_after_a_heuristic_end() {
+    executed_again().sees(&[Sight::Quarantine]).explore("executed again after an end by hand");
+}
+
 /// H3, E3, C5: a late Prepare executes one-shot work again, and a second instance ends what the first one
 /// has prepared.
 #[test]

@@ -295,6 +295,9 @@ impl World {
         let landing = settled.is_some()
             && others.filter_map(|hook| prepares(&hook.command)).any(|key| Some(key) == settled);
         let may_offer = prepares(&hook.command).is_some_and(|key| heard && self.may_offer(home, key));
+        if let Command::RunAbort { id, branch, prepared: Some(execution) } = &hook.command {
+            self.check_rollback(home, BranchKey { id: *id, branch: branch.id }, execution);
+        }
         let database = &mut self.participants[home].database;
         let event = match hook.command {
             Command::RunPrepare { id, branch, .. } if self.scope.gateways.contains(&place) => {
@@ -371,6 +374,19 @@ impl World {
         self.check_heuristic(home, &event);
         if heard {
             self.tell_participant(place, event, now);
+        }
+    }
+
+    /// Law 1, H3: a second execution is rolled back only after the decided one has committed.
+    fn check_rollback(&mut self, home: usize, key: BranchKey, execution: &Evidence) {
+        let record = self.log.rows.get(&key.id.gid).filter(|record| record.id == key.id);
+        let Some(decided) = record.and_then(|record| record.branch(key.branch)) else { return };
+        let database = &self.participants[home].database;
+        if database.branches.get(&key) == Some(&Held::Prepared(execution.clone()))
+            && !decided.evidence.same_execution(execution)
+            && !database.earlier.contains_key(&key)
+        {
+            self.break_promise("H3: the only copy of a branch's work is rolled back".into());
         }
     }
 

@@ -13,9 +13,9 @@ use crate::coordinator::command::{
 use crate::coordinator::event::{RequestId, Wait};
 use crate::coordinator::memory::Ending;
 use crate::id::{Branch, BranchId, ResourceName};
-use crate::outcome::{Decision, HeuristicOutcome, combine};
+use crate::outcome::{BranchOutcome, Decision, HeuristicOutcome, combine};
 use crate::time::Timestamp;
-use crate::verdict::Known;
+use crate::verdict::{Fate, Known};
 use crate::vote::{Evidence, Vote};
 
 impl Transaction {
@@ -183,8 +183,12 @@ impl Transaction {
             }
         };
         let decided = state.and_then(|state| state.evidence());
-        let unfinished = state.is_some_and(|state| state.outcome.is_none());
-        InquiryAnswer::new(known, decided, unfinished, self.id.incarnation)
+        let fate = match state.and_then(|state| state.outcome.as_ref()) {
+            None => Fate::InProgress,
+            Some(BranchOutcome::Committed) => Fate::Committed,
+            Some(BranchOutcome::Aborted | BranchOutcome::Heuristic(_)) => Fate::Unprovable,
+        };
+        InquiryAnswer::new(known, decided, fate, self.id.incarnation)
     }
 
     pub(super) fn answer_inquirers(&mut self, step: &mut Step<'_>) {

@@ -51,6 +51,47 @@ fn another_execution_is_rolled_back_only_once_the_decided_one_is_known_committed
     assert_eq!(core.feed(other(6)), [inquiry_answer(6, InquiryAnswer::Abort)]);
 }
 
+fn second_inquires(id: TransactionId) -> Event {
+    Event::InquiryReceived { id, branch: branch(1), evidence: evidence(77), request: RequestId(5) }
+}
+
+/// The orders for an inquiry and a late vote of a second execution of branch 1, after the commit has ended.
+fn orders_for_second(core: &mut Core, id: TransactionId, logged: Option<HeuristicOutcome>) -> Vec<Command> {
+    let vote = Event::VoteReceived { id, branch: branch(1), vote: Vote::Commit(evidence(77)) };
+    let mut orders = Vec::new();
+    for event in [second_inquires(id), vote] {
+        assert_eq!(core.feed(event), [look_up(id, 0)]);
+        let result = LookUpResult::Stands(Box::new(record(id, &[branch(1), branch(2)])));
+        let heuristics = logged.iter().map(|outcome| (branch(1).id, *outcome)).collect();
+        orders.extend(core.feed(Event::LookedUp { id, request: RequestId(0), result, heuristics }));
+    }
+    orders
+}
+
+#[test]
+fn another_execution_stays_prepared_if_the_decided_one_ended_heuristically_h3() {
+    let id = own(10);
+    let stays = [inquiry_answer(5, InquiryAnswer::Quarantine)];
+    for lost in [HeuristicOutcome::Aborted, HeuristicOutcome::Hazard] {
+        let ends =
+            || Event::BranchFinished { id, branch: branch(1), outcome: BranchOutcome::Heuristic(lost) };
+        let mut core = Core::decided(id);
+        core.feed(ends());
+        assert_eq!(core.feed(second_inquires(id)), stays, "while the commit is open");
+        core.finished(id, &branch(2));
+        assert_eq!(orders_for_second(&mut core, id, None), stays, "before the log has the outcome");
+
+        let mut core = Core::decided(id);
+        core.finished(id, &branch(1));
+        core.finished(id, &branch(2));
+        let goes = [inquiry_answer(5, InquiryAnswer::Abort), send_abort(id, &branch(1))];
+        assert_eq!(orders_for_second(&mut core, id, None), goes, "after an ordinary commit");
+        assert_eq!(orders_for_second(&mut core, id, Some(lost)), stays, "reported to another coordinator");
+        core.feed(ends());
+        assert_eq!(orders_for_second(&mut core, id, None), stays, "reported after the end");
+    }
+}
+
 #[test]
 fn a_repeated_submit_is_no_other_request_while_another_owners_transaction_is_closed() {
     let (id, mut core) = (foreign(10), Core::new());
