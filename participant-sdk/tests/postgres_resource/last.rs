@@ -202,6 +202,28 @@ async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared(
 }
 
 #[tokio::test]
+async fn a_granted_right_takes_effect_in_an_open_session() {
+    const AS_LEARNER: &str = "SELECT set_config('role', 'learner_of_log', true)";
+    let mut service = Service::start().await;
+    let pool = pool(&service.banks[0].url, 2);
+    service.resources[0] = service.pactum.postgres("two", pool.clone()).await.unwrap();
+    // So all branches get the other one.
+    let _taken = pool.acquire().await.unwrap();
+    let set_up = "CREATE ROLE learner_of_log; GRANT USAGE ON SCHEMA pactum TO learner_of_log; \
+                  GRANT ALL ON ledger TO learner_of_log";
+    service.banks[0].run(set_up).await;
+    let keys = std::cell::Cell::new(0_i64);
+    let is_last = async || {
+        let key = keys.replace(keys.get() + 1);
+        service.commit(key, false, AS_LEARNER).await.unwrap();
+        service.was_last(key).await
+    };
+    assert!(!is_last().await);
+    service.banks[0].run("GRANT ALL ON ALL TABLES IN SCHEMA pactum TO learner_of_log").await;
+    until("a last branch", async || is_last().await.then_some(())).await;
+}
+
+#[tokio::test]
 async fn a_branch_that_does_not_fit_is_prepared() {
     let service = Service::start().await;
     service.banks[0].run("CREATE ROLE not_for_logs; GRANT ALL ON ledger TO not_for_logs").await;

@@ -21,7 +21,7 @@
 //! | For each session | The fault that it prevents | If it is outdated |
 //! |---|---|---|
 //! | its process, server, timeline and database (`sessions/backend.rs`) | A branch is prepared where nobody ends it, or a copy of the log gets the record. | They cannot change. |
-//! | the rights of its role to the log (`deciders`) | A last branch fails although it could have been prepared. | The transaction aborts, or the branch is prepared without need. |
+//! | the rights of its role to the log (`deciders`) | A last branch fails although it could have been prepared. | The transaction aborts. Missing rights are read again after a second. |
 //! | whether it has prepared the record's insert (`deciders`) | The insert fails. | The transaction aborts. |
 //!
 //! | In each transaction | The fault that it prevents |

@@ -240,13 +240,15 @@ impl LocalTransaction {
             usual.doubt();
             return self.session.close();
         }
-        if !self.session.how.cancelling.is_over() || self.session.how.is_spoiled {
+        if self.session.how.is_spoiled {
             return self.session.close();
         }
+        let cancelling = Arc::clone(&self.session.how.cancelling);
         let mut connection = self.session.ended();
-        if !connection.queue_roll_back() {
+        if !cancelling.is_over() || !connection.queue_roll_back() {
             let mut ending = Doubtful::new(connection);
             tokio::spawn(async move {
+                cancelling.over().await;
                 if let Ok(Ok(())) =
                     tokio::time::timeout(ROLLBACK_TIME_MAX.get(), ending.session().roll_back()).await
                 {

@@ -5,8 +5,10 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use pactum_guards::{knows_insert, may_write_log};
+use pactum_timers::sdk::SETTINGS_TRUSTED;
 
 use crate::resource::postgres::driver::Session;
 use crate::resource::postgres::sessions::sql::{Sql, run};
@@ -43,9 +45,9 @@ pub(crate) enum Ability {
     KnowsInsert,
 }
 
-/// The sessions of one resource. Clones share them.
+/// The sessions of one resource, each with the time of its answer. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Deciders(Arc<Mutex<HashMap<Decider, Ability>>>);
+pub(crate) struct Deciders(Arc<Mutex<HashMap<Decider, (Ability, Instant)>>>);
 
 impl Deciders {
     /// Asks the session, unless the answer is remembered.
@@ -55,7 +57,10 @@ impl Deciders {
         session: &mut dyn Session,
     ) -> Result<Ability, sqlx::Error> {
         let remembered = self.lock().get(decider).copied();
-        if let Some(ability) = remembered {
+        // No failure shows that a right was granted, so a lack of rights expires.
+        if let Some((ability, seen)) = remembered
+            && (ability == Ability::KnowsInsert || seen.elapsed() < SETTINGS_TRUSTED.get())
+        {
             return Ok(ability);
         }
         let answer = run(session, Sql::default().ask(ASK)).await?;
@@ -81,11 +86,11 @@ impl Deciders {
         if all.len() >= REMEMBERED_MAX {
             all.clear();
         }
-        all.insert(decider, ability);
+        all.insert(decider, (ability, Instant::now()));
     }
 
     /// No panic is possible while the lock is held.
-    fn lock(&self) -> MutexGuard<'_, HashMap<Decider, Ability>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Decider, (Ability, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
