@@ -69,12 +69,10 @@ pub(crate) fn note_abort(gid: Gid) {
 }
 
 fn younger_behind(loser: Gid, waits: impl Iterator<Item = (Gid, Gid)> + Clone) -> Vec<Gid> {
-    let waiters: BTreeSet<Gid> = waits.clone().map(|(waiter, _)| waiter).collect();
-    // The queue of a pool moves as long as one of its holders does.
-    let moves = |(waiter, holder)| (is_pool(waiter) && !waiters.contains(&holder)).then_some(waiter);
-    let moving: BTreeSet<Gid> = waits.clone().filter_map(moves).collect();
+    // Those that wait for a connection may need other rows. They close the next circle only if pools are what is scarce.
+    let is_about_pools = waits.clone().any(|(waiter, holder)| waiter == loser && is_pool(holder));
     let mut by_holder: BTreeMap<Gid, Vec<Gid>> = BTreeMap::new();
-    for (waiter, holder) in waits.filter(|(waiter, _)| !moving.contains(waiter)) {
+    for (waiter, holder) in waits.filter(|(waiter, _)| is_about_pools || !is_pool(*waiter)) {
         by_holder.entry(holder).or_default().push(waiter);
     }
     let mut behind = BTreeSet::new();
@@ -153,11 +151,12 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_of_a_pool_is_behind_the_loser_only_if_all_holders_wait() {
-        let [winner, slow, loser, queued] = [1, 2, 3, 4].map(Gid::last_of);
-        let waits = [(winner, loser), (loser, winner), (pool(0), loser), (pool(0), slow), (queued, pool(0))];
-        assert_eq!(younger_behind(loser, waits.into_iter()), []);
-        assert_eq!(younger_behind(loser, waits.into_iter().chain([(slow, winner)])), [queued]);
+    fn the_queue_of_a_pool_is_behind_the_loser_only_if_that_waits_for_a_pool() {
+        let [winner, loser, queued] = [1, 2, 3].map(Gid::last_of);
+        let waits = [(pool(0), loser), (winner, pool(0)), (queued, pool(0)), (pool(1), winner)];
+        let behind = |holder| younger_behind(loser, waits.into_iter().chain([(loser, holder)]));
+        assert_eq!(behind(winner), []);
+        assert_eq!(behind(pool(1)), [queued]);
     }
 
     #[test]

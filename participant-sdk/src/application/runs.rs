@@ -184,12 +184,18 @@ impl Runs {
         self.began = Instant::now();
         let id = transaction.id();
         // A total timeout might leave no time for another run.
-        let may_give_way = self.may_repeat && self.until.is_none() && self.needs_turn();
+        let may_give_way = self.may_lose() && self.until.is_none() && self.needs_turn();
         let abort = may_give_way.then(|| -> Abort {
             let shared = Arc::clone(&self.begin.shared);
             Box::new(move || shared.tell_abort(id, &[], GAVE_WAY))
         });
         Run::new(id.gid, abort)
+    }
+
+    /// Whether a run that loses a deadlock now is repeated without being counted.
+    fn may_lose(&self) -> bool {
+        self.may_repeat
+            && self.first.is_none_or(|(_, deadline)| tokio::time::Instant::now() < deadline.into())
     }
 
     fn needs_turn(&self) -> bool {
@@ -204,7 +210,7 @@ impl Runs {
         failure: Option<Failure>,
     ) -> BoxFuture<'_, Next> {
         Box::pin(async move {
-            let (first, deadline) = *self.first.get_or_insert((transaction.id().gid, transaction.deadline()));
+            let (first, _) = *self.first.get_or_insert((transaction.id().gid, transaction.deadline()));
             let gives_way = run.finish() && failure.as_ref().is_none_or(|failure| failure.is_certain);
             let (error, again) = match &failure {
                 _ if gives_way => give_way(transaction).await,
@@ -216,8 +222,7 @@ impl Runs {
                 run.abort_those_behind();
                 self.lost = self.needs_turn().then(|| self.began.elapsed());
             }
-            let is_in_time = tokio::time::Instant::now() < deadline.into();
-            let pause = if gives_way || (has_lost && self.may_repeat && is_in_time) {
+            let pause = if gives_way || (has_lost && self.may_lose()) {
                 self.age = Some(first);
                 Some(PAUSE_AFTER_DEADLOCK.mul_f32(rand::random()))
             } else {

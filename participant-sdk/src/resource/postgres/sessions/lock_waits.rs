@@ -198,12 +198,32 @@ mod tests {
     use std::time::Duration;
 
     use pactum_core::id::Cluster;
+    use sqlx::postgres::PgPoolOptions;
     use sqlx::{Connection as _, PgPool};
 
     use super::*;
     use crate::resource::postgres::PostgresResource;
     use crate::resource::postgres::declared::plans::Message;
+    use crate::resource::{BeginOptions, Resource as _};
     use crate::testing::branch_context;
+
+    #[tokio::test]
+    async fn a_branch_that_votes_during_a_cancellation_returns_its_session_afterwards() {
+        let server = pactum_postgres_server::PostgresServer::start().unwrap();
+        let pool = PgPoolOptions::new().max_connections(1).connect_lazy(&server.url("postgres")).unwrap();
+        let resource = PostgresResource::new("bank", pool.clone()).unwrap();
+        let pid = || sqlx::query_scalar::<_, i32>("SELECT pg_backend_pid()");
+        let branch = branch_context(&Cluster::new("test").unwrap(), Duration::from_mins(1));
+        let mut work = crate::testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
+        let before = pid().fetch_one(&mut *work).await.unwrap();
+        sqlx::query("CREATE TABLE ledger ()").execute(&mut *work).await.unwrap();
+        work.enlist().await.unwrap();
+        let cancelling = resource.inner.cancelling.begin().await;
+        resource.prepare(&branch, None).await.unwrap();
+        assert!(pool.try_acquire().is_none());
+        drop(cancelling);
+        assert_eq!(pid().fetch_one(&pool).await.unwrap(), before);
+    }
 
     #[tokio::test]
     async fn only_the_process_that_got_the_branchs_message_is_terminated() {
