@@ -52,7 +52,11 @@ impl Context {
     /// call that carried [`Self::header_value`], also if the response is an error.
     pub fn record_response(&self, headers: &HeaderMap) {
         self.change(|enlisted| {
-            enlisted.unanswered = enlisted.unanswered.saturating_sub(1);
+            match enlisted.unanswered.checked_sub(1) {
+                Some(others) => enlisted.unanswered = others,
+                // One header was used for several calls.
+                None => enlisted.statements.note_unseen_call(),
+            }
             for value in headers.get_all(ABORTED_HEADER) {
                 enlisted.take_failure(headers::parse_aborted(value.to_str().unwrap_or_default()));
             }
@@ -71,7 +75,8 @@ impl Context {
     }
 
     /// The branches known to have enlisted, in the order of their ids. A service can send them to its caller, for
-    /// [`Self::record_enlisted`], after its [closures](crate::Pactum::participate) have returned.
+    /// [`Self::record_enlisted`], after its handler has returned. Call it outside of
+    /// [`with`](super::WithTransaction::with), so that the commit waits for the tasks that the handler has left running.
     ///
     /// If the work must not commit, a service gets a list that makes its caller's commit abort, and the application an empty one.
     pub fn enlisted(&self) -> Vec<Branch> {
@@ -79,7 +84,11 @@ impl Context {
         if self.is_own() {
             return if enlisted.spoilt { Vec::new() } else { enlisted.sorted() };
         }
-        enlisted.respond();
+        enlisted.running.is_answered = true;
+        // Inside of its work, a service may only look at the list, and go on.
+        if !enlisted.running.encloses_caller() {
+            enlisted.respond();
+        }
         enlisted.failure().map_or_else(
             || enlisted.sorted(),
             |reason| vec![headers::stand_in(reason.kind, enlisted.branches.first())],

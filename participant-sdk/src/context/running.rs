@@ -33,7 +33,7 @@ pub(super) struct Running {
     /// Whether these must end before the commit. Until then, one may be around the code that will commit or answer.
     awaits_scopes: bool,
     /// Whether the caller may have been told the branches, so that no answer can report a failure any more.
-    is_answered: bool,
+    pub(super) is_answered: bool,
     /// Whether a branch of this process asks for the [objection](Context::objection).
     has_voter: bool,
 }
@@ -44,6 +44,11 @@ impl Running {
         self.is_answered = true;
         self.await_other_scopes();
         !self.scopes.is_empty() && !self.has_voter
+    }
+
+    /// Whether the code that runs now is inside of a future of `with`.
+    pub(super) fn encloses_caller(&self) -> bool {
+        ENCLOSING.with_borrow(|enclosing| self.scopes.iter().any(|scope| enclosing.contains(scope)))
     }
 
     /// The code that commits or answers cannot wait for the futures that it is a part of.

@@ -79,7 +79,14 @@ async fn an_answer_by_hand_waits_for_all_work_but_the_future_around_it() {
     for leaves_work in [true, false] {
         let tx = shop.pactum.begin().await.unwrap();
         let call = Context::parse(&tx.context().header_value()).unwrap();
-        let _left = leaves_work.then(|| std::future::pending::<()>().with(&call));
+        let looking = async {
+            assert_eq!(call.enlisted(), []);
+            if leaves_work {
+                std::future::pending::<()>().await;
+            }
+        };
+        let mut looking = Box::pin(looking.with(&call));
+        assert_eq!(futures::poll!(&mut looking).is_pending(), leaves_work);
         let (answer, answered) = tokio::sync::oneshot::channel();
         let handler = async {
             shop.joined(INSERT).await.unwrap();

@@ -102,11 +102,14 @@ async fn statements_run_before_later_work() {
 #[tokio::test]
 async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked() {
     let shop = Shop::strict().await;
-    let run = async |has_connection: bool| {
+    let run = async |has_connection: bool, reuses_header: bool| {
         let done = shop.pactum.atomic(async |tx| -> Done {
             shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
             let call = Context::parse(&tx.header_value())?;
             if has_connection {
+                if reuses_header {
+                    tx.record_response(&http::HeaderMap::new());
+                }
                 shop.send(INNER, &call, INSERT).await?;
             }
             tx.record_response(&call.response_headers());
@@ -114,8 +117,10 @@ async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked() {
         });
         done.await
     };
-    shop.assert_refused(run(true).await, "at_commit after all other work").await;
-    run(false).await.unwrap();
+    for reuses_header in [false, true] {
+        shop.assert_refused(run(true, reuses_header).await, "at_commit after all other work").await;
+    }
+    run(false, false).await.unwrap();
     assert_eq!(shop.amounts(OUTER).await, [0]);
 }
 
