@@ -65,6 +65,15 @@ async fn begin_makes_no_call_and_commit_names_what_enlisted() {
 }
 
 #[tokio::test]
+async fn only_a_transaction_that_stays_open_is_described_and_that_is_repeated() {
+    let coordinator = Coordinator::start(|_, _| committed()).await;
+    let pactum = connect(&coordinator).await;
+    drop(pactum.begin().name("dropped").await.unwrap());
+    let _open = pactum.begin().name("open").await.unwrap();
+    assert_eq!(coordinator.wait_for_descriptions(2).await, ["open", "open"]);
+}
+
+#[tokio::test]
 async fn an_open_transaction_has_no_task_of_its_own() {
     let coordinator = Coordinator::start(|_, _| committed()).await;
     let pactum = connect(&coordinator).await;

@@ -56,6 +56,8 @@ struct Shared {
     messages: Mutex<Vec<Vec<Call>>>,
     greeting: watch::Sender<Greeting>,
     recorded: watch::Sender<usize>,
+    /// The names in the descriptions of open transactions.
+    described: watch::Sender<Vec<String>>,
     opened: AtomicUsize,
 }
 
@@ -170,6 +172,7 @@ impl Coordinator {
             messages: Mutex::default(),
             greeting: watch::channel(greeting).0,
             recorded: watch::channel(0).0,
+            described: watch::Sender::default(),
             opened: AtomicUsize::new(0),
         });
         let service = TransactionsServiceServer::new(Service(Arc::clone(&shared)));
@@ -201,6 +204,14 @@ impl Coordinator {
         let enough = recorded.wait_for(|recorded| *recorded >= count);
         tokio::time::timeout(LONG, enough).await.expect("the calls did not come").unwrap();
         self.calls()
+    }
+
+    /// Waits for this many descriptions of open transactions, and returns their names.
+    pub(crate) async fn wait_for_descriptions(&self, count: usize) -> Vec<String> {
+        let mut described = self.shared.described.subscribe();
+        let enough = described.wait_for(|names| names.len() >= count);
+        tokio::time::timeout(LONG, enough).await.expect("the descriptions did not come").unwrap()[..count]
+            .to_vec()
     }
 
     /// Changes the first answer on new streams. Open streams get a Welcome at once.
@@ -291,9 +302,14 @@ impl Shared {
     /// Returns `None` to end the stream.
     fn answer(&self, mut request: v1::PipelineRequest) -> Option<v1::PipelineResponse> {
         // Whether a transaction is described depends on the speed of the machine.
-        request
-            .calls
-            .retain(|call| !matches!(&call.call, Some(Call::Submit(submit)) if submit.operations.is_empty()));
+        request.calls.retain(|call| match &call.call {
+            Some(Call::Submit(submit)) if submit.operations.is_empty() => {
+                let name = submit.details.clone().unwrap_or_default().name;
+                self.described.send_modify(|names| names.push(name));
+                false
+            }
+            Some(_) | None => true,
+        });
         if request.calls.is_empty() {
             return Some(v1::PipelineResponse::default());
         }
