@@ -32,7 +32,6 @@
 //! None of this needs the lease that relays take. It only keeps two of them from sending everything twice.
 
 mod encoding;
-mod link;
 mod metrics;
 mod outbox;
 mod progress;

@@ -3,31 +3,41 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use futures::future::try_join;
-use sqlx::Row as _;
+use pactum_guards::no_time_limits;
+use pactum_guards::session::{self, Pooler};
 use sqlx::postgres::{PgConnectOptions, PgRow};
+use sqlx::{PgConnection, Row as _, ValueRef as _};
 
 use crate::encoding::{self, REJECT_UNREADABLE, unreadable};
-use crate::link::Link;
 use crate::progress::{Progress, why_unfinished};
 use crate::rejected::{LINE_MAX, ROUND_MAX, Round};
 use crate::scheduler::rows::{BYTES_MAX, Due, Exchange, Hold, Obstacle, ROWS, Read, RowId, Rows, Source};
 use crate::sink::Outgoing;
-use crate::statement::Statement;
+use crate::statement::{Statement, in_time, run};
 
 /// How many messages of other topics a read looks at, if it leaves topics out. Many of them may wait behind those in their keys. So
 /// after a read that was not full, the next looks farther.
 const NEAR: i64 = 2 * ROWS as i64;
 const FAR: i64 = 100_000;
 
+/// A read of such bodies cannot have too many bytes.
+const SMALL_MAX: u32 = BYTES_MAX / ROWS as u32;
+
 /// The longest reason that is stored, in characters.
 const REASON_MAX: usize = 512;
 
-/// From so many deletes on, a second connection saves more time than its transaction costs.
-const DELETES_APART_MIN: usize = 500;
-
-/// It is closed after this time without work, long before a firewall would forget it.
-const SECOND_LINK_IDLE: Duration = Duration::from_secs(10);
+/// The table is usually empty, so its statistics are wrong just when it is large. These settings leave the planner only the
+/// plans whose cost does not grow with the backlog. A lost delete causes no more than a repetition. A relay that stands still
+/// must not keep rows locked for its successor.
+const BEGIN: &str = concat!(
+    "BEGIN ISOLATION LEVEL READ COMMITTED; ",
+    no_time_limits!(is_local = true),
+    "; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
+     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off; SET LOCAL jit = off; \
+     SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL max_parallel_workers_per_gather = 0; \
+     SET LOCAL synchronous_commit = off; SET LOCAL idle_in_transaction_session_timeout = '5s'; \
+     SET LOCAL statement_timeout = '25s'"
+);
 
 /// `$1` destination, `$2` rows, `$3` bytes.
 macro_rules! read {
@@ -73,6 +83,15 @@ macro_rules! and_is_new {
 }
 
 const READ_NEW: &str = read!("position", is_asked!(), and_is_new!());
+
+/// The same without the sum of the bytes, which is a third of a read's cost. A body above `$6` bytes comes as NULL instead.
+const READ_SMALL: &str = concat!(
+    "SELECT position, id, branch, topic, key, headers::text, CASE WHEN octet_length(body) <= $6 THEN body END, attempts, \
+            date_part('epoch', now() - created_at) FROM pactum_participant.outbox o WHERE destination = $1 AND ",
+    is_asked!(),
+    and_is_new!(),
+    " ORDER BY position LIMIT $2"
+);
 
 /// `$7` how many messages of other topics to look at. One that is left out hides the later ones of its key.
 const READ_OTHER_TOPICS: &str = read!(
@@ -156,14 +175,13 @@ const HOLD: &str = concat!(
 );
 
 pub(crate) struct Queue {
-    link: Link,
-    /// Deletes while the other reads. It is open only during a backlog.
-    second_link: Option<Link>,
-    backlog_seen: Instant,
-    lacks_second_link: bool,
+    connection: PgConnection,
+    options: PgConnectOptions,
     destination: String,
     /// Whether the database has refused a text for its encoding.
     needs_ascii: bool,
+    /// Whether the latest new messages had a body above [`SMALL_MAX`].
+    has_large: bool,
     sight: i64,
     round: Round,
     /// Whether the latest read of held messages takes the rejected ones instead.
@@ -174,13 +192,13 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) async fn open(options: &PgConnectOptions, destination: &str) -> sqlx::Result<Self> {
+        let connection = connect(options).await?;
         Ok(Self {
-            link: Link::open(options).await?,
-            second_link: None,
-            backlog_seen: Instant::now(),
-            lacks_second_link: false,
+            connection,
+            options: options.clone(),
             destination: destination.to_owned(),
             needs_ascii: false,
+            has_large: false,
             sight: NEAR,
             round: Round::begin(&[]),
             begins_round: false,
@@ -188,7 +206,7 @@ impl Queue {
         })
     }
 
-    /// Without `progress`, no message waits for the other branches of its transaction.
+    /// In one transaction. Without `progress`, no message waits for the other branches of its transaction.
     pub(crate) async fn exchange(
         &mut self,
         mut exchange: Exchange,
@@ -196,44 +214,6 @@ impl Queue {
     ) -> sqlx::Result<Option<Rows>> {
         exchange.deletes.sort_unstable();
         self.round.note(&exchange.deletes);
-        if let Some(read) = &mut exchange.read
-            && exchange.deletes.len() >= DELETES_APART_MIN
-            && let Some(second_link) = self.take_second_link().await
-        {
-            // The read may still see these rows. If only one of the two transactions commits, messages are repeated at worst.
-            let deletes = std::mem::take(&mut exchange.deletes);
-            read.skip(&deletes);
-            let destination = self.destination.clone();
-            let deleting = second_link.run(|| Vec::from_iter(delete(&destination, &deletes)));
-            let (_, rows) = try_join(deleting, self.write_and_read(exchange, progress)).await?;
-            self.second_link = Some(second_link);
-            self.backlog_seen = Instant::now();
-            return Ok(rows);
-        }
-        if self.backlog_seen.elapsed() > SECOND_LINK_IDLE {
-            self.second_link = None;
-        }
-        self.write_and_read(exchange, progress).await
-    }
-
-    /// A role may be limited to the two connections that a relay needs. It is then not asked again.
-    async fn take_second_link(&mut self) -> Option<Link> {
-        if self.second_link.is_some() || self.lacks_second_link {
-            return self.second_link.take();
-        }
-        let opened = Link::open(self.link.options()).await;
-        self.lacks_second_link = opened.is_err();
-        opened
-            .inspect_err(|error| tracing::info!(%error, "the relay reads and deletes on one connection"))
-            .ok()
-    }
-
-    /// In one transaction.
-    async fn write_and_read(
-        &mut self,
-        mut exchange: Exchange,
-        progress: Option<&dyn Progress>,
-    ) -> sqlx::Result<Option<Rows>> {
         if let Some(read) = exchange.read.as_mut().filter(|read| read.source == Source::Held) {
             // Never twice in a row, or the other held messages would wait for all rounds after a repair.
             self.begins_round = !self.begins_round && self.round.is_over();
@@ -245,14 +225,13 @@ impl Queue {
             }
         }
         let began = Instant::now();
-        let found = match self.link.run(|| self.statements(&exchange)).await {
-            Err(error) if encoding::is_cause_of(&error) => {
-                self.needs_ascii = true;
-                let reject = || std::iter::once(sqlx::query(REJECT_UNREADABLE));
-                self.link.run(|| reject().chain(self.statements(&exchange)).collect()).await?
-            }
-            found => found?,
-        };
+        let mut found = self.run_in_any_encoding(&exchange).await?;
+        if found.iter().any(|row| row.try_get_raw(6).is_ok_and(|body| body.is_null())) {
+            // Only the read is repeated, now with the large bodies.
+            self.has_large = true;
+            exchange = Exchange { read: exchange.read, ..Exchange::default() };
+            found = self.run_in_any_encoding(&exchange).await?;
+        }
         let took = began.elapsed();
         let Some(Read { source, rows_max, mut positions, keys, .. }) = exchange.read else { return Ok(None) };
         let mut due = Vec::with_capacity(found.len());
@@ -269,6 +248,9 @@ impl Queue {
         let is_full = due.len() == usize::from(rows_max) || bytes >= BYTES_MAX as usize;
         if source == Source::New {
             due.sort_unstable_by_key(|due| due.row);
+            if !due.is_empty() {
+                self.has_large = due.iter().any(|due| due.message.body.len() > SMALL_MAX as usize);
+            }
             self.sight = if is_full { NEAR } else { FAR };
         } else if self.begins_round {
             // Large messages may have filled the read before it had all. The others of these come in the next line.
@@ -285,19 +267,42 @@ impl Queue {
     /// Lines up the rejected messages, except those with these keys or positions.
     async fn line_up(&mut self, keys: Vec<String>, mut positions: Vec<i64>) -> sqlx::Result<()> {
         positions.sort_unstable();
-        let statement = || {
-            sqlx::query(LINE_UP)
-                .bind(&self.destination)
-                .bind(LINE_MAX)
-                .bind(0_i64)
-                .bind(&keys)
-                .bind(&positions)
-        };
-        let rows = self.link.run(|| vec![statement()]).await?;
-        for row in rows {
+        let statement = sqlx::query(LINE_UP)
+            .bind(&self.destination)
+            .bind(LINE_MAX)
+            .bind(0_i64)
+            .bind(keys)
+            .bind(positions);
+        for row in run(&mut self.connection, BEGIN, vec![statement]).await? {
             self.line.extend(row.try_get::<Vec<i64>, _>(0)?);
         }
         Ok(())
+    }
+
+    async fn run_in_any_encoding(&mut self, exchange: &Exchange) -> sqlx::Result<Vec<PgRow>> {
+        match self.run(exchange).await {
+            Err(error) if encoding::is_cause_of(&error) => {
+                self.needs_ascii = true;
+                let statements =
+                    [sqlx::query(REJECT_UNREADABLE)].into_iter().chain(self.statements(exchange));
+                run(&mut self.connection, BEGIN, statements.collect()).await
+            }
+            found => found,
+        }
+    }
+
+    /// No transaction can lift `idle_session_timeout`. If the exchange failed for it, a slow receiver would get the same
+    /// messages again and again.
+    async fn run(&mut self, exchange: &Exchange) -> sqlx::Result<Vec<PgRow>> {
+        let statements = self.statements(exchange);
+        match run(&mut self.connection, BEGIN, statements).await {
+            Err(error) if was_closed_while_idle(&error) => {
+                self.connection = connect(&self.options).await?;
+                let statements = self.statements(exchange);
+                run(&mut self.connection, BEGIN, statements).await
+            }
+            found => found,
+        }
     }
 
     fn statements(&self, Exchange { deletes, holds, read }: &Exchange) -> Vec<Statement<'static>> {
@@ -319,7 +324,8 @@ impl Queue {
                 query(sql).bind(i64::from(*rows_max)).bind(i64::from(BYTES_MAX)).bind(keys).bind(positions)
             };
             all.push(match source {
-                Source::New if topics.is_empty() => read(READ_NEW),
+                Source::New if topics.is_empty() && self.has_large => read(READ_NEW),
+                Source::New if topics.is_empty() => read(READ_SMALL).bind(i64::from(SMALL_MAX)),
                 Source::New => read(READ_OTHER_TOPICS).bind(topics).bind(self.sight),
                 Source::Held if self.begins_round && self.line.is_empty() => read(READ_REJECTED),
                 Source::Held if self.begins_round => read(READ_LINED_UP)
@@ -329,6 +335,16 @@ impl Queue {
         }
         all
     }
+}
+
+async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
+    in_time(session::open(options, Pooler::Tolerated)).await
+}
+
+/// On a Unix socket the request fails before the server's reason is read.
+fn was_closed_while_idle(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::BrokenPipe)
+        || error.as_database_error().is_some_and(|error| error.code().as_deref() == Some("57P05"))
 }
 
 /// `rows` must be sorted.

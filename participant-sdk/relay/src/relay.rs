@@ -41,8 +41,7 @@ impl Relay {
     /// transaction's changes in every database. It asks the coordinators of your [`Pactum`](pactum::Pactum) about this, and
     /// messages wait while none answers.
     ///
-    /// The relay opens two connections of its own, with the current options of `pool`. While it sends a backlog, it uses a
-    /// third if it can get one.
+    /// The relay opens two connections of its own, with the current options of `pool`.
     ///
     /// # Errors
     /// The destination's name is invalid, or the outbox cannot be used.

@@ -2,8 +2,8 @@
 //!
 //! Topics take [turns], and each key has one message in flight. One [window] limits all messages in flight: it grows with
 //! deliveries, and halves when the receiver is overloaded. A message that fails is *held* in the database, for a pause that
-//! doubles. A topic that keeps failing backs off to one message at a time, and all such topics together get at most half of the
-//! places. Within a topic, repetitions and untried keys wait in [lanes](lane) of their own, which count like topics.
+//! doubles. A topic that keeps failing backs off to one message at a time, and all such topics together get about half of the
+//! places at most. Within a topic, repetitions and untried keys wait in [lanes](lane) of their own, which count like topics.
 //!
 //! ```text
 //!  outbox ── exchange ──▶ keys ── the first of each ──▶ lanes ── within the window ──▶ sink
@@ -144,9 +144,8 @@ impl Scheduler {
             let asked = delivery.pause().unwrap_or_default();
             let (why, pause) = match delivery {
                 Delivery::Delivered => {
-                    // It has failed a moment ago, so the load was the likely cause, and not the message.
                     if let Some(call) = first.failed_in {
-                        self.turns.window.halve(call);
+                        self.turns.window.passed_later(call);
                     }
                     if self.keys.remove_first(key) {
                         self.readings[Source::New as usize].ran_dry();

@@ -8,8 +8,7 @@ use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use pactum_timers::relay::SINK_GRACE;
-use tokio::task::coop::unconstrained;
-use tokio::task::yield_now;
+use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -51,8 +50,8 @@ pub(crate) async fn send(
             report(&exchange, &warn);
             exchanging = Some(spawn(queue, exchange, progress.cloned()));
         }
-        // The exchange and the sink's client may need this thread, and a sink that never waits would keep it.
-        yield_now().await;
+        // A sink that never waits must not keep the thread.
+        consume_budget().await;
         tokio::select! {
             biased;
             Some(ended) = OptionFuture::from(exchanging.as_mut()) => {

@@ -151,39 +151,6 @@ async fn the_rights_on_the_page_are_enough() {
 }
 
 #[tokio::test]
-async fn a_backlog_is_deleted_on_a_connection_of_its_own_if_the_role_may_have_one() {
-    for (limit, deleting_sessions) in [(3, 2), (2, 1)] {
-        let shop = Shop::open().await;
-        let role = format!("limited_to_{limit}");
-        let prepare = format!(
-            "CREATE ROLE {role} LOGIN PASSWORD 'secret' IN ROLE pg_read_all_data, pg_write_all_data; \
-             CREATE TABLE deleters (pid int); \
-             CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql \
-                 AS 'BEGIN INSERT INTO public.deleters VALUES (pg_backend_pid()); RETURN NULL; END'"
-        );
-        shop.sql(&prepare).await.unwrap();
-        let options = (*shop.pool.connect_options()).clone().username(&role).password("secret");
-        let pool = PgPool::connect_lazy_with(options);
-        let sink = Memory::default();
-        let _relay = Relay::start_at_once(&pool, "events", sink.clone()).await.unwrap();
-        pool.close().await;
-        let watch = format!(
-            "ALTER ROLE {role} CONNECTION LIMIT {limit}; \
-             CREATE TRIGGER note AFTER DELETE ON pactum_participant.outbox EXECUTE FUNCTION note()"
-        );
-        shop.sql(&watch).await.unwrap();
-        for count in [1, 8000] {
-            let publish = "SELECT pactum_participant.publish('events', 't', '')";
-            shop.sql(&format!("{publish} FROM generate_series(1, {count})")).await.unwrap();
-            shop.drained().await;
-        }
-        let sessions = sqlx::query_scalar::<_, i64>("SELECT count(DISTINCT pid) FROM deleters");
-        assert_eq!(sessions.fetch_one(&shop.pool).await.unwrap(), deleting_sessions);
-        assert_eq!(sink.bodies().len(), 8001);
-    }
-}
-
-#[tokio::test]
 async fn a_sink_that_fails_or_panics_loses_nothing_and_keeps_the_order() {
     let (shop, sink) = (Shop::open().await, Memory::default());
     sink.answer(|_| Delivery::Again("it is down".into()));

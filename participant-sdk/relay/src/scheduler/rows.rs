@@ -41,7 +41,7 @@ impl std::hash::Hasher for Hashed {
     }
 }
 
-/// What to do at the database. The read sees the holds, and returns none of the deleted rows.
+/// What to do at the database, in this order.
 #[derive(Default)]
 pub(crate) struct Exchange {
     pub(crate) deletes: Vec<RowId>,
@@ -77,13 +77,6 @@ pub(crate) struct Read {
     pub(crate) keys: Vec<String>,
     /// A message that is left out for its topic hides the later ones of its key.
     pub(crate) topics: Vec<String>,
-}
-
-impl Read {
-    pub(crate) fn skip(&mut self, rows: &[RowId]) {
-        self.positions.extend(rows.iter().map(|row| row.0));
-        self.positions.sort_unstable();
-    }
 }
 
 /// The result of a read.

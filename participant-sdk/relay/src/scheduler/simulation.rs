@@ -76,6 +76,38 @@ fn a_receiver_that_becomes_slow_under_load_recovers() {
     assert!(took <= ms(200_000) && repeated <= 64, "{took:?}, {repeated}");
 }
 
+#[test]
+fn a_worker_that_needs_most_of_the_timeout_rarely_gets_two_at_once() {
+    let mut world = World::new(1, |_, _, _| Works(ms(600), Delivered));
+    world.limits.timeout = ms(1000);
+    publish(&mut world, (0, 0, 90), ("t", "", 1));
+    world.run(is_healthy);
+    assert!(world.repetitions() <= 3, "{}", world.repetitions());
+}
+
+#[test]
+fn failures_by_chance_do_not_shut_the_window() {
+    for mut state in 0..5_u64 {
+        let mut world = World::new(MANY, move |_, _, _| {
+            state = hash(state);
+            Works(ms(100), if state.is_multiple_of(10) { again() } else { Delivered })
+        });
+        publish(&mut world, (0, 0, 600), ("t", "k#", 100));
+        let took = world.run(is_healthy);
+        assert!(took <= ms(5000), "{took:?}");
+    }
+}
+
+#[test]
+fn several_new_topics_pass_many_that_hang() {
+    let mut world = with_dead(MANY, || Hangs);
+    publish(&mut world, (0, 1000, 25), ("t", "k", 1));
+    publish(&mut world, (500, 0, 200), ("dead#", "", 40));
+    publish(&mut world, (9500, 0, 5), ("new#", "", 5));
+    world.run(is_healthy);
+    assert!(world.worst_wait(Time::ZERO) <= ms(1000), "{:?}", world.worst_wait(Time::ZERO));
+}
+
 const FAILURES: [fn() -> Reaction; 3] =
     [|| Hangs, || Works(ms(20), again()), || Works(ms(20), Delivery::Rejected(String::new()))];
 
@@ -166,7 +198,7 @@ fn a_backlog_that_the_sink_keeps_up_with_is_never_searched() {
     world.limits.in_flight = 2000;
     publish(&mut world, (0, 0, 40_000), ("t", "k#", 1000));
     let took = world.run(is_healthy);
-    // A read passes the rows in memory and those that are being deleted.
+    // A read passes the rows in memory.
     assert!(took <= ms(650) && world.scanned <= 4 * 40_000, "{took:?}, {}", world.scanned);
 }
 

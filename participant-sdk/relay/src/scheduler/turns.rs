@@ -1,7 +1,7 @@
 //! Whose turn it is to send: round robin over the [lanes](Lane), within the [`Window`].
 //!
 //! Healthy lanes wait in one ring, and all others in a second. The second ring gets every other turn and at most half of the
-//! sink's places, so that any number of dead topics cannot stop a healthy one.
+//! sink's places, so that any number of dead topics cannot stop a healthy one. A further quarter is open to newcomers.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -52,9 +52,9 @@ pub(super) struct Turns {
     in_flight: [usize; 2],
     in_flight_max: usize,
     last_ring: Ring,
-    /// The suspect lane that has most recently got work after it was idle, until it sends. Like a new flow in RFC 8290, it need
-    /// not wait for all those that hang.
-    newcomer: Option<u64>,
+    /// The suspect lanes that have most recently got work after they were idle, until they send. Like new flows in RFC 8290, they
+    /// need not wait for all those that hang.
+    newcomers: VecDeque<u64>,
     /// When a failing lane may send again.
     failing_from: Time,
 }
@@ -69,7 +69,7 @@ impl Turns {
             in_flight: [0; 2],
             in_flight_max: limits.in_flight,
             last_ring: Ring::Suspect,
-            newcomer: None,
+            newcomers: VecDeque::new(),
             failing_from: Time::ZERO,
         }
     }
@@ -91,7 +91,9 @@ impl Turns {
             if kind.source == Source::New || kind.is_responsive {
                 self.window.probe_soon();
                 if lane.is_idle() && !lane.is_healthy() {
-                    self.newcomer = Some(id);
+                    self.newcomers.push_front(id);
+                    // A burst of dead topics may take only half of the places for newcomers.
+                    self.newcomers.truncate(self.in_flight_max.div_ceil(8));
                 }
             }
         }
@@ -102,30 +104,39 @@ impl Turns {
     pub(super) fn next(&mut self, now: Time) -> Option<Turn> {
         let is_probe = self.window.room() == 0;
         let room = self.window.room().max(1).min(self.in_flight_max - self.in_flight());
-        if room == 0 || self.pauses.stop_all(now) || is_probe && !self.window.may_probe(now) {
+        let is_paused = self.pauses.stop_all(now) || now < self.window.busy_until;
+        if room == 0 || is_paused || is_probe && !self.window.may_probe(now) {
             return None;
         }
-        let suspect = self.in_flight[Ring::Suspect as usize];
-        let suspect_room = room.min(self.in_flight_max.div_ceil(2).saturating_sub(suspect));
-        if (is_probe || suspect_room == 0)
-            && suspect < self.in_flight_max * 3 / 4
+        // The rings alternate, but a probe should be likely to arrive.
+        if self.last_ring == Ring::Suspect || is_probe {
+            self.next_of(Ring::Healthy, room, now).or_else(|| self.next_suspect(room, is_probe, now))
+        } else {
+            self.next_suspect(room, is_probe, now).or_else(|| self.next_of(Ring::Healthy, room, now))
+        }
+    }
+
+    fn next_suspect(&mut self, room: usize, is_probe: bool, now: Time) -> Option<Turn> {
+        let in_flight = self.in_flight[Ring::Suspect as usize];
+        let room = room.min(self.in_flight_max.div_ceil(2).saturating_sub(in_flight));
+        if (is_probe || room == 0)
+            && in_flight < self.in_flight_max * 3 / 4
             && let Some(turn) = self.next_of_newcomer(now)
         {
             return Some(turn);
         }
-        let mut order = [(Ring::Healthy, room), (Ring::Suspect, suspect_room)];
-        // A probe should be likely to arrive.
-        if self.last_ring == Ring::Healthy && !is_probe {
-            order.reverse();
-        }
-        order.into_iter().filter(|(_, room)| *room > 0).find_map(|(ring, room)| {
-            (0..self.rings[ring as usize].len()).find_map(|_| self.offer(ring, 0, room, now))
-        })
+        if room == 0 { None } else { self.next_of(Ring::Suspect, room, now) }
+    }
+
+    fn next_of(&mut self, ring: Ring, room: usize, now: Time) -> Option<Turn> {
+        (0..self.rings[ring as usize].len()).find_map(|_| self.offer(ring, 0, room, now))
     }
 
     fn next_of_newcomer(&mut self, now: Time) -> Option<Turn> {
-        let place = self.place_of_suspect(self.newcomer?)?;
-        self.offer(Ring::Suspect, place, 1, now)
+        (0..self.newcomers.len()).find_map(|age| {
+            let place = self.place_of_suspect(self.newcomers[age])?;
+            self.offer(Ring::Suspect, place, 1, now)
+        })
     }
 
     fn place_of_suspect(&self, lane: u64) -> Option<usize> {
@@ -158,7 +169,7 @@ impl Turns {
         if is_paced {
             self.failing_from = now + if others_work { GAP.max(self.window.patience()) } else { GAP };
         }
-        self.newcomer.take_if(|newcomer| *newcomer == id);
+        self.newcomers.retain(|newcomer| *newcomer != id);
         self.last_ring = ring;
         self.in_flight[ring as usize] += keys.len();
         Some(Turn { flight: self.window.enter(id, keys.len(), now), keys, has_emptied, ring })
@@ -181,7 +192,9 @@ impl Turns {
             lane.count_failure(flight.number);
             lane.back_off();
             if !was_overtaken && self.window.is_timeout(now.saturating_sub(flight.sent_at)) {
-                self.window.halve(flight.number);
+                self.window.timed_out(flight.number, now);
+            } else if lane.is_healthy() {
+                self.window.refused();
             }
             return;
         }

@@ -27,6 +27,14 @@ const PATIENCE_MIN: Duration = Duration::from_millis(20);
 /// A sink for batches works on one while the next is on its way. More calls would only make the batches small.
 const BATCHES_MAX: usize = 2;
 
+/// A leaky bucket tells overload from chance. Each delivery takes one out, and a refusal puts in so many that the bucket fills
+/// only if more than a fifth of the calls are refused. Six refusals more than that mean overload.
+const REFUSAL: usize = 4;
+const REFUSALS_MAX: usize = 6 * REFUSAL;
+
+/// After a timeout, the window risks no other for so many times as long. So such trials take a sixtieth of the time.
+const CAUTION: u32 = 60;
+
 /// A call that waits for its answer.
 #[derive(Clone, Copy)]
 pub(super) struct Flight {
@@ -59,6 +67,11 @@ pub(super) struct Window {
     active_at: Time,
     /// Each probe without a delivery doubles the silence before the next.
     probes: usize,
+    /// The level of the [bucket](REFUSAL).
+    refusals: usize,
+    cautious_until: Time,
+    /// Until then the receiver may still work on calls that have timed out.
+    pub(super) busy_until: Time,
 }
 
 impl Window {
@@ -133,10 +146,17 @@ impl Window {
         self.usual = Some(self.usual.map_or(took, |usual| (usual * 7 + took) / 8));
         self.active_at = now;
         self.probes = 0;
+        self.refusals = self.refusals.saturating_sub(count);
         // A small receiver queues requests, and works on them even after their timeout. The queue can double before the relay
         // sees it, so a quarter of the time that is left counts as overload.
         if took > self.base + self.timeout.saturating_sub(self.base) / 4 {
             self.halve(flight.number);
+            return;
+        }
+        // At a single worker, each further message adds its share of this time.
+        let with_one_more = took + took / u32::try_from(flight.load).unwrap_or(u32::MAX);
+        let risks_timeout = now < self.cautious_until && with_one_more >= self.timeout;
+        if risks_timeout || self.refusals >= REFUSALS_MAX / 2 {
             return;
         }
         self.deliveries += count;
@@ -145,6 +165,24 @@ impl Window {
         self.deliveries %= step;
         // Room that was never used would let a burst hit a receiver that has become slow (RFC 7661).
         self.size = self.size.max(grown.min(2 * flight.load + START)).min(self.size_max);
+    }
+
+    pub(super) fn timed_out(&mut self, call: u64, now: Time) {
+        self.cautious_until = now + self.timeout * CAUTION;
+        self.busy_until = self.busy_until.max(now) + self.base;
+        self.halve(call);
+    }
+
+    pub(super) fn refused(&mut self) {
+        self.refusals = (self.refusals + REFUSAL).min(2 * REFUSALS_MAX);
+    }
+
+    /// A message was refused in this call, and delivered a moment later. So the load may have been the cause.
+    pub(super) fn passed_later(&mut self, call: u64) {
+        if self.refusals >= REFUSALS_MAX {
+            self.refusals = 0;
+            self.halve(call);
+        }
     }
 
     /// This call has met an overload. Calls that were in flight together count as one sign.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::super::rows::{BYTES_MAX, Due, Exchange, Obstacle, Read, RowId, Rows, Source, hash};
+use super::super::rows::{BYTES_MAX, Due, Exchange, Obstacle, Read, Rows, Source, hash};
 use super::super::{Call, Scheduler, Time, WEIGHT_MAX};
 use crate::sink::{Delivery, Limits, Outgoing};
 
@@ -40,8 +40,7 @@ pub(super) struct Message {
 enum Event {
     Publish(usize),
     Answer(Call, Vec<Delivery>),
-    /// With the deletes that commit only now.
-    Exchanged(Option<Rows>, Vec<RowId>),
+    Exchanged(Option<Rows>),
     Crash,
     RetryAll,
 }
@@ -152,8 +151,7 @@ impl World {
                     in_flight -= deliveries.len();
                     scheduler.answered(call, deliveries, self.now);
                 }
-                Event::Exchanged(rows, deletes) => {
-                    self.delete(deletes);
+                Event::Exchanged(rows) => {
                     scheduler.exchanged(rows, self.now);
                     assert!(
                         scheduler.keys.weight() <= WEIGHT_MAX + 2200,
@@ -213,22 +211,13 @@ impl World {
         if end < late { (end, delivery) } else { (late, Delivery::Again("late".into())) }
     }
 
-    fn delete(&mut self, deletes: Vec<RowId>) {
+    fn exchange(&mut self, Exchange { deletes, holds, read }: Exchange) {
         for (position, _) in deletes {
             self.held.remove(&position);
             assert!(
                 self.messages[self.outbox.remove(&position).unwrap().message].stored.is_some(),
                 "a message is lost"
             );
-        }
-    }
-
-    /// Some deletes run on the second connection. The read then still sees their rows, and a crash can undo them alone.
-    fn exchange(&mut self, Exchange { mut deletes, holds, mut read }: Exchange) {
-        if let Some(read) = read.as_mut().filter(|_| hash(self.planned).is_multiple_of(2)) {
-            read.skip(&deletes);
-        } else {
-            self.delete(std::mem::take(&mut deletes));
         }
         for (position, hold) in holds {
             self.outbox.entry(position).and_modify(|row| {
@@ -238,7 +227,7 @@ impl World {
             });
         }
         let rows = read.map(|read| self.read(&read));
-        self.plan(self.now + rows.as_ref().map_or(ms(1), |rows| rows.took), Event::Exchanged(rows, deletes));
+        self.plan(self.now + rows.as_ref().map_or(ms(1), |rows| rows.took), Event::Exchanged(rows));
     }
 
     /// A read takes 1 ms, 1 µs for each row that it passes, and 5 µs for each that it returns.
