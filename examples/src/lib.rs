@@ -14,7 +14,7 @@
 //!   `docs/http.md`)
 //! * `publisher`: a participant and an application with mutual TLS, each a process of its own (see
 //!   `docs/security.md`)
-//! * `tutorial`, with the feature of its name: the three programs of `docs/tutorial.md`
+//! * `tutorial`, with the feature of its name: the four programs of `docs/tutorial.md`
 //!
 //! This library has the hooks of `custom_resource`, `publisher` and `transfer`.
 

@@ -1,4 +1,4 @@
-//! The three programs of docs/tutorial.md as one, since each more would take seconds to link. It runs the one by whose
+//! The four programs of docs/tutorial.md as one, since each more would take seconds to link. It runs the one by whose
 //! name it is called. The files are included, so that they are the same as on the page.
 
 #![allow(clippy::print_stdout, reason = "the programs print their results")]
@@ -19,11 +19,11 @@ macro_rules! programs {
     };
 }
 
-programs!(shop, stock, orders);
+programs!(shop, crash, stock, orders);
 
 fn main() -> Result<(), BoxError> {
     let called = std::path::PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let program = PROGRAMS.iter().find(|(name, _)| called.ends_with(name));
-    let (_, run) = program.ok_or("call this through a link named shop, stock or orders")?;
+    let (_, run) = program.ok_or("call this through a link named shop, crash, stock or orders")?;
     run()
 }

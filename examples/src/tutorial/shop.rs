@@ -1,8 +1,7 @@
 // src/bin/shop.rs
 use std::env::{args, var};
-use std::{process::Command, time::Duration};
+use std::time::Duration;
 
-use pactum::observe::{Observer, Step};
 use pactum::{BoxError, Certainty, Pactum, TransactionError};
 use sqlx::PgPool;
 
@@ -11,7 +10,6 @@ async fn main() -> Result<(), BoxError> {
     let item = args().nth(1).ok_or("name an item")?;
     let pactum = Pactum::embedded_strict(var("STOCK")?).await?;
     let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
-    pactum.observe(Observer::new(crash));
     let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
     pactum.recovered(Duration::from_secs(30)).await?;
 
@@ -35,11 +33,4 @@ async fn main() -> Result<(), BoxError> {
     }
     pactum.shutdown().await;
     Ok(())
-}
-
-/// Only step 2 needs this. It kills the program at the worst moment, just before the order commits.
-fn crash(step: &Step) {
-    if matches!(step, Step::DecisionReceived { .. }) && var("CRASH").is_ok() {
-        Command::new("sh").args(["-c", "kill -9 $PPID"]).status().ok();
-    }
 }

@@ -1,5 +1,6 @@
 // src/bin/stock.rs
 use std::env::var;
+use std::sync::OnceLock;
 
 use axum::extract::{Path, State};
 use axum::routing::{get, post};
@@ -12,12 +13,9 @@ use tokio::net::TcpListener;
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let pactum = Pactum::connect_strict(var("COORDINATOR")?).await?;
-    // Only the tutorial needs this, to exit in the middle of a commit.
-    pactum.observe(Observer::new(|step| {
-        if matches!(step, Step::DecisionReceived { .. }) && var("CRASH").is_ok() {
-            std::process::exit(1);
-        }
-    }));
+    if var("CRASH").is_ok() {
+        pactum.observe(exit_before_commit());
+    }
     let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
 
     let service = Router::new()
@@ -43,4 +41,18 @@ async fn take(
         Ok(())
     });
     taken.await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))
+}
+
+/// Only the tutorial's experiment needs this. It exits when the first branch that this process has prepared is told to
+/// commit. Other decisions do not count, because the coordinator may repeat those of earlier transactions.
+fn exit_before_commit() -> Observer {
+    let prepared = OnceLock::new();
+    Observer::new(move |step| {
+        if matches!(step, Step::Prepared { .. }) {
+            prepared.get_or_init(|| step.gid());
+        }
+        if matches!(step, Step::DecisionReceived { .. }) && prepared.get() == Some(&step.gid()) {
+            std::process::exit(1);
+        }
+    })
 }

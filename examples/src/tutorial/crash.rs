@@ -1,0 +1,31 @@
+// src/bin/crash.rs
+use std::env::var;
+use std::process::Command;
+
+use pactum::observe::{Observer, Step};
+use pactum::{BoxError, Pactum};
+use sqlx::PgPool;
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    let pactum = Pactum::embedded_strict(var("STOCK")?).await?;
+    let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
+    // An observer watches only the databases that are added after it, here `orders`.
+    pactum.observe(Observer::new(kill_before_commit));
+    let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
+
+    let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
+        let mut order = orders.begin(&tx).await?;
+        sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
+        let mut shelf = stock.begin(&tx).await?;
+        sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'").execute(&mut *shelf).await?;
+        Ok(())
+    });
+    ordered.await
+}
+
+fn kill_before_commit(step: &Step) {
+    if matches!(step, Step::DecisionReceived { .. }) {
+        Command::new("sh").args(["-c", "kill -9 $PPID"]).status().ok();
+    }
+}
