@@ -48,6 +48,20 @@ enum OrderError {
     Pactum(#[from] TransactionError),
 }
 
+async fn buy(shop: &Shop, id: i64, item: &str) -> Result<(), OrderError> {
+    let bought = shop.pactum.atomic(async |tx| -> Result<(), OrderError> {
+        let mut order = shop.orders.begin(&tx).await?;
+        let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2)");
+        insert.bind(id).bind(item).execute(&mut *order).await?;
+
+        let mut shelf = shop.stock.begin(&tx).await?;
+        let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 RETURNING pieces");
+        take.bind(item).fetch_one(&mut *shelf).await?;
+        Ok(())
+    });
+    bought.await
+}
+
 async fn add_order(shop: &Shop, tx: &Context, id: i64, item: &str) -> Result<(), OrderError> {
     let mut order = shop.orders.begin(tx).await?;
     let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2) ON CONFLICT (id) DO NOTHING");
@@ -121,6 +135,12 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     tx.commit().or_fail().await?;
     assert_eq!(lamps().fetch_one(&stock).await?, 10);
 
+    buy(&shop, 3, "lamp").await?;
+    assert!(matches!(buy(&shop, 4, "desk").await, Err(OrderError::Database(_))));
+    assert_eq!(lamps().fetch_one(&stock).await?, 9);
+    let ids = sqlx::query_scalar::<_, i64>("SELECT id FROM orders ORDER BY id");
+    assert_eq!(ids.fetch_all(&orders).await?, [1, 3]);
+
     faults.next_commit(Fault::Abort);
     assert_eq!(answer(&shop, 1, "lamp").await, "ordered", "this must not deny the order");
     shop.pactum.shutdown().await;
@@ -160,6 +180,8 @@ async fn a_request_that_is_sent_three_times_is_charged_once() -> Result<(), BoxE
 fn the_guide_quotes_code_that_runs() {
     let sources = concat!(
         include_str!("guide.rs"),
+        include_str!("../src/transfer/application.rs"),
+        include_str!("../src/transfer/inventory.rs"),
         include_str!("custom_resource.rs"),
         include_str!("../src/custom_resource/resource.rs")
     );

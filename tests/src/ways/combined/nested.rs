@@ -174,7 +174,7 @@ impl Run {
         self.held.iter().rfind(|held| held.database == database)
     }
 
-    /// Follows the table of refusals in `docs/sdk.md`.
+    /// Follows the list of refusals in `docs/sdk.md`.
     fn look_for_refusal(&mut self, program: &Program, step: &Step) {
         // Only a call with the program's own headers gets past statements that wait.
         self.may_be_refused |= self.is_called && self.statements_wait;
