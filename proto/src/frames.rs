@@ -27,8 +27,8 @@ pub use codec::{Codec, Frame};
     reason = "generated"
 )]
 mod generated {
-    include!(concat!(env!("OUT_DIR"), "/pactum.v1.ParticipantsService.rs"));
-    include!(concat!(env!("OUT_DIR"), "/pactum.v1.TransactionsService.rs"));
+    include!("../generated/pactum.v1.ParticipantsService.rs");
+    include!("../generated/pactum.v1.TransactionsService.rs");
 }
 
 pub use generated::{

@@ -33,8 +33,9 @@ pub mod port;
     reason = "generated"
 )]
 pub mod v1 {
-    tonic::include_proto!("pactum.v1");
+    // proto/generator writes this file. As a module of its own, it would be changed by rustfmt.
+    include!("../generated/pactum.v1.rs");
 }
 
 /// The encoded `google.protobuf.FileDescriptorSet` of package `pactum.v1`, for reflection.
-pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pactum.v1.bin"));
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/pactum.v1.bin");

@@ -17,7 +17,7 @@ GROUPS = {
     "lints": ["lints/*"],
     "docs": ["docs/*"],
     "models": ["checks/*"],
-    "core": ["core/*", "proto/*", "wire/*"],
+    "core": ["core/*", "proto/*", "generator/*", "wire/*"],
     "simulation": ["simulation/*"],
     "log": ["log/*", "coordinator/decision_log_*", "system/log_*", "system/sql_mutants"],
     "console": ["*/console", "console/*", "access/*"],

@@ -1,7 +1,7 @@
-//! Compiles `pactum/v1/*.proto`. protox parses them in Rust, so that no `protoc` is needed, and the descriptor set
+//! Compiles `../pactum/v1/*.proto`. protox parses them in Rust, so that no `protoc` is needed, and the descriptor set
 //! is kept for the reflection service.
 //!
-//! The two services with streams are generated a second time, with frames as messages: see `src/frames.rs`.
+//! The two services with streams are generated a second time, with frames as messages: see `../src/frames.rs`.
 
 use std::path::PathBuf;
 use std::{env, fs};
@@ -26,8 +26,10 @@ const FRAMED: [&str; 2] = ["ParticipantsService", "TransactionsService"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in FILES {
-        println!("cargo::rerun-if-changed={file}");
+        println!("cargo::rerun-if-changed=../{file}");
     }
+    // The files import each other by their paths from there.
+    env::set_current_dir("..")?;
     let descriptors = protox::compile(FILES, ["."])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("pactum.v1.bin"), descriptors.encode_to_vec())?;
