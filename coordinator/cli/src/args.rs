@@ -14,6 +14,7 @@ use crate::command;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::Global;
+use crate::logging;
 use crate::output::Output;
 
 /// Atomic transactions across databases: run a coordinator, show and resolve its transactions.
@@ -39,15 +40,18 @@ pub(crate) enum Command {
     #[cfg(feature = "relay")]
     Relay(command::relay::RelayCommand),
     /// See Pactum at work: complete systems that start, run and stop by themselves
+    #[cfg(feature = "demo")]
     #[command(subcommand)]
     Demo(pactum_demo::Demo),
     /// Measure Pactum on this machine, against the log's own group commit and hand-written two-phase commit
+    #[cfg(feature = "bench")]
     #[command(subcommand)]
     Bench(pactum_bench::Bench),
     /// Check whether a participant keeps the rules of the protocol, also when something fails
     ///
     /// Starts the participant's program, attaches it to a coordinator of its own, and repeats, delays and loses
     /// messages. It kills the program several times. Use a database for tests, because the work is really done there.
+    #[cfg(feature = "conformance")]
     Conformance(pactum_conformance::Conformance),
     /// Show a coordinator: what waits there and why, the other coordinators, and the log
     Status(command::status::Status),
@@ -103,12 +107,15 @@ pub(crate) enum Command {
     #[command(hide = true)]
     PackageFiles(command::package_files::PackageFiles),
     /// A coordinator as a child process of the demo; reads commands from stdin
+    #[cfg(feature = "demo")]
     #[command(hide = true)]
     DemoCoordinator,
     /// A bank as a child process of the demo; reads commands from stdin
+    #[cfg(feature = "demo")]
     #[command(hide = true)]
     DemoBank,
     /// A child process of a benchmark; reads commands from stdin
+    #[cfg(feature = "bench")]
     #[command(hide = true)]
     BenchChild,
 }
@@ -121,6 +128,15 @@ impl Command {
             return true;
         }
         matches!(self, Self::Serve(_) | Self::Dev(_) | Self::Gateway(_))
+    }
+
+    /// What it logs unless the user chooses a filter.
+    pub(crate) fn log_filter(&self) -> &'static str {
+        #[cfg(feature = "demo")]
+        if matches!(self, Self::Demo(_)) {
+            return logging::DEMO;
+        }
+        if self.serves() { logging::SERVING } else { logging::USUAL }
     }
 }
 
@@ -136,9 +152,12 @@ impl Cli {
             Command::Relay(relay) => Box::pin(relay.run(global, output)).await,
             #[cfg(feature = "relay")]
             Command::Outbox(outbox) => interruptible(output, Box::pin(outbox.run(global, output))).await,
+            #[cfg(feature = "demo")]
             Command::Demo(demo) => pactum_demo::run(demo, &command::demo::Host, output).await,
+            #[cfg(feature = "bench")]
             Command::Bench(bench) => interruptible(output, pactum_bench::run(bench, output)).await,
             // Ends what it has started, also if it is interrupted.
+            #[cfg(feature = "conformance")]
             Command::Conformance(options) => pactum_conformance::run(options, output).await,
             Command::Tx(tx) => interruptible(output, Box::pin(tx.run(global, output))).await,
             Command::Quarantine(quarantine) => interruptible(output, quarantine.run(global, output)).await,
@@ -160,8 +179,11 @@ impl Cli {
             Command::Explain(explain) => explain.run(output),
             Command::Completion(completion) => completion.run(&mut Self::command(), output),
             Command::PackageFiles(files) => files.run(Self::command()),
+            #[cfg(feature = "demo")]
             Command::DemoCoordinator => pactum_demo::run_coordinator(&command::demo::Host).await,
+            #[cfg(feature = "demo")]
             Command::DemoBank => pactum_demo::run_bank().await,
+            #[cfg(feature = "bench")]
             Command::BenchChild => pactum_bench::child().await,
         }
     }

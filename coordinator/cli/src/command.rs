@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod debug;
+#[cfg(feature = "demo")]
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod doctor;

@@ -13,6 +13,7 @@ pub(crate) const USUAL: &str = "warn,sqlx=error";
 pub(crate) const SERVING: &str = "info,sqlx=warn";
 
 /// The default log filter of the demo. It kills processes, so warnings about broken connections are expected.
+#[cfg(feature = "demo")]
 pub(crate) const DEMO: &str = "error";
 
 /// Sets up the log. The filter is `PACTUM_LOG_LEVEL`, else `RUST_LOG`, else that of `--verbose`, else `unasked`.

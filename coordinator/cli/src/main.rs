@@ -42,7 +42,7 @@ use pactum_coordinator::Config;
 use pactum_terminal::panics::until_panic;
 use pactum_terminal::{exit, failure, streams};
 
-use crate::args::{Cli, Command};
+use crate::args::Cli;
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 
@@ -75,14 +75,7 @@ fn main() -> ExitCode {
     if cli.command.serves() {
         streams::become_service();
     }
-    let unasked = if matches!(cli.command, Command::Demo(_)) {
-        logging::DEMO
-    } else if cli.command.serves() {
-        logging::SERVING
-    } else {
-        logging::USUAL
-    };
-    let result = logging::start(&cli.global, unasked).and_then(|()| {
+    let result = logging::start(&cli.global, cli.command.log_filter()).and_then(|()| {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.worker_threads(worker_threads()?).enable_all();
         let runtime = runtime.build().context("the asynchronous runtime could not be started")?;

@@ -6,16 +6,21 @@
 mod acts;
 mod agreement;
 mod backup;
+#[cfg(feature = "bench")]
 mod bench_faults;
+#[cfg(feature = "bench")]
 mod bench_floors;
+#[cfg(feature = "bench")]
 mod bench_transfer;
 mod branch;
 mod certificates;
 #[path = "../../tests/common/mod.rs"]
 mod common;
+#[cfg(feature = "conformance")]
 mod conformance;
 mod database_tls;
 mod database_urls;
+#[cfg(feature = "demo")]
 mod demo;
 mod deployment;
 mod django;

@@ -81,6 +81,11 @@ fn page(running: &Running, ephemeral: bool) -> String {
     let admin = running.admin_url();
     // If the address is not the default, the suggested commands need `--server`.
     let server = if admin == DEFAULT_SERVER { String::new() } else { format!(" --server {admin}") };
+    let demo = if cfg!(feature = "demo") {
+        "\n  pactum demo transfer              a transfer across two databases, start to end"
+    } else {
+        ""
+    };
     format!(
         "\
 Pactum {version}, for development: no authentication, loopback only
@@ -89,8 +94,7 @@ Pactum {version}, for development: no authentication, loopback only
   operators                      {admin}
   decision log                   {log}
 
-Next, in another terminal:
-  pactum demo transfer              a transfer across two databases, start to end
+Next, in another terminal:{demo}
   pactum tx list --finished{server}
   pactum participant list{server}
 ",

@@ -58,6 +58,7 @@ async fn list(admin: &Admin, output: &Output) -> Result<Exit, Failure> {
     let participants = attached(admin).await?;
     print(output, &participants, |times| participant::list(&participants, times))?;
     output.hint(match participants.len() {
+        0 if cfg!(not(feature = "demo")) => "no participant is attached".to_owned(),
         0 => "no participant is attached. Next: pactum demo transfer runs an example with two".to_owned(),
         count => format!("{count} attached. Next: pactum participant show NAME, pactum tx list"),
     });
