@@ -1,20 +1,36 @@
-//! What the decision log and the SDK share.
+//! How Pactum connects to databases: URLs, TLS, the choice of the primary, and its own sessions.
+//!
+//! The decision log, the SDK and the gateway all connect through this crate, so that a URL means the same everywhere. It
+//! does not depend on the coordinator, although it is in the coordinator's folder. Its name comes from the checks that
+//! guard a commit against an unsuitable server, such as one behind a pooler in transaction mode.
+//!
+//! # Connecting
+//!
+//! * [`address`] and [`parameters`] read the address of a database, which may list several hosts.
+//! * [`tls`] gives connections the protection that their address asks for.
+//! * [`survey`] chooses the primary among them. [`primary`] keeps a pool there, and [`hosts`] tries them for the log.
+//! * [`session`] opens each of Pactum's own sessions on PostgreSQL.
+//! * [`hosting`] has the queries of a gateway for a server that hosts many of its databases.
+//!
+//! # Checking a server
 //!
 //! * [`durability`] says which settings of a server its storage may replace.
-//! * [`address`] and [`parameters`] read the address of a database, which may list several hosts.
-//! * [`survey`] chooses the primary among them. [`primary`] keeps a pool there, and [`hosts`] tries them for the log.
-//! * [`last_branch`] is where a branch in the log's database waits for its commit record.
-//! * [`maintenance`] names the sessions that keep the log's tables from being locked.
 //! * [`notices`] reads the WARNINGs of a PostgreSQL server, which turn a success into an unknown result.
-//! * [`panics`] says what happens when a task panics.
 //! * [`pooler`] detects a connection pooler behind which session settings do not hold.
-//! * [`publications`] creates tables only if that stops no subscriber of logical replication.
 //! * [`restore`] keeps Pactum out of a database whose restore has not ended.
 //! * [`rights`] finds the functions of a server that a role may not use.
-//! * [`session`] opens each of Pactum's own sessions on PostgreSQL.
 //! * [`standbys`] counts the synchronous standbys that a server lacks.
+//!
+//! # Sharing a database with other programs
+//!
+//! * [`maintenance`] names the sessions that keep the log's tables from being locked.
+//! * [`publications`] creates tables only if that stops no subscriber of logical replication.
 //! * [`statistics`] keeps the names of branches out of `pg_stat_statements`.
-//! * [`tls`] gives connections the protection that their address asks for.
+//!
+//! # Other code that the log and the SDK both need
+//!
+//! * [`last_branch`] is where a branch in the log's database waits for its commit record.
+//! * [`panics`] says what happens when a task panics.
 //!
 //! This crate is a part of Pactum, and has no stable interface of its own.
 
