@@ -19,8 +19,11 @@ def cargo(arguments: str) -> str:
 
 def crates() -> list[dict[str, Any]]:
     """The crates of other projects. `cargo metadata` alone would add those of the whole workspace."""
-    tree = cargo("tree --package pactum-cli --features otlp --edges normal,no-proc-macro --prefix none")
+    tree = cargo("tree --package pactum-cli --features kafka-tls,otlp --edges normal,no-proc-macro --prefix none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
+    # For cargo, the crate with OpenSSL's sources is only a tool of the build. But the command contains what it builds.
+    openssl = cargo("tree --package pactum-cli --features kafka-tls --invert openssl-src --depth 0")
+    linked.add(tuple(openssl.split()[:2]))
     known = json.loads(cargo("metadata --format-version 1 --all-features --filter-platform host-tuple"))["packages"]
     return [crate for crate in known if crate["source"] and (crate["name"], f"v{crate['version']}") in linked]
 
@@ -28,6 +31,9 @@ def crates() -> list[dict[str, Any]]:
 def texts(folder: Path) -> Iterator[str]:
     """Also those of the C libraries within a crate."""
     for file in sorted(folder.rglob("*")):
+        # OpenSSL comes with modules for Perl, which only its build uses.
+        if "perl" in file.relative_to(folder).parts:
+            continue
         if file.name.lower().startswith(NAMES) and file.suffix != ".rs" and file.is_file():
             yield file.read_text(encoding="utf-8", errors="replace").strip()
 

@@ -13,6 +13,10 @@ releases=(
 )
 target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 
+# Options for a call of cargo that links nothing.
+# shellcheck disable=SC2034
+read -ra without_c_libraries < <(cd tests/runner && python3 -B -c 'import workspace; print(*workspace.without_c_libraries())')
+
 stop() {
     printf '%s\n' "$*" >&2
     exit 1

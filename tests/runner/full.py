@@ -4,6 +4,7 @@ import argparse
 import datetime
 import json
 import random
+import shlex
 import subprocess
 import time
 from dataclasses import dataclass
@@ -97,14 +98,15 @@ LAYERS = {
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
     "checkout": Layer("a clone with the line ends and links of Windows", "tests/checks/checkout"),
     "package": Layer("the Debian package's units, and the command from a git address", "tests/checks/package"),
-    "release": Layer("the files of a release, and the Django tutorial from its wheels", "tests/checks/release"),
+    "release": Layer("a release's files, with the Django tutorial and Kafka over TLS", "tests/checks/release"),
     "book": Layer("the manual as a book, with all its links", "tests/checks/book"),
     "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
     "rustdoc": Layer(
         "the crates' documentation",
-        "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --all-features --locked --no-deps",
+        "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --all-features --locked --no-deps "
+        + shlex.join(workspace.without_c_libraries()),
     ),
     "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),

@@ -132,7 +132,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_patroni", [*mypy, *map(str, sorted(Path("tests/checks").glob("patroni_*.py")))]),
         Job("lints/mypy_runbooks", [*mypy, "tests/runbooks"]),
         Job("lints/mypy_proxies", [*mypy, "tests/checks/proxies_run.py"]),
-        Job("lints/mypy_release", [*mypy, "coordinator/deploy", "tests/checks/release_tutorial.py"]),
+        Job("lints/mypy_release", [*mypy, "coordinator/deploy", *map(str, Path("tests/checks").glob("release_*.py"))]),
         Job("lints/mypy_django", [*mypy, "--explicit-package-bases", "."], directory=Path("examples/gateway/django")),
         Job("lints/mypy_sqlalchemy", [*mypy, "."], directory=Path("examples/gateway/sqlalchemy")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),

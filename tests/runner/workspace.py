@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 #: Every call of cargo selects the same packages and features. Others would compile the dependencies again.
-#: These are all features but `kafka`, whose C library is built only where a broker tests it.
+#: These are all features but `kafka` and `kafka-tls`, whose C libraries are built only where a broker tests them.
 TESTED = ["--workspace", "--features=all-tests", "--locked"]
 
 #: How much room the servers need at most.
@@ -49,13 +49,18 @@ def cargo(*arguments: str) -> list[str]:
     return ["env", *settings, "cargo", *arguments]
 
 
-def clippy() -> list[str]:
-    """Lints all code with all features. It links nothing, so the script that builds librdkafka is overridden."""
+def without_c_libraries() -> list[str]:
+    """Options for a call of cargo that links nothing. They skip the long builds of librdkafka and OpenSSL."""
     system = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
-    override = f"--config=target.{system}.rdkafka.rustc-link-lib=[]"
+    return [f"--config=target.{system}.{library}.rustc-link-lib=[]" for library in ("rdkafka", "openssl")]
+
+
+def clippy() -> list[str]:
+    """Lints all code with all features."""
     # With `--all-targets`, libraries and programs that have no tests would be linted a second time, as benchmarks.
     targets = ["--lib", "--bins", "--tests", "--examples", "--bench=*"]
-    return cargo("clippy", override, "--workspace", "--all-features", *targets, "--locked", "--", "-Dwarnings")
+    options = [*without_c_libraries(), "--workspace", "--all-features", "--locked"]
+    return cargo("clippy", *options, *targets, "--", "-Dwarnings")
 
 
 def build(only: Sequence[str] = ()) -> list[Program]:

@@ -4,14 +4,17 @@
 #
 # The image has no shell. The program runs as an unprivileged user and writes no files if the log is in PostgreSQL.
 FROM rust:1.94-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo build --release --locked -p pactum-cli --features otlp && cp target/release/pactum /pactum
+    cargo build --release --locked -p pactum-cli --features kafka-tls,otlp && cp target/release/pactum /pactum && \
+    python3 coordinator/deploy/notices.py >/LICENSE-THIRD-PARTY
 
 FROM gcr.io/distroless/cc-debian12
 COPY --from=build /pactum /usr/bin/pactum
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/pactum/
+COPY --from=build /LICENSE-THIRD-PARTY /usr/share/doc/pactum/
 USER 65532:65532
 EXPOSE 7600 7601
 # For a gateway or a relay, set PACTUM_SERVER to the URL of its --monitor-listen.

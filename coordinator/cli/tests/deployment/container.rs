@@ -59,6 +59,8 @@ fn a_system_from_the_image_commits_without_writing_files() {
         for source in sources {
             let (from, to) = match *source {
                 "/pactum" => (env!("CARGO_BIN_EXE_pactum").into(), target.clone()),
+                // The build writes this file. `tests/full release` checks what its script prints.
+                "/LICENSE-THIRD-PARTY" => continue,
                 file => (in_repository(file), target.join(file)),
             };
             std::fs::create_dir_all(to.parent().unwrap()).unwrap();
@@ -99,6 +101,16 @@ fn a_system_from_the_image_commits_without_writing_files() {
     let transfer = ["demo", "transfer", "--transfers", "10", "--coordinator", &here(&coordinator.public)];
     let told = succeed(read_only(&program).args(transfer).args(["--postgres", &server.superuser_url()]));
     assert!(told.contains("committed"), "{told}");
+}
+
+#[test]
+fn the_image_has_the_features_and_the_notices_of_a_release() {
+    for file in [RECIPE, "coordinator/deploy/debian/build", "coordinator/deploy/notices.py"] {
+        assert!(read(file).contains("pactum-cli --features kafka-tls,otlp"), "{file}");
+    }
+    let recipe = read(RECIPE);
+    assert!(recipe.contains("notices.py >/LICENSE-THIRD-PARTY"));
+    assert!(last_stage(&recipe).iter().any(|(_, text)| text.contains("--from=build /LICENSE-THIRD-PARTY ")));
 }
 
 #[test]

@@ -164,6 +164,8 @@ fn kafka(brokers: &str, settings: Option<&str>) -> Result<AnySink, Failure> {
         // Of two names for one setting, either could win.
         config.set(name.trim().replace("metadata.broker.list", "bootstrap.servers"), value.trim());
     }
+    #[cfg(feature = "kafka-tls")]
+    default_to_system_authorities(&mut config);
     pactum_relay::Kafka::new(config).map(AnySink::Kafka).map_err(|error| {
         // This error would show the value.
         if let KafkaError::ClientConfig(_, problem, ..) = error {
@@ -174,9 +176,18 @@ fn kafka(brokers: &str, settings: Option<&str>) -> Result<AnySink, Failure> {
     })
 }
 
+/// The OpenSSL inside this program would look for authorities in `/usr/local/ssl`, where most systems have none.
+#[cfg(feature = "kafka-tls")]
+fn default_to_system_authorities(config: &mut rdkafka::ClientConfig) {
+    let is_chosen = config.get("ssl.ca.location").is_some() || config.get("ssl.ca.pem").is_some();
+    if !is_chosen && let Some(file) = openssl_probe::probe().cert_file {
+        config.set("ssl.ca.location", file.display().to_string());
+    }
+}
+
 #[cfg(not(feature = "kafka"))]
 fn kafka(_: &str, _: Option<&str>) -> Result<AnySink, Failure> {
-    Err(Failure::usage("this program was built without Kafka").next("build it with --features kafka"))
+    Err(Failure::usage("this program was built without Kafka").next("build it with --features kafka-tls"))
 }
 
 impl AnySink {
