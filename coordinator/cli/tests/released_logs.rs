@@ -1,5 +1,7 @@
 //! This version reads logs that released versions wrote. `tests/compat/README.md` describes their contents.
 
+#[cfg(feature = "relay")]
+mod backups;
 mod second;
 mod servers;
 
