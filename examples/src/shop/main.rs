@@ -30,7 +30,7 @@ async fn main() -> Result<(), BoxError> {
                 .await?;
             Ok(())
         })
-        .await?; // Ok: committed in both databases. An error says whether anything may have been.
+        .await?; // Ok: committed in both databases. An error says whether the sale may have committed.
 
     pactum.shutdown().await;
     databases.report().await
