@@ -36,7 +36,6 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use tokio::sync::oneshot;
 
 use self::answer::Answer;
-pub(crate) use self::layer::is_server_code;
 pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };

@@ -7,18 +7,17 @@
 //! A coordinator's error has a stable code `PACTUM-nnnn`, which `pactum explain` describes, and a reason in
 //! `UPPER_SNAKE_CASE`.
 
-pub(crate) mod statuses;
+pub(crate) mod answers;
 
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use crate::resource::SqlError;
 use pactum_core::id::{Branch, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::error::ErrorCode;
 
-use crate::application::outcome::Outcome;
+use crate::outcome::Outcome;
 
 /// Whether a failed request may have committed its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -385,22 +384,6 @@ impl TransactionError {
             Self::Heuristic { .. } => Certainty::MayHaveHappened,
         }
     }
-
-    /// The error of PostgreSQL that has ended the transaction, with its SQLSTATE and constraint: that of a statement of
-    /// `at_commit`, of a deferred constraint, or the one that the closure has returned.
-    ///
-    /// ```
-    /// fn is_sold_out(error: &pactum::TransactionError) -> bool {
-    ///     error.sql_error().is_some_and(|error| error.constraint() == Some("items_pieces_check"))
-    /// }
-    /// ```
-    pub fn sql_error(&self) -> Option<SqlError> {
-        match self {
-            Self::Failed(error) => SqlError::find(&**error),
-            Self::Aborted { reason, .. } => SqlError::of(reason),
-            Self::Begin(_) | Self::Commit(_) | Self::Heuristic { .. } => None,
-        }
-    }
 }
 
 /// The coordinator did not confirm an abort.
@@ -472,4 +455,19 @@ impl From<BeginError> for CommitError {
 /// [`Pactum::atomic`](crate::Pactum::atomic) does that by itself.
 pub fn is_worth_repeating(reason: &AbortReason) -> bool {
     matches!(reason.kind, AbortKind::LockTimeout | AbortKind::OwnerEnded | AbortKind::LogRefused)
+}
+
+/// An error and all its causes in one line, since a transport's own text says little.
+pub(crate) fn chain(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(error) = source {
+        let cause = error.to_string();
+        if !text.ends_with(&cause) {
+            text.push_str(": ");
+            text.push_str(&cause);
+        }
+        source = error.source();
+    }
+    text
 }

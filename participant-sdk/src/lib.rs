@@ -94,11 +94,13 @@ pub mod id;
 mod lone_commit;
 mod members;
 pub mod observe;
+mod outcome;
 pub mod participant;
 pub mod resource;
 mod session;
 pub mod short_paths;
 pub mod snapshot;
+mod statuses;
 pub mod testing;
 
 #[doc(inline)]

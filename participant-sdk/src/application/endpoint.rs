@@ -12,7 +12,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::connector::Connector;
 use super::here::{Calls, Connection};
-use crate::error::ConnectError;
+use crate::error::{ConnectError, chain};
 
 /// The most coordinator addresses that can be given. Each costs a connection and a task.
 pub(crate) const ADDRESSES_MAX: usize = 16;
@@ -256,21 +256,6 @@ fn secured(endpoint: Endpoint, tls: &Tls) -> Result<(Endpoint, Option<HeaderValu
         .tls_config(tls.config()?)
         .map_err(|error| ConnectError::InvalidTls { problem: chain(&error) })?;
     Ok((endpoint, tls.authorization()?))
-}
-
-/// An error and all its causes in one line, since a transport's own text says little.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        let cause = error.to_string();
-        if !text.ends_with(&cause) {
-            text.push_str(": ");
-            text.push_str(&cause);
-        }
-        source = error.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -36,9 +36,10 @@ use tracing::{debug, info, warn};
 
 use self::batch::{BATCH_CALLS_MAX, cut};
 use super::claims::{Claim, Claims};
-use super::endpoint::{Target, chain};
+use super::endpoint::Target;
 use super::gid::{LogClock, Mark};
 use super::here::Connection;
+use crate::error::chain;
 use crate::members::{self, Member};
 
 /// The most calls that wait for the task. If the queue is full, callers wait until their own deadlines.

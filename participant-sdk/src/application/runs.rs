@@ -27,12 +27,12 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
 use super::losers::Turn;
-use super::outcome::Outcome;
 use super::transaction::{Begin, Transaction};
 use crate::blocked::{Abort, Run};
 use crate::context::Context;
-use crate::error::statuses::is_server_error;
+use crate::error::answers::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
+use crate::outcome::Outcome;
 use crate::participant::EnlistError;
 use crate::resource::{SqlError, is_conflict};
 

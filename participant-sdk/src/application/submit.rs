@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep};
 use super::Shared;
 use super::ask::{Ask, Asked, Whom, query};
 use super::details::{Details, details_options};
-use super::outcome::Outcome;
 use super::transaction::{BoxFuture, settle, settle_look_up};
 use crate::context::BRANCHES_MAX;
 use crate::error::{CommitError, InvalidInput, Refusal, TransactionError};
+use crate::outcome::Outcome;
 
 const PAYLOAD_BYTES_MAX: usize = 65_536;
 const PAYLOADS_BYTES_MAX: usize = 262_144;

@@ -16,10 +16,10 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::Shared;
 use super::ask::{Ask, Asked, Whom, query, wire_branches};
 use super::details::{Details, as_name, details_options};
-use super::outcome::{Outcome, Standing};
 use crate::context::{BranchSet, Context};
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
 use crate::lone_commit;
+use crate::outcome::{Outcome, Standing};
 
 /// The reason of an abort that the application did not ask for.
 const DROPPED: &str = "the application dropped it before commit";

@@ -22,6 +22,7 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{CONTEXT_HEADER, CURRENT, Context, HeaderError, InTransaction, WithTransaction};
+use crate::error::answers::is_server_code;
 
 const CONTEXT: HeaderName = HeaderName::from_static(CONTEXT_HEADER);
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -266,11 +267,6 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
 fn is_server_error<R>(response: &Response<R>) -> bool {
     let code = response.headers().get("grpc-status").map(|value| Code::from_bytes(value.as_bytes()));
     response.status().is_server_error() || code.is_some_and(is_server_code)
-}
-
-/// Whether a status of gRPC does not blame the request.
-pub(crate) fn is_server_code(code: Code) -> bool {
-    matches!(code, Code::Unknown | Code::Internal | Code::Unavailable | Code::Aborted)
 }
 
 fn refuse<R: Default>(error: &HeaderError, grpc: bool) -> Response<R> {

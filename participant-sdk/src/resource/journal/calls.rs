@@ -13,8 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout_at;
 use uuid::Uuid;
 
-use crate::application::endpoint::chain;
-use crate::error::BoxError;
+use crate::error::{BoxError, chain};
 
 /// The most JSON of a request or receipt. That is the limit of a one-shot operation too.
 const PAYLOAD_BYTES_MAX: usize = 64 * 1024;

@@ -5,6 +5,7 @@ use std::error::Error;
 use sqlx::error::DatabaseError;
 
 use super::error::SqlError;
+use crate::error::TransactionError;
 
 /// The server's words for conflicts. The errors of Diesel and SeaORM have no source, so a wrapper can hide all else.
 const CONFLICTS: [(&str, &str); 3] = [
@@ -32,7 +33,7 @@ impl SqlError {
             Some(Self::refused(error.sqlstate()?, &error.to_string(), None, error.constraint()))
         });
         let found = found.or_else(|| {
-            let crate::TransactionError::Aborted { reason, .. } = error.downcast_ref()? else { return None };
+            let TransactionError::Aborted { reason, .. } = error.downcast_ref()? else { return None };
             Self::of(reason)
         });
         let found = found.or_else(|| {
@@ -46,5 +47,23 @@ impl SqlError {
         #[cfg(feature = "diesel")]
         let found = found.or_else(|| super::with_diesel::refusal(error.downcast_ref()?));
         found
+    }
+}
+
+impl TransactionError {
+    /// The error of PostgreSQL that has ended the transaction, with its SQLSTATE and constraint: that of a statement of
+    /// `at_commit`, of a deferred constraint, or the one that the closure has returned.
+    ///
+    /// ```
+    /// fn is_sold_out(error: &pactum::TransactionError) -> bool {
+    ///     error.sql_error().is_some_and(|error| error.constraint() == Some("items_pieces_check"))
+    /// }
+    /// ```
+    pub fn sql_error(&self) -> Option<SqlError> {
+        match self {
+            Self::Failed(error) => SqlError::find(&**error),
+            Self::Aborted { reason, .. } => SqlError::of(reason),
+            Self::Begin(_) | Self::Commit(_) | Self::Heuristic { .. } => None,
+        }
     }
 }

@@ -55,17 +55,17 @@ impl Outcome {
     }
 
     /// Committed without any branch, and so without a request.
-    pub(super) fn nothing_to_commit() -> Self {
+    pub(crate) fn nothing_to_commit() -> Self {
         Self::Committed { read_only: true, unfinished: Vec::new(), heuristic: None }
     }
 
     /// Aborted by this application, which never asked to commit.
-    pub(super) fn aborted(reason: AbortReason) -> Self {
+    pub(crate) fn aborted(reason: AbortReason) -> Self {
         Self::Aborted { reason, unfinished: Vec::new(), heuristic: None }
     }
 
     /// Aborted after a lone commit, with this reason.
-    pub(super) fn of_lone_commit(reason: AbortReason, known: Option<Self>) -> Self {
+    pub(crate) fn of_lone_commit(reason: AbortReason, known: Option<Self>) -> Self {
         let unfinished =
             if let Some(Self::Aborted { unfinished, .. }) = known { unfinished } else { Vec::new() };
         Self::Aborted { heuristic: lone_commit::outcome(&reason), reason, unfinished }
