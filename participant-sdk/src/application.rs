@@ -63,15 +63,13 @@ mod ask;
 mod ask_any;
 mod claims;
 mod closure;
-pub(crate) mod connector;
 pub(crate) mod decided;
 mod deprecated;
 mod description;
 mod details;
 mod drivers;
-pub(crate) mod endpoint;
+pub(crate) mod faults;
 mod gid;
-pub(crate) mod here;
 mod injection;
 mod local;
 mod losers;
@@ -103,12 +101,10 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::ask::{Ask, Asked, Whom, query};
 use self::claims::Claims;
-pub use self::connector::Connector;
 use self::description::Descriptions;
 use self::details::Details;
-pub use self::endpoint::Tls;
+use self::faults::Faults;
 use self::gid::GidMaker;
-use self::here::Calls;
 use self::local::Local;
 use self::losers::Losers;
 use self::members::Follower;
@@ -120,7 +116,10 @@ use crate::context::Context;
 use crate::error::{BeginError, ConnectError, InvalidInput, OutcomeError, Unreachable};
 use crate::members::Dialer;
 pub use crate::outcome::{Outcome, Standing};
-use crate::testing::faults::Faults;
+pub use crate::transport::connector::Connector;
+use crate::transport::endpoint::ADDRESSES_MAX;
+pub use crate::transport::endpoint::Tls;
+use crate::transport::here::Calls;
 
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const GRACE_DEFAULT: Duration = Duration::from_secs(10);
@@ -358,7 +357,7 @@ impl Builder {
     }
 
     fn start(self, is_application: bool) -> Result<Pactum, ConnectError> {
-        if self.addresses.is_empty() || self.addresses.len() > endpoint::ADDRESSES_MAX {
+        if self.addresses.is_empty() || self.addresses.len() > ADDRESSES_MAX {
             let rule = "1 to 16 coordinators are required";
             return Err(InvalidInput { field: "addresses", rule }.into());
         }

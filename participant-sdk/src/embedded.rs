@@ -63,10 +63,10 @@ pub use pactum_coordinator::Config;
 pub use pactum_coordinator::decision_log::postgres::Credentials;
 
 use crate::application::Pactum;
-use crate::application::here::{Calls, HERE};
 use crate::application::mode::{Mode, mode_options};
 use crate::application::{Builder, Tls};
 use crate::error::ConnectError;
+use crate::transport::here::{Calls, HERE};
 
 impl Pactum {
     /// Starts a coordinator inside this process, in [strict mode](crate#strict-mode).

@@ -102,6 +102,7 @@ pub mod short_paths;
 pub mod snapshot;
 mod statuses;
 pub mod testing;
+mod transport;
 
 #[doc(inline)]
 pub use crate::application::Pactum;

@@ -10,11 +10,11 @@ use pactum_core::id::Incarnation;
 use pactum_proto::v1;
 use tracing::debug;
 
-use crate::application::connector::Connector;
-use crate::application::endpoint::Tls;
-use crate::application::endpoint::{Target, target};
-use crate::application::here::{Calls, HERE};
 use crate::error::ConnectError;
+use crate::transport::connector::Connector;
+use crate::transport::endpoint::Tls;
+use crate::transport::endpoint::{Target, target};
+use crate::transport::here::{Calls, HERE};
 
 /// The most coordinators that one process connects to, given and learned. The protocol sets the limit.
 pub(crate) const MEMBERS_MAX: usize = 64;

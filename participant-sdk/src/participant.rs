@@ -25,6 +25,7 @@ pub(crate) mod enlister;
 pub(crate) mod owner;
 mod recovery;
 pub(crate) mod status;
+pub(crate) mod throwaway;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -47,10 +48,7 @@ pub use self::owner::Turn;
 pub(crate) use self::recovery::Recovery;
 pub use self::recovery::RecoveryError;
 pub use self::status::{Quarantined, SessionState, SessionStatus};
-use crate::application::connector::Connector;
-use crate::application::endpoint;
-use crate::application::endpoint::Tls;
-use crate::application::here::Calls;
+use self::throwaway::first_checks;
 use crate::error::ConnectError;
 use crate::members::Dialer;
 use crate::observe::Observer;
@@ -62,7 +60,10 @@ use crate::session::reported::Reported;
 use crate::session::tasks::Tasks;
 use crate::session::wire::Clock;
 use crate::session::{Input, Shared, check, scan, waits};
-use crate::testing::throwaway::first_checks;
+use crate::transport::connector::Connector;
+use crate::transport::endpoint;
+use crate::transport::endpoint::Tls;
+use crate::transport::here::Calls;
 
 /// The most resources of one participant. The protocol sets the limit.
 pub const RESOURCES_MAX: usize = 64;

@@ -17,10 +17,8 @@
 //! ```
 
 mod contract;
-pub(crate) mod faults;
 #[cfg(feature = "embedded-lean")]
 mod service;
-pub(crate) mod throwaway;
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -30,10 +28,10 @@ use pactum_core::id::{BranchId, Cluster, Gid, Incarnation, PreparedName, Transac
 use uuid::Uuid;
 
 pub use self::contract::{ContractBroken, contract};
-pub use self::faults::{Fault, Faults};
 #[cfg(feature = "embedded-lean")]
 #[expect(deprecated, reason = "released programs use `start`")]
 pub use self::service::{start, start_strict};
+pub use crate::application::faults::{Fault, Faults};
 use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};
 #[cfg(feature = "mysql")]
 use crate::resource::{MysqlBranch, MysqlResource};

@@ -7,8 +7,8 @@ use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 
 use super::Shared;
-use super::here::Connection;
 use crate::error::Unreachable;
+use crate::transport::here::Connection;
 
 /// Asks the owner of `id`, and then the other coordinators. Each has the time `limit`.
 pub(super) async fn ask_any<T, F>(

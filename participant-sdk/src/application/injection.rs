@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ask::{Ask, Asked, query, wire_branches};
 use super::details::{is_order_beyond_limit, without_order};
-use crate::testing::faults::{Fault, Faults};
+use super::faults::{Fault, Faults};
 
 const INJECTED: &str = "a test has injected this fault";
 

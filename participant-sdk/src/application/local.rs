@@ -13,12 +13,12 @@ use tonic::body::Body;
 use tower_service::Service;
 
 use super::Pactum;
-use super::here::Connection;
 use crate::error::BoxError;
 use crate::members::Dialer;
 use crate::observe::Observer;
 use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
 use crate::resource::{PostgresResource, Resource};
+use crate::transport::here::Connection;
 
 type Attaching<'a> = BoxFuture<'a, Result<(), StartError>>;
 
@@ -248,7 +248,7 @@ impl Pactum {
 
     /// Makes a new embedded Pactum one for tests.
     #[cfg(feature = "embedded-lean")]
-    pub(crate) fn use_for_tests(&self, faults: crate::testing::faults::Faults) {
+    pub(crate) fn use_for_tests(&self, faults: super::faults::Faults) {
         if let Some(here) = &mut self.shared.local().dialer.here {
             here.for_tests = true;
             self.shared.faults.get_or_init(|| faults);

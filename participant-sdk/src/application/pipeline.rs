@@ -36,11 +36,11 @@ use tracing::{debug, info, warn};
 
 use self::batch::{BATCH_CALLS_MAX, cut};
 use super::claims::{Claim, Claims};
-use super::endpoint::Target;
 use super::gid::{LogClock, Mark};
-use super::here::Connection;
 use crate::error::chain;
 use crate::members::{self, Member};
+use crate::transport::endpoint::Target;
+use crate::transport::here::Connection;
 
 /// The most calls that wait for the task. If the queue is full, callers wait until their own deadlines.
 const QUEUE_MAX: usize = 4096;

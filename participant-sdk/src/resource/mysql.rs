@@ -71,7 +71,7 @@ use super::examine::BranchFinding;
 use super::hooks::HookError;
 use super::operation::OperationFuture;
 use super::register;
-use crate::testing::throwaway::Throwaway;
+use crate::participant::throwaway::Throwaway;
 
 /// A MySQL or MariaDB database as a resource. Cheap to clone; all clones are the same resource.
 #[derive(Clone)]

@@ -27,11 +27,11 @@ use super::checks::{Checked, check_all};
 use super::reports::report;
 use super::stream::{End, Stream};
 use super::wire::{self, Clock, Welcome};
-use crate::application::endpoint::Target;
 use crate::observe::Observer;
 use crate::participant::status::{SessionState, SessionStatus};
 use crate::resource::DynResource;
 use crate::resource::Registration;
+use crate::transport::endpoint::Target;
 
 /// Shortest and longest pause before attaching again. Jitter keeps participants from attaching at the same
 /// time. A restarted coordinator has its participants back within the longest pause.

@@ -20,11 +20,11 @@ use super::attachment::Attachment;
 use super::tasks::Tasks;
 use super::wire::Clock;
 use super::{Input, Shared};
-use crate::application::endpoint::Target;
 use crate::members::{Dialer, MEMBERS_MAX, Member};
 use crate::observe::Observer;
 use crate::participant::status::SessionStatus;
 use crate::resource::DynResource;
+use crate::transport::endpoint::Target;
 
 /// How often to look if no session changes, since learned coordinators can expire.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use pactum_proto::v1::reports_service_client::ReportsServiceClient;
 use pactum_timers::sdk::REPORT_ANSWER;
 use tokio::time::timeout;
 
-use crate::application::here::Connection;
+use crate::transport::here::Connection;
 
 /// The connection of each open stream, unless its coordinator knows no reports.
 #[derive(Debug, Default)]

@@ -27,13 +27,13 @@ use super::batch::{BATCH_MESSAGES_MAX, Outgoing, cut, frame};
 use super::checks::recheck;
 use super::reports::report;
 use super::wire::{self, Clock, Incoming, Malformed, Welcome};
-use crate::application::endpoint::Target;
-use crate::application::here::Connection;
 use crate::error::chain;
 use crate::observe::Step;
 use crate::participant::status::SessionState;
 use crate::resource::DynResource;
 use crate::resource::Registration;
+use crate::transport::endpoint::Target;
+use crate::transport::here::Connection;
 
 /// The most messages that wait for one stream. With more, the coordinator reads too slowly. The stream is
 /// then ended and its messages are dropped, which the protocol handles like any lost message.

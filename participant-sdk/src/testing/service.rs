@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::faults::Faults;
 use crate::application::Pactum;
+use crate::application::faults::Faults;
 use crate::embedded::{Embedded, EmbeddedError};
 
 /// Starts a [`Pactum`] for a test, in [strict mode](crate#strict-mode), and returns it with the means to make its commits fail.

@@ -9,7 +9,7 @@ use pactum_timers::sdk::REPORT_ANSWER;
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::application::here::Connection;
+use crate::transport::here::Connection;
 
 /// Asks in the background, so that no transaction waits for the answer.
 pub(super) fn warn_if_without_order(address: &str, welcome: &v1::Welcome, connection: &Connection) {

@@ -13,6 +13,7 @@ use super::prepare::HeldBranches;
 use super::server::{Connections, Control, Purpose, Server};
 use super::sessions;
 use crate::participant::Enlister;
+use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
@@ -20,7 +21,6 @@ use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
 use crate::resource::hooks::HookError;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
-use crate::testing::throwaway::Throwaway;
 
 pub(super) type Open = database::Open<Inner>;
 pub(super) type Finished = database::Finished<Inner>;

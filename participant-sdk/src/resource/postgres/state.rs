@@ -23,6 +23,7 @@ use super::sessions::connections::{Connections, Control, Task};
 use super::sessions::sql::Identifier;
 use super::tenants::tenant::Tenant;
 use crate::participant::Enlister;
+use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
@@ -30,7 +31,6 @@ use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
 use crate::resource::hooks::HookError;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
-use crate::testing::throwaway::Throwaway;
 
 /// The default number of connections that run statements. The server's processors and its disk set the pace: 8, 16 and
 /// 24 were equally fast with 64 transactions in flight.

@@ -19,7 +19,7 @@ pub enum Fault {
 /// Makes commits of one Pactum for tests fail. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    pub(super) waiting: Arc<Mutex<VecDeque<Fault>>>,
+    pub(crate) waiting: Arc<Mutex<VecDeque<Fault>>>,
 }
 
 impl Faults {

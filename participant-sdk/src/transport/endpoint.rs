@@ -10,9 +10,9 @@ use pactum_proto::port::{Heard, Tcp, refused_certificate};
 use pactum_timers::sdk::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-use super::connector::Connector;
 use super::here::{Calls, Connection};
 use crate::error::{ConnectError, chain};
+use crate::transport::connector::Connector;
 
 /// The most coordinator addresses that can be given. Each costs a connection and a task.
 pub(crate) const ADDRESSES_MAX: usize = 16;
