@@ -21,10 +21,7 @@
 //! A prepared branch survives a crash of this process. After a restart the participant finds it and asks for
 //! the decision. Another process with the same resource can do so, too.
 
-pub(crate) mod enlister;
-pub(crate) mod owner;
 mod recovery;
-pub(crate) mod status;
 pub(crate) mod throwaway;
 
 use std::collections::BTreeMap;
@@ -43,21 +40,21 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-pub use self::enlister::{EnlistError, Enlister};
-pub use self::owner::Turn;
 pub(crate) use self::recovery::Recovery;
 pub use self::recovery::RecoveryError;
-pub use self::status::{Quarantined, SessionState, SessionStatus};
 use self::throwaway::first_checks;
 use crate::error::ConnectError;
 use crate::members::Dialer;
 use crate::observe::Observer;
-use crate::resource::DynResource;
-use crate::resource::{Registration, Resource};
 use crate::session::driver::Driver;
+pub use crate::session::enlister::{EnlistError, Enlister};
+use crate::session::erased::DynResource;
 use crate::session::members::{Follower, Sessions};
 use crate::session::reported::Reported;
+use crate::session::resource::{Registration, Resource};
+pub use crate::session::status::{Quarantined, SessionState, SessionStatus};
 use crate::session::tasks::Tasks;
+pub use crate::session::turns::Turn;
 use crate::session::wire::Clock;
 use crate::session::{Input, Shared, check, scan, waits};
 use crate::transport::connector::Connector;

@@ -18,11 +18,8 @@ mod connections;
 mod database;
 mod delegate;
 mod ending;
-mod erased;
 mod errors;
-mod examine;
 mod full_pool;
-mod hooks;
 #[cfg(feature = "journal")]
 pub mod journal;
 mod limits;
@@ -38,20 +35,21 @@ mod register;
 mod sql;
 mod waits;
 
-pub(crate) use self::erased::DynResource;
 pub use self::errors::BranchError;
 pub(crate) use self::errors::is_conflict;
-pub use self::examine::{
-    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
-    OtherCluster, PreparedFindings,
-};
-pub use self::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 #[cfg(feature = "mysql")]
 pub use self::mysql::{MysqlBranch, MysqlResource};
 pub use self::operation::{NoVote, OperationFuture};
 pub use self::options::BeginOptions;
 pub use self::postgres::{
     Lease, LeaseError, Parameter, PostgresBranch, PostgresResource, SqlError, Statement,
+};
+pub use crate::session::examine::{
+    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
+    OtherCluster, PreparedFindings,
+};
+pub use crate::session::resource::{
+    BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource,
 };
 
 // Types that an implementation of `Resource` needs, so that it depends only on this crate.

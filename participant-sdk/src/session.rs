@@ -9,13 +9,19 @@
 //!
 //! One attachment for each address (`attachment.rs`) keeps one stream open (`stream.rs`). The driver gets the
 //! messages of all streams.
+//!
+//! A session knows no database. It calls a resource through the trait in `resource.rs`, and the resource adds its branches
+//! through the `Enlister` in `enlister.rs`.
 
 mod attachment;
 mod batch;
 mod calls;
 mod checks;
 pub(crate) mod driver;
+pub(crate) mod enlister;
 mod enlists;
+pub(crate) mod erased;
+pub(crate) mod examine;
 pub(crate) mod hooks;
 mod inquiries;
 pub(crate) mod members;
@@ -24,9 +30,12 @@ mod owners;
 mod peers;
 pub(crate) mod reported;
 pub(crate) mod reports;
+pub(crate) mod resource;
 pub(crate) mod scan;
+pub(crate) mod status;
 mod stream;
 pub(crate) mod tasks;
+pub(crate) mod turns;
 pub(crate) mod waits;
 pub(crate) mod wire;
 
@@ -34,6 +43,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::participant::{BranchKey, Event, SessionId};
@@ -47,11 +57,11 @@ pub(crate) use self::calls::CallContexts;
 pub(crate) use self::checks::check;
 use self::enlists::Reply;
 use self::reported::Reported;
+use self::resource::Registration;
+use self::status::{Quarantined, SessionStatus};
 use self::wire::{Incoming, Welcome};
 use crate::members::Member;
 use crate::observe::Observer;
-use crate::participant::status::{Quarantined, SessionStatus};
-use crate::resource::{LockWait, Registration};
 
 /// What the driver receives.
 #[derive(Debug)]

@@ -11,7 +11,8 @@ use pactum_timers::sdk::OTHER_LOGS_LOOK;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Enlister;
-use crate::resource::{DynResource, HookError};
+use crate::session::erased::DynResource;
+use crate::session::resource::HookError;
 use crate::session::{Shared, scan};
 
 /// The pause between two lists of prepared branches.

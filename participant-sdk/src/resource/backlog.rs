@@ -9,9 +9,9 @@ use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
 use pactum_timers::sdk::CATCH_UP_LINGERS;
 use tokio::time::Instant;
 
-use super::hooks::HookError;
 use super::lookup::LookUps;
 use crate::error::Unreachable;
+use crate::session::resource::HookError;
 
 /// What a database does for programs that catch up. Only this crate can name it.
 pub trait Listing: Send + Sync {

@@ -2,7 +2,7 @@
 //!
 //! A transaction has one local transaction in each database, so that its statements see each other's changes: a second
 //! `begin` continues the first, if that was enlisted or dropped. Each such *part* begins with a savepoint, so that it can
-//! be left alone, or be read-only. In strict mode each part first waits for its turn (`participant/owner.rs`).
+//! be left alone, or be read-only. In strict mode each part first waits for its turn (`session/turns.rs`).
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -15,12 +15,12 @@ use pactum_timers::sdk::CANCEL_PATIENCE;
 use super::begun::{BegunBranches, InProgress};
 use super::database::{Database, Finished, Local as _, refuse};
 use super::errors::BranchError;
-use super::hooks::BranchContext;
 use super::options::BeginOptions;
 use crate::context::{Context, WithTransaction as _};
 use crate::lone_commit::State;
-use crate::participant::owner::{Access, Purpose};
 use crate::participant::{EnlistError, Enlister};
+use crate::session::resource::BranchContext;
+use crate::session::turns::{Access, Purpose};
 
 /// A branch that its service works on. It derefs to the connection.
 pub(super) struct Branch<D: Database> {

@@ -34,8 +34,8 @@ use tokio::time::{sleep, timeout, timeout_at};
 pub(super) use self::budget::{Budget, Need};
 use super::ending::Failed;
 use super::errors::unsettled;
-use super::hooks::HookError;
 use super::pool::{Source, again_if_moved};
+use crate::session::resource::HookError;
 
 /// How long the most recent connection may be idle if the service's pool has no limit.
 const IDLE_TIME_DEFAULT: Duration = Duration::from_mins(10);

@@ -17,12 +17,12 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use super::ages::Ages;
 use super::begun::{BegunBranches, Unfinished, Work};
 use super::errors::BranchError;
-use super::hooks::BranchContext;
 use super::operation::{self, Handler};
 use super::options::{BeginOptions, Isolation};
 use crate::context::Context;
 use crate::lone_commit::{self, Reporter, State};
 use crate::participant::Enlister;
+use crate::session::resource::BranchContext;
 
 /// The pause between two looks whether a closure has returned.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);

@@ -9,11 +9,11 @@ use pactum_core::id::{Cluster, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
-use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use super::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 use super::postgres::driver::Driver;
 use super::postgres::{LentResource, PostgresResource};
 use crate::participant::Enlister;
+use crate::session::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 
 /// The body of `impl Resource` for a type with a method `hooks`.
 macro_rules! delegate_hooks {

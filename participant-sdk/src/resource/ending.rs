@@ -21,8 +21,8 @@ use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
 use pactum_timers::sdk::PURSUIT_GRACE;
 
-use super::examine::BranchPresence;
-use super::hooks::{BranchContext, HookError};
+use crate::session::examine::BranchPresence;
+use crate::session::resource::{BranchContext, HookError};
 
 /// A database that ends prepared branches by their names.
 pub(super) trait Phase2: Send + Sync {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::hooks::HookError;
 use super::postgres::driver::SqlError;
 use super::postgres::sessions::sql as postgres;
 use crate::error::Refusal;
 use crate::participant::EnlistError;
+use crate::session::resource::HookError;
 
 /// A branch could not be begun or enlisted. It has no effect.
 #[derive(Clone, Debug)]

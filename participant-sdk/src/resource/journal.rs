@@ -59,9 +59,9 @@ pub use self::builder::Builder;
 pub use self::calls::{Call, Confirmation, Reservation};
 use self::entries::Journal;
 use super::errors::BranchError;
-use super::hooks::{BranchContext, HookError};
 use super::postgres::tables::journal::TABLES;
 use crate::context::Context;
+use crate::session::resource::{BranchContext, HookError};
 
 /// Creates the table of the journal in the schema `pactum_participant`, if it is missing. All journals of a database share
 /// it. Can be repeated.

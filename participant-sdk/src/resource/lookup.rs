@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::{Mutex as Turn, oneshot};
 
-use super::hooks::HookError;
+use crate::session::resource::HookError;
 
 /// The most questions in one query. Further callers wait for the next one.
 const QUESTIONS_MAX: usize = 4_000;

@@ -66,12 +66,12 @@ pub(super) use self::sql::{abort_reason, is_conflict, message, number};
 use self::state::Inner;
 pub use self::view::MysqlView;
 use super::connections::connections_for;
-use super::erased::DynResource;
-use super::examine::BranchFinding;
-use super::hooks::HookError;
 use super::operation::OperationFuture;
 use super::register;
 use crate::participant::throwaway::Throwaway;
+use crate::session::erased::DynResource;
+use crate::session::examine::BranchFinding;
+use crate::session::resource::HookError;
 
 /// A MySQL or MariaDB database as a resource. Cheap to clone; all clones are the same resource.
 #[derive(Clone)]

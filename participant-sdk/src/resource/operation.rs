@@ -13,9 +13,9 @@ use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::database::{Database, Local as _, refuse};
 use super::errors::{BranchError, abort_reason};
-use super::hooks::BranchContext;
 use super::options::BeginOptions;
 use super::postgres::driver::SqlError;
+use crate::session::resource::BranchContext;
 
 /// The future of an operation's handler.
 pub type OperationFuture<'c> = Pin<Box<dyn Future<Output = Result<(), NoVote>> + Send + 'c>>;

@@ -10,7 +10,7 @@ use pactum_core::id::ResourceName;
 use pactum_guards::pooler::is_unanswered;
 use sqlx::Connection;
 
-use super::hooks::HookError;
+use crate::session::resource::HookError;
 
 /// A connection that can ask which session of the server serves it.
 pub(super) trait Served: Connection + Sized {

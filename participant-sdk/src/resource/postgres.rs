@@ -85,14 +85,14 @@ pub use self::tables::lease::{Lease, LeaseError};
 pub use self::tables::outbox;
 #[doc(hidden)]
 pub use self::tenants::servers::Servers;
-use super::erased::DynResource;
+use crate::session::erased::DynResource;
 // Where they were before there was another database.
 pub use super::errors::BranchError;
-use super::hooks::HookError;
 pub use super::operation::{NoVote, OperationFuture};
 pub use super::options::BeginOptions;
 use super::{operation, register};
 use crate::participant::StartError;
+use crate::session::resource::HookError;
 
 /// A PostgreSQL database as a resource. Cheap to clone; all clones are the same resource. `D` is the service's pool: that
 /// of sqlx, or of another [driver].

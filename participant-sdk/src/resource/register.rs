@@ -15,7 +15,7 @@ use pactum_core::id::{Gid, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::database::{Database, Local as _, Open, Ready, ready};
-use super::hooks::BranchContext;
+use crate::session::resource::BranchContext;
 
 /// The markers of a database.
 pub(super) trait Register: Database {

@@ -24,13 +24,13 @@ use tracing::{debug, info, warn};
 
 use super::Shared;
 use super::checks::{Checked, check_all};
+use super::erased::DynResource;
 use super::reports::report;
+use super::resource::Registration;
+use super::status::{SessionState, SessionStatus};
 use super::stream::{End, Stream};
 use super::wire::{self, Clock, Welcome};
 use crate::observe::Observer;
-use crate::participant::status::{SessionState, SessionStatus};
-use crate::resource::DynResource;
-use crate::resource::Registration;
 use crate::transport::endpoint::Target;
 
 /// Shortest and longest pause before attaching again. Jitter keeps participants from attaching at the same

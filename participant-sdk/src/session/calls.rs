@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{BranchId, TransactionId};
 
+use super::turns::LocalOwners;
 use crate::context::Context;
-use crate::participant::owner::LocalOwners;
 
 /// The work that a branch's first hook must wait for. Clones share it.
 #[derive(Clone, Debug, Default)]

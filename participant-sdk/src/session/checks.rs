@@ -15,10 +15,10 @@ use pactum_timers::sdk::{CHECK_TIMEOUT, RECHECK_INTERVAL, STRAGGLER_WAIT};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::erased::DynResource;
 use super::hooks::caught;
 use super::reports::of_database;
-use crate::resource::DynResource;
-use crate::resource::Registration;
+use super::resource::Registration;
 
 /// Checks one resource.
 pub(crate) async fn check(resource: &dyn DynResource) -> Result<Registration, String> {

@@ -21,7 +21,9 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
 use self::second_branch::FirstBranches;
+use super::enlister::EnlistError;
 use super::enlists::Enlists;
+use super::erased::DynResource;
 use super::hooks::{Due, Runner};
 use super::inquiries::Inquiries;
 use super::operators::Operators;
@@ -32,8 +34,6 @@ use super::wire::{self, Clock, Incoming, Welcome};
 use super::{Input, Shared};
 use crate::context::is_traceparent;
 use crate::observe::{Observer, Step};
-use crate::participant::enlister::EnlistError;
-use crate::resource::DynResource;
 
 /// The most inputs to handle before the resulting orders are carried out.
 const INPUTS_MAX: usize = 1024;

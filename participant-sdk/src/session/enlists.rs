@@ -12,9 +12,9 @@ use pactum_proto::v1;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::enlister::EnlistError;
 use super::wire;
 use crate::error::Refusal;
-use crate::participant::enlister::EnlistError;
 
 /// Gets the result of an enlistment.
 pub(crate) type Reply = oneshot::Sender<Result<Branch, EnlistError>>;

@@ -14,8 +14,9 @@ pub(crate) use pactum_guards::panics::caught;
 use tracing::{debug, error, warn};
 
 pub(crate) use self::round::{Due, Runner};
+use super::erased::DynResource;
+use super::resource::{BranchContext, HookError, Prepared};
 use crate::observe::{Observer, Step};
-use crate::resource::{BranchContext, DynResource, HookError, Prepared};
 
 /// One hook to be run for one branch.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use pactum_core::vote::Evidence;
 use tracing::error;
 
 use super::Shared;
-use crate::participant::status::Quarantined;
+use super::status::Quarantined;
 
 /// A coordinator only says that a branch is in quarantine, not why.
 const WHY: &str = "a coordinator answered that the decision cannot be known: either the decision log may have \

@@ -17,13 +17,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::attachment::Attachment;
+use super::erased::DynResource;
+use super::status::SessionStatus;
 use super::tasks::Tasks;
 use super::wire::Clock;
 use super::{Input, Shared};
 use crate::members::{Dialer, MEMBERS_MAX, Member};
 use crate::observe::Observer;
-use crate::participant::status::SessionStatus;
-use crate::resource::DynResource;
 use crate::transport::endpoint::Target;
 
 /// How often to look if no session changes, since learned coordinators can expire.

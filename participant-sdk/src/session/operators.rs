@@ -20,15 +20,14 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::checks::cannot_take_part;
+use super::erased::DynResource;
+use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
 use super::hooks::caught;
 use super::reports::report;
+use super::resource::{BranchContext, HookError};
 use super::tasks::Tasks;
 use super::wire::operators::{self as wire, About, Examine, Overrule};
 use super::{Input, Shared};
-use crate::resource::DynResource;
-use crate::resource::{
-    BranchContext, BranchFinding, BranchPresence, BranchQuestion, HookError, PreparedFindings,
-};
 
 /// The most questions that one resource answers at a time. Each may read a whole table of locks, so more
 /// would only slow the database down.

@@ -12,11 +12,11 @@ use pactum_timers::sdk::{SCAN_TIMEOUT, TOLD_WITHIN};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
+use super::erased::DynResource;
 use super::hooks::caught;
+use super::resource::PreparedBranch;
 use super::{Input, Shared};
 use crate::observe::{Observer, Step};
-use crate::resource::DynResource;
-use crate::resource::PreparedBranch;
 
 /// The most branches in one input, so that a long list does not hold up the driver's messages.
 const FOUND_MAX: usize = 256;
@@ -123,7 +123,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::resource::{BranchContext, HookError, Prepared, Registration, Resource};
+    use crate::session::resource::{BranchContext, HookError, Prepared, Registration, Resource};
 
     /// A resource without prepared branches.
     struct Empty(ResourceName);

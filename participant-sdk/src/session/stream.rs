@@ -25,13 +25,13 @@ use super::Input;
 use super::attachment::Attachment;
 use super::batch::{BATCH_MESSAGES_MAX, Outgoing, cut, frame};
 use super::checks::recheck;
+use super::erased::DynResource;
 use super::reports::report;
+use super::resource::Registration;
+use super::status::SessionState;
 use super::wire::{self, Clock, Incoming, Malformed, Welcome};
 use crate::error::chain;
 use crate::observe::Step;
-use crate::participant::status::SessionState;
-use crate::resource::DynResource;
-use crate::resource::Registration;
 use crate::transport::endpoint::Target;
 use crate::transport::here::Connection;
 

@@ -9,7 +9,7 @@ use pactum_guards::panics::on_panic;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use crate::participant::status::SessionState;
+use super::status::SessionState;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Tasks {

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pactum_core::deadlock::LockWait;
 use pactum_timers::sdk::LOCK_WAITS_ANSWER;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use super::erased::DynResource;
 use super::hooks::caught;
 use super::{Input, Shared};
 use crate::blocked;
-use crate::resource::DynResource;
-use crate::resource::LockWait;
 
 /// How often to look if nothing changes. Most locks are released sooner.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -10,6 +10,7 @@ use std::fmt;
 use std::time::Duration;
 
 use pactum_core::coordinator::{InquiryAnswer, Operation, RegisterAnswer};
+use pactum_core::deadlock::{LockHolder, LockWait};
 use pactum_core::id::{Branch, BranchId, Cluster, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::participant::{BranchKey, Event, SessionId};
@@ -27,10 +28,10 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::batch::Outgoing;
+use super::resource::Registration;
 use crate::error::Refusal;
 use crate::members::{self, Member};
 use crate::observe::Step;
-use crate::resource::{LockHolder, LockWait, Registration};
 
 /// The longest text of a failure, in bytes. Longer ones are cut.
 const FAILURE_BYTES_MAX: usize = 512;

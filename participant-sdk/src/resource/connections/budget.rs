@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{timeout, timeout_at};
 
 use super::{Connections, Purpose, Session, Shared, close};
-use crate::resource::hooks::HookError;
+use crate::session::resource::HookError;
 
 /// How much a database needs its last session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -18,8 +18,8 @@ use super::rules::{Ending, Fact, State};
 use crate::context::Context;
 use crate::participant::{EnlistError, Enlister};
 use crate::resource::errors::BranchError;
-use crate::resource::hooks::{BranchContext, HookError};
 use crate::resource::postgres::tables::journal::{Change, Claim, Store, Stored};
+use crate::session::resource::{BranchContext, HookError};
 
 const ABORT: Fact = Fact::Decided { commit: false };
 

@@ -15,9 +15,9 @@ use super::entries::Journal;
 use super::rules::{Effect, Fact, State};
 use super::{Journaled, sweeper};
 use crate::participant::Enlister;
-use crate::resource::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use crate::resource::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 use crate::resource::postgres::tables::journal::{Change, Listed, word};
+use crate::session::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 
 /// The name of the one-shot operation.
 const OPERATION: &str = "reserve";

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::entries::Journal;
 use super::rules::Fact;
 use crate::participant::Enlister;
-use crate::resource::hooks::HookError;
+use crate::session::resource::HookError;
 
 /// The pause between two looks at a call that another process has claimed.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);

@@ -5,8 +5,8 @@ use pactum_core::id::{PreparedName, ResourceName};
 
 use super::{MysqlResource, sessions};
 use crate::resource::backlog::{Backlog, Listing};
-use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
+use crate::session::resource::HookError;
 
 impl Listing for MysqlResource {
     fn resource(&self) -> &ResourceName {

@@ -12,8 +12,8 @@ use super::state::Inner;
 use crate::context::Context;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
-use crate::resource::hooks::BranchContext;
 use crate::resource::options::BeginOptions;
+use crate::session::resource::BranchContext;
 
 impl MysqlResource {
     /// Begins a branch of the context's global transaction, with the session's isolation.

@@ -11,9 +11,9 @@ use super::sessions::{anchor, is_denied};
 use super::sql::{NO_SUCH_TABLE, SYNTAX, Sql, column, number, send};
 use super::state::Inner;
 use crate::resource::errors::{describe, unsettled};
-use crate::resource::hooks::{HookError, Registration};
 use crate::resource::limits::bounded;
 use crate::resource::pooler;
+use crate::session::resource::{HookError, Registration};
 
 /// The server's variables that decide whether promises are kept. Operators see them. None is secret.
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'version_comment', 'log_bin', \

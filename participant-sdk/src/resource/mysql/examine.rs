@@ -20,12 +20,12 @@ use super::sessions::{Listed, after_renewal, anchor, is_denied, list};
 use super::sql::{Sql, column, count, send};
 use super::state::Inner;
 use crate::resource::ending::{Fate, Phase2 as _};
-use crate::resource::examine::{
+use crate::resource::limits::bounded;
+use crate::session::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
     OtherCluster, PreparedFindings,
 };
-use crate::resource::hooks::HookError;
-use crate::resource::limits::bounded;
+use crate::session::resource::HookError;
 
 /// The connection of each transaction (0 if it has none), the number of its locked rows.
 const LOCKS: &str = "SELECT trx_mysql_thread_id, trx_rows_locked FROM information_schema.innodb_trx";

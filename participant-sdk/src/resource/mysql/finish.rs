@@ -26,8 +26,8 @@ use super::sql::{NO_SUCH_XID, OUT_OF_RANGE, ROLLED_BACK, Sql, is_lost, is_on, nu
 use super::state::Inner;
 use crate::resource::ending::{Ended, Failed, Fate, Phase2, Verb};
 use crate::resource::errors::describe;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
+use crate::session::resource::HookError;
 
 impl Phase2 for Inner {
     type Anchor = Anchor;

@@ -33,9 +33,9 @@ use super::sql::{
 use super::state::{Inner, Open};
 use crate::resource::database::Local as _;
 use crate::resource::errors::unsettled;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::register::{self, Register};
+use crate::session::resource::HookError;
 
 /// Creates the tables. Can be repeated.
 pub(super) const INSTALL: &str = "\

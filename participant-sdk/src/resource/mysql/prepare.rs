@@ -28,11 +28,11 @@ use super::state::{Inner, Open};
 use crate::resource::ages::Age;
 use crate::resource::database::Local as _;
 use crate::resource::ending::{self, Verb};
-use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
 use crate::resource::pool::Doubtful;
 use crate::resource::register::Register as _;
 use crate::resource::waits::Cancelling;
+use crate::session::resource::{BranchContext, HookError, Prepared};
 use sqlx::pool::PoolConnection;
 
 /// How long the session of a prepared branch may wait for the decision. Longer, and an outage of the coordinators would

@@ -10,7 +10,7 @@ use sqlx::{MySql, MySqlConnection};
 use super::sql::{Identifier, READ_ONLY, Sql, column, count, is_lost, is_on, number, send};
 use crate::resource::connections;
 use crate::resource::errors::describe;
-use crate::resource::hooks::HookError;
+use crate::session::resource::HookError;
 
 pub(super) type Connections = connections::Connections<Purpose>;
 pub(super) type Control = connections::Control<Purpose>;

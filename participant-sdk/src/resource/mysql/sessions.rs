@@ -11,9 +11,9 @@ use super::names;
 use super::server::Server;
 use super::sql::{DENIED, Sql, column, count, number, send};
 use super::state::Inner;
-use crate::resource::hooks::{HookError, PreparedBranch};
 use crate::resource::limits::{bounded, prompt};
 use crate::resource::lookup;
+use crate::session::resource::{HookError, PreparedBranch};
 
 /// Questions for a prepared branch.
 pub(super) type Listings = lookup::LookUps<PreparedName, Option<Listed>>;

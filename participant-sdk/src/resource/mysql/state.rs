@@ -18,9 +18,9 @@ use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
-use crate::resource::hooks::HookError;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
+use crate::session::resource::HookError;
 
 pub(super) type Open = database::Open<Inner>;
 pub(super) type Finished = database::Finished<Inner>;

@@ -23,10 +23,10 @@ use super::sql::{Sql, column, count, send};
 use super::state::Inner;
 use super::{examine, holders};
 use crate::resource::full_pool::report;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::pool::Source as _;
 use crate::resource::waits::{Edge, Named, SessionName, by_branch};
+use crate::session::resource::HookError;
 
 /// How many branches of this process one query looks for, oldest first.
 const OWN_MAX: usize = 1000;

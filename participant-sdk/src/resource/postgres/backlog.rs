@@ -8,8 +8,8 @@ use super::recovery::listing::still_prepared;
 use super::state::Inner;
 use super::{LentResource, PostgresResource};
 use crate::resource::backlog::{Backlog, Listing};
-use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
+use crate::session::resource::HookError;
 
 const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = current_database()";
 

@@ -24,10 +24,10 @@ use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
 use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
-use crate::resource::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use crate::resource::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 use crate::resource::options::BeginOptions;
 use crate::resource::{ending, operation, register};
+use crate::session::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 
 impl Database for Inner {
     type Connection = Box<dyn Pooled>;
@@ -228,7 +228,7 @@ impl Resource for Inner {
 impl Inner {
     /// Not generic, so that the hooks are compiled in this crate.
     #[inline(never)]
-    pub(super) fn hooks(&self) -> &dyn crate::resource::erased::DynResource {
+    pub(super) fn hooks(&self) -> &dyn crate::session::erased::DynResource {
         self
     }
 }

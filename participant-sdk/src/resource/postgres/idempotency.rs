@@ -43,7 +43,7 @@ use super::tables::{lease, outbox};
 use crate::application::{Begin, Pactum};
 use crate::context::Context;
 use crate::error::{AsError, TransactionError};
-use crate::resource::hooks::HookError;
+use crate::session::resource::HookError;
 
 static TABLES: Tables = Tables::new(&[lease::INSTALL, outbox::INSTALL, INSTALL]);
 

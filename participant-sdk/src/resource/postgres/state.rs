@@ -28,9 +28,9 @@ use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
-use crate::resource::hooks::HookError;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
+use crate::session::resource::HookError;
 
 /// The default number of connections that run statements. The server's processors and its disk set the pace: 8, 16 and
 /// 24 were equally fast with 64 transactions in flight.

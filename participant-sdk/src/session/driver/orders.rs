@@ -11,9 +11,9 @@ use tracing::field::Empty;
 use tracing::{Span, debug, error, error_span, warn};
 
 use super::{Driver, second_branch};
-use crate::resource::BranchContext;
 use crate::session::batch::Outgoing;
 use crate::session::hooks::{Due, Hook};
+use crate::session::resource::BranchContext;
 use crate::session::wire;
 
 impl Driver {

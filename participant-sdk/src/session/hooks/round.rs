@@ -23,9 +23,9 @@ use tracing::{Instrument as _, Span};
 
 use super::{DynResource, Hook, run};
 use crate::observe::Observer;
-use crate::resource::BranchContext;
 use crate::session::CallContexts;
 use crate::session::Input;
+use crate::session::resource::BranchContext;
 use crate::session::tasks::Tasks;
 
 /// The most prepare hooks of one resource at a time. Commits and aborts are not limited, because a prepare may

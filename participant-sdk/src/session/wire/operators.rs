@@ -7,7 +7,7 @@ use pactum_proto::v1::participant_message::Message as ToCoordinator;
 use prost::Message as _;
 
 use super::{Malformed, cut, malformed, message, read_branch, read_evidence, read_id};
-use crate::resource::{
+use crate::session::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
     PreparedFindings,
 };

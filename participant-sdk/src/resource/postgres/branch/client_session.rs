@@ -34,14 +34,14 @@ use crate::context::Context;
 use crate::participant::{EnlistError, StartError};
 use crate::resource::ages::Age;
 use crate::resource::database::Database as _;
-use crate::resource::erased::DynResource;
 use crate::resource::errors::BranchError;
-use crate::resource::hooks::BranchContext;
 use crate::resource::options::Isolation;
 use crate::resource::postgres::driver::{ServicePool, Session};
 use crate::resource::postgres::sessions::primary::tenant_pool;
 use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
 use crate::resource::postgres::state::Inner;
+use crate::session::erased::DynResource;
+use crate::session::resource::BranchContext;
 
 const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
 

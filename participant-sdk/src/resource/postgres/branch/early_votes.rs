@@ -11,7 +11,7 @@ use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use tokio_util::sync::CancellationToken;
 
-use crate::resource::hooks::Prepared;
+use crate::session::resource::Prepared;
 
 /// `None` until the branch's COMMIT.
 pub(crate) type Vote = Option<Result<Prepared, AbortReason>>;

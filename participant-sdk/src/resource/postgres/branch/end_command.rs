@@ -23,7 +23,6 @@ use tokio::time::timeout;
 
 use crate::resource::ending::{Ended, Failed, Verb};
 use crate::resource::errors::unsettled;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::sessions::connections::Control;
 use crate::resource::postgres::sessions::sql::{
@@ -31,6 +30,7 @@ use crate::resource::postgres::sessions::sql::{
 };
 use crate::resource::postgres::sessions::warnings::unwarned;
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::HookError;
 
 /// Pause between further attempts to reach the database.
 const REACH_AGAIN: Duration = Duration::from_secs(1);

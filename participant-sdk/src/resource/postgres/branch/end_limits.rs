@@ -9,10 +9,10 @@ use sqlx::PgPool;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::resource::hooks::HookError;
 use crate::resource::limits::{limited, prompt};
 use crate::resource::postgres::sessions::connections::{Connections, Control, Task};
 use crate::resource::postgres::sessions::sql::Identifier;
+use crate::session::resource::HookError;
 
 /// Whether a server process is working on a message, which may wait for a lock or a standby. If it is idle, it never got
 /// the message, or its answer is lost. The server shows this only to members of the process's role. Others see it as working

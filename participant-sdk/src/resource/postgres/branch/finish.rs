@@ -18,13 +18,13 @@ use sqlx::PgConnection;
 
 use super::{end_command, marker};
 use crate::resource::ending::{Ended, Failed, Fate, Phase2, Verb};
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::recovery::evidence::{self, Anchor, XidStatus};
 use crate::resource::postgres::recovery::lookup;
 use crate::resource::postgres::sessions::sql::{SYNCHRONOUS, Sql, is_lost, simple};
 use crate::resource::postgres::sessions::warnings::unwarned;
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::HookError;
 
 impl Phase2 for Inner {
     type Anchor = Anchor;

@@ -14,11 +14,11 @@ use super::probe::Probe;
 use crate::context::Context;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
-use crate::resource::hooks::BranchContext;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::driver::{Driver, Pooled};
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::BranchContext;
 
 impl<D: Driver> PostgresResource<D> {
     /// Begins a branch of the context's global transaction, with the database's default isolation.

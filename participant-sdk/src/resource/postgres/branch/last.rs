@@ -25,13 +25,13 @@ use super::deciders::{Ability, Deciders};
 use super::probe::{Probe, ask_settings_left, read_settings};
 use super::settings::{Usual, milliseconds};
 use crate::resource::database::Local as _;
-use crate::resource::hooks::{BranchContext, Prepared};
 use crate::resource::limits::bounded;
 use crate::resource::postgres::driver::{Session, SqlError};
 use crate::resource::postgres::recovery::evidence;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, is_lost, run};
 use crate::resource::postgres::sessions::warnings::unwarned;
 use crate::resource::postgres::state::{Inner, Open};
+use crate::session::resource::{BranchContext, Prepared};
 
 /// Limits how many connections of one pool wait for decisions. A quarter do not, since the other votes may need one, or wait
 /// for a transaction that does.

@@ -18,7 +18,6 @@ use super::probe;
 use super::settings::milliseconds;
 use crate::resource::database::Local as _;
 use crate::resource::errors::unsettled;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::driver::Answer;
 use crate::resource::postgres::sessions::sql::{
@@ -28,6 +27,7 @@ use crate::resource::postgres::sessions::warnings::{listen, unwarned};
 use crate::resource::postgres::state::{Inner, Open};
 use crate::resource::postgres::tables::install::Tables;
 use crate::resource::register::{self, Register};
+use crate::session::resource::HookError;
 
 pub(crate) static TABLES: Tables = Tables::new(&[INSTALL]);
 

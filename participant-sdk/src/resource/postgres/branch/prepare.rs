@@ -25,7 +25,6 @@ use super::settings::SESSION_SETTINGS;
 use super::{finish, last, marker};
 use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
-use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::bounded;
 use crate::resource::postgres::driver::{Answer, Session};
 use crate::resource::postgres::recovery::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
@@ -35,6 +34,7 @@ use crate::resource::postgres::sessions::sql::{
 use crate::resource::postgres::sessions::warnings::listen;
 use crate::resource::postgres::state::{Inner, Open};
 use crate::resource::waits::SessionName;
+use crate::session::resource::{BranchContext, HookError, Prepared};
 
 /// Ends a server process, if it has the name `$2` or that is NULL. The program of a lent session could have told the number
 /// of any other.

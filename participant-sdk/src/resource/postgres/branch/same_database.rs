@@ -4,7 +4,7 @@
 //! stayed with the former server.
 
 use super::end_limits::Ending;
-use crate::resource::hooks::HookError;
+use crate::session::resource::HookError;
 
 /// Compares the [`place`](pactum_guards::place) of a session with that of the newest connection that ends branches.
 ///

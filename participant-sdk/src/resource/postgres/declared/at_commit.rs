@@ -11,7 +11,6 @@ use super::in_transaction::run_declared;
 use super::statement::Statement;
 use super::{Key, Statements};
 use crate::context::Context;
-use crate::participant::owner::Purpose;
 use crate::participant::{EnlistError, Enlister};
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
@@ -19,6 +18,7 @@ use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::state::{Handler, Inner};
+use crate::session::turns::Purpose;
 
 impl<D: Driver> PostgresResource<D> {
     /// Adds statements that run when the transaction commits, all of them in one branch. This is the fastest way to

@@ -27,7 +27,6 @@ use super::statement::Statement;
 use super::{Statements, check_values};
 use crate::resource::ages::Age;
 use crate::resource::ending::{self, Phase2 as _};
-use crate::resource::hooks::{BranchContext, HookError, Prepared};
 use crate::resource::limits::{bounded, prompt};
 use crate::resource::postgres::branch::deciders::{Ability, Decider, Deciders};
 use crate::resource::postgres::branch::prepare::confirmed;
@@ -42,6 +41,7 @@ use crate::resource::postgres::sessions::warnings::{listen, unwarned};
 use crate::resource::postgres::state::Inner;
 use crate::resource::register::{self, Register as _};
 use crate::resource::waits::SessionName;
+use crate::session::resource::{BranchContext, HookError, Prepared};
 
 /// The longest pause between these attempts.
 const CROWDED_PAUSE_MAX: Duration = Duration::from_millis(200);

@@ -7,13 +7,13 @@ use super::check_values;
 use super::plans::{Message, Plans};
 use super::statement::Statement;
 use crate::resource::database::checked;
-use crate::resource::hooks::BranchContext;
 use crate::resource::limits::limited;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::branch::begin::{LocalTransaction, begin_on};
 use crate::resource::postgres::driver::Pooled;
 use crate::resource::postgres::sessions::sql::{abort_reason, run};
 use crate::resource::postgres::state::{Inner, Open};
+use crate::session::resource::BranchContext;
 
 /// Runs the statements in a new local transaction that is ready for the vote: on this connection, or on any of the pool.
 pub(crate) async fn work(

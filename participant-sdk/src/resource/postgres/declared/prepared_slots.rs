@@ -19,8 +19,8 @@ use pactum_timers::sdk::SLOTS_STANDSTILL;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::resource::hooks::BranchContext;
 use crate::resource::waits::{Named, SessionName};
+use crate::session::resource::BranchContext;
 
 /// The turns of one resource.
 #[derive(Debug, Default)]

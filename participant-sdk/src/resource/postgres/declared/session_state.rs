@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use super::plans::{Message, Plans};
-use crate::resource::hooks::BranchContext;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::branch::deciders::parsed_at;
 use crate::resource::postgres::branch::settings::{
@@ -11,6 +10,7 @@ use crate::resource::postgres::branch::settings::{
 };
 use crate::resource::postgres::driver::Answer;
 use crate::resource::postgres::sessions::sql::synchronous;
+use crate::session::resource::BranchContext;
 
 /// What a session needs to know to run statements. Set when it is connected.
 #[derive(Debug, Default)]

@@ -28,7 +28,6 @@ use super::locks;
 use super::turns::Ticket;
 use crate::application::Pactum;
 use crate::context::Context;
-use crate::participant::owner::Purpose;
 use crate::resource::branch::Branch;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::limited;
@@ -42,6 +41,7 @@ use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::rolled_back::RolledBack;
 use crate::resource::postgres::sessions::sql::{abort_reason, leads_astray};
 use crate::resource::postgres::state::Inner;
+use crate::session::turns::Purpose;
 
 const CLAIM: &str = "SELECT pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval)";
 

@@ -20,11 +20,6 @@ use super::evidence::{self, Anchor};
 use super::listing;
 use crate::resource::ending::Fate;
 use crate::resource::errors::describe;
-use crate::resource::examine::{
-    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
-    OtherCluster, PreparedFindings,
-};
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::branch::finish::{self, Seen};
 use crate::resource::postgres::branch::marker;
@@ -32,6 +27,11 @@ use crate::resource::postgres::sessions::connections::Control;
 use crate::resource::postgres::sessions::sql::{Sql, code, conflicts, is_lost};
 use crate::resource::postgres::state::Inner;
 use crate::resource::waits::SessionName;
+use crate::session::examine::{
+    BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
+    OtherCluster, PreparedFindings,
+};
+use crate::session::resource::HookError;
 
 /// The most waiting sessions that one question reads, for all its branches together.
 const WAITING_MAX: i64 = 4096;

@@ -8,9 +8,9 @@ use sqlx::{PgConnection, Row as _};
 use tokio::time::timeout;
 
 use super::evidence::{self, Anchor};
-use crate::resource::hooks::{HookError, PreparedBranch};
 use crate::resource::limits::bounded;
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::{HookError, PreparedBranch};
 
 /// The hook `recover`: lists the names of our cluster only.
 pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {

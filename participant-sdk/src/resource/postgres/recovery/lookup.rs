@@ -9,10 +9,10 @@ use pactum_core::id::PreparedName;
 use sqlx::Row as _;
 
 use super::evidence::xid_of;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::lookup;
 use crate::resource::postgres::branch::end_limits::Ending;
+use crate::session::resource::HookError;
 
 /// Pending questions for the xid of a name.
 pub(crate) type LookUps = lookup::LookUps<PreparedName, Option<u64>>;

@@ -16,11 +16,11 @@ use sqlx::PgConnection;
 
 use super::evidence::{self, Anchor};
 use crate::resource::ending::Fate;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::branch::finish::see_fate;
 use crate::resource::postgres::sessions::sql::is_lost;
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::HookError;
 
 /// How many commits are remembered of each server. A server loses its newest ones, so one would show a loss.
 const COMMITS_MAX: usize = 1024;

@@ -8,10 +8,10 @@ use pactum_core::vote::Evidence;
 
 use super::evidence;
 use crate::resource::ending;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::branch::finish;
+use crate::session::resource::HookError;
 
 impl PostgresResource {
     /// What became of the execution that voted with this evidence. Changes nothing. No part of the SDK's interface.

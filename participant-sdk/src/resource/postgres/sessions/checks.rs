@@ -15,10 +15,10 @@ use sqlx::{PgConnection, Row as _};
 use super::notices::can_hear;
 use super::sql::names;
 use crate::resource::errors::{describe, unsettled};
-use crate::resource::hooks::{HookError, Registration};
 use crate::resource::limits::bounded;
 use crate::resource::pooler;
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::{HookError, Registration};
 
 /// The hooks need `pg_current_xact_id` and `xid8`, which came with 13. Version 13 is no longer maintained.
 const VERSION_MIN: i32 = 140_000;

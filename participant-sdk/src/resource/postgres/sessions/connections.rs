@@ -13,8 +13,8 @@ use super::notices;
 use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simple, synchronous};
 use crate::resource::connections;
 use crate::resource::errors::describe;
-use crate::resource::hooks::HookError;
 use crate::resource::postgres::declared::session_state;
+use crate::session::resource::HookError;
 
 pub(crate) type Connections = connections::Connections<Purpose>;
 pub(crate) type Control = connections::Control<Purpose>;

@@ -22,10 +22,10 @@ use super::connections::Connections;
 use super::sql::{Sql, conflicts, simple};
 use crate::resource::ages::Look;
 use crate::resource::full_pool::{FullPool, report};
-use crate::resource::hooks::HookError;
 use crate::resource::limits::prompt;
 use crate::resource::postgres::state::Inner;
 use crate::resource::waits::{Edge, SessionName, by_branch};
+use crate::session::resource::HookError;
 
 /// Reads the branch of a session from `application_name` and `query`. A regular expression would take most of the query's
 /// time.

@@ -7,13 +7,13 @@ use sqlx::PgConnection;
 
 use super::sql::{Sql, one_row, run};
 use crate::resource::errors::unsettled;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::pool::Doubtful;
 use crate::resource::pooler::Served;
 use crate::resource::postgres::branch::same_database;
 use crate::resource::postgres::driver::Pooled;
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::HookError;
 
 impl Served for PgConnection {
     const CURE: &'static str = "a pooler between here and the database runs in transaction mode, but session mode is \

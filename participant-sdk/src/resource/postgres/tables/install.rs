@@ -6,9 +6,9 @@ use pactum_guards::publications::{self, Schema};
 use sqlx::{Connection as _, PgPool};
 
 use crate::resource::errors::unsettled;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::sessions::sql::{Sql, simple};
+use crate::session::resource::HookError;
 
 /// Only one installation runs at a time: concurrent CREATE … IF NOT EXISTS may fail on a catalogue key.
 const INSTALL_LOCK: i64 = 0x7061_6374_756d_0001;

@@ -13,7 +13,6 @@ use uuid::Uuid;
 
 use super::install::Tables;
 use crate::resource::ending::Failed;
-use crate::resource::hooks::{HookError, Registration};
 use crate::resource::journal::rules::{self, Entry, Fact, State};
 use crate::resource::limits::{bounded, prompt};
 use crate::resource::postgres::driver::{Row, ServicePool};
@@ -21,6 +20,7 @@ use crate::resource::postgres::sessions::checks;
 use crate::resource::postgres::sessions::sql::{Literal, SYNCHRONOUS, Sql};
 use crate::resource::postgres::sessions::warnings::unwarned;
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::{HookError, Registration};
 
 pub(in crate::resource) static TABLES: Tables = Tables::new(&[INSTALL]);
 

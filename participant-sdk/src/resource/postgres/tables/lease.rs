@@ -24,7 +24,6 @@ use super::lock::NAME_BYTES_MAX;
 use crate::error::InvalidInput;
 use crate::resource::errors::BranchError;
 use crate::resource::errors::unsettled;
-use crate::resource::hooks::HookError;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::branch::handle::PostgresBranch;
 use crate::resource::postgres::branch::required::{NOT_LOCKED, demand};
@@ -32,6 +31,7 @@ use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::sessions::sql::{Literal, SYNCHRONOUS, Sql, code};
 use crate::resource::postgres::sessions::warnings::unwarned;
+use crate::session::resource::HookError;
 
 static TABLES: Tables = Tables::new(&[INSTALL]);
 

@@ -30,11 +30,11 @@ use sqlx::PgPool;
 use super::install::Tables;
 use super::lease;
 use crate::resource::errors::BranchError;
-use crate::resource::hooks::HookError;
 use crate::resource::postgres::branch::handle::PostgresBranch;
 use crate::resource::postgres::branch::required::{ask, demand};
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;
+use crate::session::resource::HookError;
 
 static TABLES: Tables = Tables::new(&[lease::INSTALL, INSTALL]);
 

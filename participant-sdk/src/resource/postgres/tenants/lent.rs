@@ -6,8 +6,8 @@ use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
 use super::servers::Servers;
 use super::tenant::Tenant;
-use crate::resource::hooks::HookError;
 use crate::resource::postgres::branch::client_session::LentResource;
+use crate::session::resource::HookError;
 
 #[doc(hidden)]
 impl LentResource {

@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::overview::{Home, Overview};
 use super::servers::{Key, Server, Servers};
 use crate::resource::connections::Need;
-use crate::resource::hooks::{HookError, Registration};
 use crate::resource::limits::prompt;
 use crate::resource::postgres::branch::early_votes::Early;
 use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::postgres::sessions::problems::may_read_outbox;
+use crate::session::resource::{HookError, Registration};
 
 pub(crate) struct Tenant {
     pub(super) servers: Servers,

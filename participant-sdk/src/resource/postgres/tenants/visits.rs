@@ -5,11 +5,11 @@ use pactum_timers::sdk::{SCAN_TIMEOUT, VISIT_QUEUE_MAX, VISIT_QUEUE_OF_OPERATOR}
 use tokio::time::Instant;
 
 use super::strays;
-use crate::resource::examine::PreparedFindings;
-use crate::resource::hooks::{HookError, PreparedBranch, Registration};
 use crate::resource::postgres::recovery::{examine, listing, lost_commits};
 use crate::resource::postgres::sessions::checks;
 use crate::resource::postgres::state::Inner;
+use crate::session::examine::PreparedFindings;
+use crate::session::resource::{HookError, PreparedBranch, Registration};
 
 /// The hook `check`. It runs before each attach to each coordinator, so its result holds for the run of the server.
 pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {

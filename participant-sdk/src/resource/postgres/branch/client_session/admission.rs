@@ -6,7 +6,6 @@ use pactum_core::commit_order::CommitOrder;
 use pactum_timers::sdk::ABANDONED_GRACE;
 
 use crate::resource::errors::{BranchError, describe};
-use crate::resource::hooks::{BranchContext, HookError};
 use crate::resource::limits::limited;
 use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::postgres::branch::guard::forbid_commit;
@@ -18,6 +17,7 @@ use crate::resource::postgres::sessions::hex::{Hex, to_hex};
 use crate::resource::postgres::sessions::sql::Sql;
 use crate::resource::postgres::state::Inner;
 use crate::resource::waits::SessionName;
+use crate::session::resource::{BranchContext, HookError};
 
 /// Sets a time limit to a parameter, unless the session has a shorter one.
 macro_rules! limit {

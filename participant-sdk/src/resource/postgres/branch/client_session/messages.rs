@@ -4,10 +4,10 @@
 use pactum_core::vote::AbortReason;
 
 use super::admission::time_max;
-use crate::resource::hooks::BranchContext;
 use crate::resource::limits::limited;
 use crate::resource::postgres::driver::Session;
 use crate::resource::postgres::sessions::sql::abort_reason;
+use crate::session::resource::BranchContext;
 
 /// A visible row whose transaction still runs is our own. Each savepoint has an xid of its own, and only a recent one
 /// can be widened to 64 bits.

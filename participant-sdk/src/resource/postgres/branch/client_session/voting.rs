@@ -9,7 +9,6 @@ use pactum_guards::last_branch::{Insert, LastBranch};
 use tokio::sync::oneshot;
 
 use super::admission::{Admitted, time_max};
-use crate::resource::hooks::{BranchContext, Prepared};
 use crate::resource::limits::bounded;
 use crate::resource::options::Isolation;
 use crate::resource::postgres::branch::prepare::{self, Then};
@@ -23,6 +22,7 @@ use crate::resource::postgres::sessions::sql::{
 };
 use crate::resource::postgres::sessions::warnings::{heard, unwarned};
 use crate::resource::postgres::state::Inner;
+use crate::session::resource::{BranchContext, Prepared};
 
 /// Not `CLOSE ALL`: the session may have cursors of earlier transactions. If its program has closed the guard, this fails.
 const LIFT_GUARD: &str = "CLOSE pactum_guard; ";

@@ -9,12 +9,12 @@ use pactum_guards::last_branch::LastBranches;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::owner::LocalOwners;
 use super::status::SessionStatus;
+use super::turns::LocalOwners;
+use super::{Input, Shared};
 use crate::context::Context;
 use crate::error::Refusal;
 use crate::observe::Step;
-use crate::session::{Input, Shared};
 
 /// Adds branches to global transactions. A resource gets it by
 /// [`Resource::bind`](crate::resource::Resource::bind). Cheap to clone.
@@ -269,10 +269,10 @@ pub enum EnlistError {
     /// The participant is shutting down.
     #[error("the participant is shutting down")]
     Stopping,
-    /// The participant has stopped by itself. [`Participant::failure`](super::Participant::failure) says why.
+    /// The participant has stopped by itself. [`Participant::failure`](crate::Participant::failure) says why.
     #[error("the participant has stopped, because one of its tasks panicked: restart its process")]
     Failed,
-    /// Other work of the transaction does not give up its [`Turn`](super::Turn). No hook runs.
+    /// Other work of the transaction does not give up its [`Turn`](crate::participant::Turn). No hook runs.
     #[error("other work of this transaction still holds the resource: drop its turn before the next begin")]
     TurnHeld,
 }

@@ -9,9 +9,9 @@ use pactum_core::id::{Cluster, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
+use super::enlister::Enlister;
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use super::hooks::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
-use crate::participant::Enlister;
+use super::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 
 macro_rules! hooks {
     ($($hook:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {

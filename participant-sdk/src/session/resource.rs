@@ -11,8 +11,8 @@ use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
+use super::enlister::Enlister;
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use crate::participant::Enlister;
 
 /// The hooks of one resource. See the [module](crate::resource) for how the SDK calls them.
 ///
