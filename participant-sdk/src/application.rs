@@ -70,6 +70,8 @@ mod details;
 mod drivers;
 pub(crate) mod faults;
 mod gid;
+#[cfg(feature = "outbox")]
+mod idempotent;
 mod injection;
 mod local;
 mod losers;

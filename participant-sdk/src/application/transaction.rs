@@ -52,7 +52,7 @@ impl Begin {
     }
 
     /// Unless it has a name, it gets that of the function in which the future `W` is written.
-    pub(crate) fn named_after<W>(mut self) -> Self {
+    pub(super) fn named_after<W>(mut self) -> Self {
         let path = std::any::type_name::<W>();
         let function = path.trim_end_matches("::{{closure}}");
         // A boxed future, or one of the SDK, says nothing about the program.

@@ -29,15 +29,7 @@ impl Pactum {
     }
 }
 
-#[cfg(feature = "outbox")]
-impl super::Begin {
-    /// A request with an idempotency key asks it about the transaction of an earlier one.
-    pub(crate) fn pactum(&self) -> Pactum {
-        Pactum { shared: Arc::clone(&self.shared) }
-    }
-}
-
-fn unfinished<'a>(
+pub(super) fn unfinished<'a>(
     shared: &'a Shared,
     ids: &'a BTreeSet<TransactionId>,
 ) -> BoxFuture<'a, Result<BTreeSet<TransactionId>, Unreachable>> {

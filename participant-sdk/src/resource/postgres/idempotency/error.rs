@@ -41,7 +41,7 @@ impl KeyError {
     }
 
     /// A wait for the key ends with `lock_timeout` or `statement_timeout`.
-    pub(super) fn of_claim(error: BranchError) -> Self {
+    pub(crate) fn of_claim(error: BranchError) -> Self {
         let BranchError::Ended(reason) = &error else { return error.into() };
         let has_waited =
             SqlError::of(reason).is_some_and(|cause| matches!(cause.sqlstate(), Some("55P03" | "57014")));

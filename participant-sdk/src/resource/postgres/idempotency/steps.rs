@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use pactum_core::id::PreparedName;
+use pactum_core::id::{Cluster, PreparedName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::{ABANDONED_GRACE, IDLE_ANSWER_TIME_MAX};
 use tokio::time::{sleep, timeout, timeout_at};
@@ -26,8 +26,8 @@ use super::error::KeyError;
 use super::key::Key;
 use super::locks;
 use super::turns::Ticket;
-use crate::application::Pactum;
 use crate::context::Context;
+use crate::error::Unreachable;
 use crate::resource::branch::Branch;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::limited;
@@ -66,17 +66,37 @@ const NOT_CLAIMED: &str = "the idempotency key was not claimed";
 /// The stored result, if the key has committed.
 type Found = Result<Option<String>, KeyError>;
 
+/// What a call must know from the coordinators, to write a note and to wait for the transaction of one.
+pub(crate) trait Coordinators: Sync {
+    /// The cluster's name, once it is known.
+    fn cluster(&self) -> Option<Cluster>;
+
+    /// Returns those of these transactions that may have a branch that has not ended.
+    fn unfinished<'a>(
+        &'a self,
+        ids: &'a BTreeSet<TransactionId>,
+    ) -> BoxFuture<'a, Result<BTreeSet<TransactionId>, Unreachable>>;
+}
+
 /// One call with a key.
 #[derive(Clone, Copy)]
-pub(super) struct Call<'a> {
-    pub(super) pactum: &'a Pactum,
-    pub(super) inner: &'a Arc<Inner>,
-    pub(super) key: &'a Key,
+pub(crate) struct Call<'a> {
+    coordinators: &'a dyn Coordinators,
+    inner: &'a Arc<Inner>,
+    key: &'a Key,
 }
 
 impl<'a> Call<'a> {
+    pub(crate) fn new<D>(
+        coordinators: &'a dyn Coordinators,
+        database: &'a PostgresResource<D>,
+        key: &'a Key,
+    ) -> Self {
+        Self { coordinators, inner: &database.inner, key }
+    }
+
     /// Steps 1 and 2.
-    pub(super) fn enter(self, tx: &'a Context) -> BoxFuture<'a, Found> {
+    pub(crate) fn enter(self, tx: &'a Context) -> BoxFuture<'a, Found> {
         Box::pin(async move {
             self.take_turn(tx).await?;
             self.inner.begun.prefer(tx, self.key.options);
@@ -119,7 +139,7 @@ impl<'a> Call<'a> {
     }
 
     /// After an abort: another call may have committed meanwhile without the turn, which may be why this one has failed.
-    pub(super) async fn look_again(self, deadline: Instant) -> Found {
+    pub(crate) async fn look_again(self, deadline: Instant) -> Found {
         // The caller should not wait long for its error if the database is down.
         let deadline = deadline.min(Instant::now() + IDLE_ANSWER_TIME_MAX.get());
         match timeout_at(deadline.into(), self.look_up(deadline)).await {
@@ -177,12 +197,12 @@ impl<'a> Call<'a> {
     }
 
     async fn await_outer_branches(self, branch: &PreparedName, deadline: Instant) -> Result<(), KeyError> {
-        if self.pactum.cluster().is_some_and(|cluster| cluster != branch.cluster) {
+        if self.coordinators.cluster().is_some_and(|cluster| cluster != branch.cluster) {
             return Ok(());
         }
         let ids = BTreeSet::from([branch.id]);
         let wait = self.wait(deadline);
-        while !self.pactum.unfinished(&ids).await.is_ok_and(|unfinished| unfinished.is_empty()) {
+        while !self.coordinators.unfinished(&ids).await.is_ok_and(|unfinished| unfinished.is_empty()) {
             wait.pause("the transaction of the idempotency key has not finished in all of its resources")
                 .await?;
         }
@@ -195,7 +215,7 @@ impl<'a> Call<'a> {
     }
 
     /// Step 3.
-    pub(super) async fn store<D: Driver>(
+    pub(crate) async fn store<D: Driver>(
         self,
         database: &PostgresResource<D>,
         tx: &'a Context,
@@ -248,7 +268,7 @@ impl<'a> Call<'a> {
             return None;
         }
         let branch = tx.enlisted().into_iter().find(|branch| branch.resource == self.inner.name)?;
-        let name = PreparedName { cluster: self.pactum.cluster()?, id: tx.id(), branch: branch.id };
+        let name = PreparedName { cluster: self.coordinators.cluster()?, id: tx.id(), branch: branch.id };
         Some(self.statement(WRITE_NOTE, &name.to_string()))
     }
 

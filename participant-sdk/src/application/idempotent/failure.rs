@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::marker::PhantomData;
 
-use super::error::KeyError;
 use crate::error::{AsError, TransactionError};
+use crate::resource::postgres::idempotency::KeyError;
 
 pub(super) enum Failure<E> {
     Work(E),
