@@ -140,13 +140,13 @@ pub async fn begin_mysql(
 /// Reserves in a branch without a coordinator. The resource's hooks then end it.
 ///
 /// # Errors
-/// As [`Journaled::reserve`](crate::journal::Journaled::reserve).
+/// As [`Journaled::reserve`](crate::resource::journal::Journaled::reserve).
 #[cfg(feature = "journal")]
 pub async fn reserve<Request, Receipt>(
-    resource: &crate::journal::Journaled<Request, Receipt>,
+    resource: &crate::resource::journal::Journaled<Request, Receipt>,
     branch: &BranchContext,
     request: Request,
-) -> Result<(), crate::journal::ReserveError>
+) -> Result<(), crate::resource::journal::ReserveError>
 where
     Request: serde::Serialize + serde::de::DeserializeOwned + 'static,
     Receipt: serde::Serialize + serde::de::DeserializeOwned + 'static,

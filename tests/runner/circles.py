@@ -38,6 +38,12 @@ def shipped_code(text: str) -> str:
     return re.split(r"#\[cfg\(test\)\]\s*(?:pub\S* )?mod \w+ \{", _NOT_CODE.sub(" ", text))[0]
 
 
+def paths(code: str) -> list[str]:
+    """The paths that code names, inside and outside of a `use`."""
+    imported = [path for tree in _USE.findall(code) for _, path in imports(tree)]
+    return imported + _PATH.findall(_USE.sub("", code))
+
+
 def graph(sources: dict[Module, str]) -> Graph:
     """Which modules each module needs."""
     code = {module: shipped_code(text) for module, text in sources.items()}
@@ -59,8 +65,7 @@ def graph(sources: dict[Module, str]) -> Graph:
         return module
 
     def needs(module: Module) -> set[Module]:
-        paths = [path for _, path in used[module]] + _PATH.findall(_USE.sub("", code[module]))
-        found = (home(module, path.split("::")) for path in paths)
+        found = (home(module, path.split("::")) for path in paths(code[module]))
         return {other for other in found if other is not None and other != module and other in sources}
 
     return {module: needs(module) for module in sources}

@@ -137,6 +137,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_sqlalchemy", [*mypy, "."], directory=Path("examples/gateway/sqlalchemy")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),
         Job("lints/circles", [*interpreter, "tests/runner/circles.py"]),
+        Job("lints/layers", [*interpreter, "tests/runner/layers.py"]),
         Job("lints/sessions", [*interpreter, "tests/runner/sessions.py"]),
         Job("lints/shipped", [*interpreter, "tests/runner/shipped.py"]),
         Job("lints/version", [*interpreter, "coordinator/deploy/version.py"]),

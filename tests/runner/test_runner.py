@@ -16,6 +16,7 @@ import circles
 import counters
 import full
 import jobs
+import layers
 import ordinary
 import plan
 import quick
@@ -155,6 +156,25 @@ class Runner(unittest.TestCase):
             ("c",): "use crate::a; #[cfg(test)] mod tests { use crate::B; }",
         }
         self.assertEqual(circles.circles(circles.graph(sources)), [[("a",), ("b",)]])
+
+    def test_a_module_may_use_only_those_below_it(self):
+        def problems(code, order=("low", "middle", "high")):
+            sources = {(): "pub use crate::high::High;", ("low",): "", ("middle", "part"): code, ("high",): ""}
+            return "\n".join(layers.problems(sources, order))
+
+        for code in (
+            "use crate::high::High;",
+            "pub use crate::{low::Low, high::{self as other}};",
+            "fn f() { super::super::high::g() }",
+            "macro_rules! m { () => { $crate::high::g() } }",
+        ):
+            self.assertIn("above it", problems(code), code)
+            self.assertFalse(problems(f"// {code}\n#[cfg(test)] mod tests {{ {code} }}"))
+        for code in ("use crate::High;", "use super::super::*;", "use crate as root;"):
+            self.assertIn("crate's root", problems(code), code)
+        self.assertFalse(problems("use crate::low::Low; use crate::middle::A; use super::high::B; use std::high;"))
+        self.assertIn("high must be", problems("", ["low", "middle"]))
+        self.assertIn("gone must be", problems("", ["low", "middle", "high", "gone"]))
 
     def test_another_way_to_connect_fails(self):
         for code in (
