@@ -1,6 +1,29 @@
 //! Atomic transactions across databases and services. All work of a transaction commits, or none of it, even if processes
 //! crash meanwhile.
 //!
+//! # What a service needs
+//!
+//! Most services use only these functions:
+//!
+//! | When | Function | What it does |
+//! |---|---|---|
+//! | at the start | [`Pactum::connect_strict`] | Connects to a coordinator. |
+//! | | [`Pactum::postgres`] | Adds a database, so that transactions can change it. |
+//! | for each transaction | [`Pactum::atomic`] | Runs a closure, and commits all of its work or none. |
+//! | | [`PostgresResource::begin`] | Returns a connection whose statements belong to the transaction. |
+//! | between services | [`ContextLayer::client`], [`ContextLayer::server`] | Pass the transaction along with each call. |
+//! | | [`Pactum::participate`] | Runs a closure as a part of the caller's transaction. |
+//! | at the end | [`Pactum::shutdown`] | Lets running commits finish, and stops. |
+//!
+//! Once it has started, such a service meets two errors. Both convert into
+//! [the closure's own error type](application#two-ways-to-run-a-transaction), such as `anyhow::Error` or [`BoxError`]:
+//!
+//! * [`BranchError`]: a database could not join the transaction. Pass it on with `?`.
+//! * [`TransactionError`]: the transaction has failed, or its outcome is unknown. Before you repeat the work, ask
+//!   [`certainty`](TransactionError::certainty) whether it may have committed.
+//!
+//! # Example
+//!
 //! A service makes one [`Pactum`], and adds its databases. The caller runs a closure with [`atomic`](Pactum::atomic). `Ok`
 //! commits, and `Err` aborts:
 //!
@@ -58,9 +81,6 @@
 //! Both connect to a coordinator, which `pactum serve` starts. A single service needs none: with the feature `embedded-lean`,
 //! `Pactum::embedded_strict` runs one inside it.
 //!
-//! Each closure has [its own error type](application#two-ways-to-run-a-transaction). Pactum's errors arrive in it as a
-//! [`TransactionError`], whose [`Certainty`] says whether the work may have committed.
-//!
 //! # Strict mode
 //!
 //! **A program has the effect that it would have with nested local transactions, but atomically. Otherwise it gets an error and
@@ -83,6 +103,7 @@
 //! * The feature `outbox` adds messages and idempotency keys, and `journal` adds remote systems such as a payment provider.
 //! * Before migrations, wait for [`Pactum::recovered`].
 
+// `ARCHITECTURE.md` describes the layers of these modules.
 pub mod application;
 mod blocked;
 pub mod catch_up;
