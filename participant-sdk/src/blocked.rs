@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::deadlock::{LockHolder, LockWait, is_pool};
 use pactum_core::id::Gid;
+use tokio::time::Instant;
 
 /// Asks the coordinator to abort a run.
 pub(crate) type Abort = Box<dyn FnOnce() + Send>;
@@ -26,6 +27,8 @@ struct Table {
 struct Entry {
     /// `None` if the run must not give way.
     abort: Option<Abort>,
+    /// From then on, too little time is left to repeat it.
+    spared_from: Option<Instant>,
     has_given_way: bool,
     /// The younger transactions that waited behind it when it was aborted.
     behind: Option<Vec<Gid>>,
@@ -89,8 +92,8 @@ pub(crate) struct Run(Gid);
 
 impl Run {
     /// Without `abort` it never gives way.
-    pub(crate) fn new(gid: Gid, abort: Option<Abort>) -> Self {
-        table().runs.insert(gid, Entry { abort, ..Entry::default() });
+    pub(crate) fn new(gid: Gid, abort: Option<Abort>, spared_from: Option<Instant>) -> Self {
+        table().runs.insert(gid, Entry { abort, spared_from, ..Entry::default() });
         Self(gid)
     }
 
@@ -107,6 +110,7 @@ impl Run {
         let mut aborts = Vec::new();
         for gid in behind.unwrap_or_default() {
             if let Some(run) = table.runs.get_mut(&gid)
+                && run.spared_from.is_none_or(|spared| Instant::now() < spared)
                 && let Some(abort) = run.abort.take()
             {
                 run.has_given_way = true;
@@ -161,10 +165,12 @@ mod tests {
 
     #[test]
     fn a_run_that_commits_or_cannot_be_repeated_does_not_give_way() {
-        let run = |millis| Run::new(Gid::last_of(millis), Some(Box::new(|| ())));
-        let [loser, waiting, committing] = [101, 102, 103].map(run);
-        let once = Run::new(Gid::last_of(104), None);
-        let others = [&waiting, &committing, &once];
+        let run = |millis, spared_from| Run::new(Gid::last_of(millis), Some(Box::new(|| ())), spared_from);
+        let [loser, waiting, committing] = [101, 102, 103].map(|millis| run(millis, None));
+        let once = Run::new(Gid::last_of(104), None, None);
+        let early = run(105, Some(Instant::now() + std::time::Duration::from_hours(1)));
+        let late = run(106, Some(Instant::now()));
+        let others = [&waiting, &committing, &once, &early, &late];
         let wait = |run: &Run| LockWait {
             gid: run.0,
             branch: BranchId::new(1),
@@ -176,6 +182,6 @@ mod tests {
         drop(waits);
         committing.finish();
         loser.abort_those_behind();
-        assert_eq!(others.map(Run::finish), [true, false, false]);
+        assert_eq!(others.map(Run::finish), [true, false, false, true, false]);
     }
 }

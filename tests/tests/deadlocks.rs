@@ -136,8 +136,8 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
     let work = async |tx: Context, call: usize, account: &'static str| {
         runs[call].fetch_add(1, Ordering::Relaxed);
         drop(town.a.work(&tx, &entry(account)).await?);
-        // The first call must not get through between the loser's abort and its own.
-        if call == 0 {
+        // The first two calls must not get through between the loser's abort and their own.
+        if call < 2 {
             drop(town.a.work(&tx, &entry("3")).await?);
         }
         Ok::<_, BoxError>(())
@@ -155,7 +155,8 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
         waiting(&town.a, 4).await;
         town.a.apply(winner.context(), &entry("2")).await.unwrap();
         until_ok("the second run", || async {
-            if runs[0].load(Ordering::Relaxed) > 1 { Ok(()) } else { Err(String::from("it has run once")) }
+            let are_repeated = runs[..2].iter().all(|runs| runs.load(Ordering::Relaxed) > 1);
+            if are_repeated { Ok(()) } else { Err(String::from("a call has run once")) }
         })
         .await;
         assert!(winner.commit().await.unwrap().is_committed());
@@ -164,8 +165,8 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
     let (loser, others, ()) = tokio::join!(loser, others, close_the_circle);
     loser.unwrap();
     others.unwrap();
-    assert_eq!(runs.each_ref().map(|runs| runs.load(Ordering::Relaxed)), [2, 1, 1, 1]);
-    assert_eq!(town.a.books.ledger().await.unwrap().len(), 9);
+    assert_eq!(runs.each_ref().map(|runs| runs.load(Ordering::Relaxed)), [2, 2, 1, 1]);
+    assert_eq!(town.a.books.ledger().await.unwrap().len(), 10);
     town.nothing_is_left().await;
 }
 

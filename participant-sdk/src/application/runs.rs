@@ -183,13 +183,14 @@ impl Runs {
     pub(super) fn register(&mut self, transaction: &Transaction) -> Run {
         self.began = Instant::now();
         let id = transaction.id();
-        // A total timeout might leave no time for another run.
-        let may_give_way = self.may_lose() && self.until.is_none() && self.needs_turn();
+        let may_give_way = self.may_lose() && self.needs_turn();
         let abort = may_give_way.then(|| -> Abort {
             let shared = Arc::clone(&self.begin.shared);
             Box::new(move || shared.tell_abort(id, &[], GAVE_WAY))
         });
-        Run::new(id.gid, abort)
+        // Under a total timeout, the next run must have at least as much time as this one has used.
+        let spared_from = self.until.map(|until| until - self.time_left() / 2);
+        Run::new(id.gid, abort, spared_from)
     }
 
     /// Whether a run that loses a deadlock now is repeated without being counted.
