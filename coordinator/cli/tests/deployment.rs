@@ -71,12 +71,12 @@ fn the_manual_names_files_that_exist() {
 
 /// The other tests pack the program under test, so they do not run these commands.
 #[test]
-fn the_package_and_the_image_are_built_with_otlp() {
+fn the_package_and_the_image_are_built_with_kafka_and_otlp() {
     for file in ["debian/build", "container/Dockerfile"] {
         let recipe = read(&format!("coordinator/deploy/{file}"));
         let builds: Vec<&str> = recipe.lines().filter(|line| line.contains("cargo build")).collect();
         let [build] = builds[..] else { panic!("{file}: {builds:?}") };
         let features = build.split_whitespace().skip_while(|word| *word != "--features").nth(1);
-        assert_eq!(features, Some("otlp"), "{file}: {build}");
+        assert_eq!(features, Some("kafka-tls,otlp"), "{file}: {build}");
     }
 }
