@@ -136,7 +136,7 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     assert_eq!(lamps().fetch_one(&stock).await?, 10);
 
     buy(&shop, 3, "lamp").await?;
-    assert!(matches!(buy(&shop, 4, "desk").await, Err(OrderError::Database(_))));
+    assert!(matches!(buy(&shop, 4, "sofa").await, Err(OrderError::Database(_))));
     assert_eq!(lamps().fetch_one(&stock).await?, 9);
     let ids = sqlx::query_scalar::<_, i64>("SELECT id FROM orders ORDER BY id");
     assert_eq!(ids.fetch_all(&orders).await?, [1, 3]);
