@@ -75,8 +75,7 @@ impl Context {
     }
 
     /// The branches known to have enlisted, in the order of their ids. A service can send them to its caller, for
-    /// [`Self::record_enlisted`], after its handler has returned. Call it outside of
-    /// [`with`](super::WithTransaction::with), so that the commit waits for the tasks that the handler has left running.
+    /// [`Self::record_enlisted`], after its handler has returned.
     ///
     /// If the work must not commit, a service gets a list that makes its caller's commit abort, and the application an empty one.
     pub fn enlisted(&self) -> Vec<Branch> {
@@ -84,9 +83,9 @@ impl Context {
         if self.is_own() {
             return if enlisted.spoilt { Vec::new() } else { enlisted.sorted() };
         }
-        enlisted.running.is_answered = true;
-        // Inside of its work, a service may only look at the list, and go on.
-        if !enlisted.running.encloses_caller() {
+        if enlisted.running.encloses_caller() {
+            enlisted.running.may_respond();
+        } else {
             enlisted.respond();
         }
         enlisted.failure().map_or_else(

@@ -32,8 +32,10 @@ pub(super) struct Running {
     scopes: Vec<u64>,
     /// Whether these must end before the commit. Until then, one may be around the code that will commit or answer.
     awaits_scopes: bool,
+    /// Those around the code that has read the branches, perhaps to answer. They are not awaited unless a real answer follows.
+    answering: Vec<u64>,
     /// Whether the caller may have been told the branches, so that no answer can report a failure any more.
-    pub(super) is_answered: bool,
+    is_answered: bool,
     /// Whether a branch of this process asks for the [objection](Context::objection).
     has_voter: bool,
 }
@@ -51,9 +53,23 @@ impl Running {
         ENCLOSING.with_borrow(|enclosing| self.scopes.iter().any(|scope| enclosing.contains(scope)))
     }
 
+    /// Code inside of the work has read the branches. It may answer with them, or only look and go on.
+    pub(super) fn may_respond(&mut self) {
+        self.is_answered = true;
+        if !self.awaits_scopes {
+            self.answering = ENCLOSING.with_borrow(Vec::clone);
+            self.awaits_scopes = true;
+        }
+    }
+
+    fn has_awaited_scope(&self) -> bool {
+        self.awaits_scopes && self.scopes.iter().any(|scope| !self.answering.contains(scope))
+    }
+
     /// The code that commits or answers cannot wait for the futures that it is a part of.
     fn await_other_scopes(&mut self) {
         ENCLOSING.with_borrow(|enclosing| self.scopes.retain(|scope| !enclosing.contains(scope)));
+        self.answering.clear();
         self.awaits_scopes = true;
     }
 }
@@ -134,8 +150,7 @@ impl Context {
         loop {
             {
                 let mut enlisted = self.lock();
-                let is_running = enlisted.joined > 0
-                    || enlisted.running.awaits_scopes && !enlisted.running.scopes.is_empty();
+                let is_running = enlisted.joined > 0 || enlisted.running.has_awaited_scope();
                 if is_running && Instant::now() >= until {
                     enlisted.spoil(STILL_RUNNING);
                 }
