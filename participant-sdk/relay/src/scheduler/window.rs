@@ -169,7 +169,8 @@ impl Window {
 
     pub(super) fn timed_out(&mut self, call: u64, now: Time) {
         self.cautious_until = now + self.timeout * CAUTION;
-        self.busy_until = self.busy_until.max(now) + self.base;
+        // A receiver with many workers has no such queue, so the rest is limited.
+        self.busy_until = (self.busy_until.max(now) + self.base).min(now + self.timeout);
         self.halve(call);
     }
 
@@ -192,5 +193,21 @@ impl Window {
             self.deliveries = 0;
             self.halved_at = Some(self.next_call);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_after_many_timeouts_is_no_longer_than_one_timeout() {
+        let timeout = Duration::from_secs(10);
+        let mut window = Window::new(Limits::new(timeout, 256), 1);
+        window.base = Duration::from_secs(2);
+        for call in 0..256 {
+            window.timed_out(call, Time::ZERO);
+        }
+        assert_eq!(window.busy_until, timeout);
     }
 }
