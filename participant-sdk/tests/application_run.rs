@@ -104,6 +104,19 @@ async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repea
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_loser_of_a_deadlock_is_not_repeated_if_a_transaction_inside_may_have_committed() {
+    let silent = Coordinator::simulated(|_, _| Reply::Silence);
+    let coordinator = Coordinator::simulated(|_, _| deadlock("it waited"));
+    let pactum = connect(&coordinator).await;
+    let outer = pactum.atomic(async |tx| {
+        tx.record_enlisted(branch(1));
+        run(&silent).await.1
+    });
+    assert_eq!(Box::pin(outer).await.unwrap_err().certainty(), Certainty::MayHaveHappened);
+    assert_eq!(coordinator.calls().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refusal_is_not_tried_again() {
     let coordinator = Coordinator::simulated(|_, _| aborted(AbortKind::VotedNo));
     let (runs, end) = run(&coordinator).await;

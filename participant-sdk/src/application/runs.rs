@@ -188,8 +188,11 @@ impl Runs {
             let shared = Arc::clone(&self.begin.shared);
             Box::new(move || shared.tell_abort(id, &[], GAVE_WAY))
         });
-        // Under a total timeout, the next run must have at least as much time as this one has used.
-        let spared_from = self.until.map(|until| until - self.time_left() / 2);
+        // Under a total timeout, the next run must have at least as much time as this one has used. It must also get its
+        // minimum after the time that the abort takes.
+        let left = self.time_left();
+        let needed = (left / 2).max(RUN_TIME_MIN * 2).min(left);
+        let spared_from = self.until.map(|until| until - needed);
         Run::new(id.gid, abort, spared_from)
     }
 
@@ -222,6 +225,10 @@ impl Runs {
             if has_lost {
                 run.abort_those_behind();
                 self.lost = self.needs_turn().then(|| self.began.elapsed());
+            }
+            if has_lost && self.may_repeat && failure.as_ref().is_some_and(|failure| !failure.is_certain) {
+                // A transaction inside the closure may have committed, and the closure's error says so.
+                return Next::Return;
             }
             let pause = if gives_way || (has_lost && self.may_lose()) {
                 self.age = Some(first);
