@@ -54,8 +54,7 @@ impl Context {
         self.change(|enlisted| {
             match enlisted.unanswered.checked_sub(1) {
                 Some(others) => enlisted.unanswered = others,
-                // One header was used for several calls.
-                None => enlisted.statements.note_unseen_call(),
+                None => enlisted.statements.note_reused_header(),
             }
             for value in headers.get_all(ABORTED_HEADER) {
                 enlisted.take_failure(headers::parse_aborted(value.to_str().unwrap_or_default()));

@@ -26,6 +26,8 @@ pub(super) struct Statements {
     elsewhere: Option<ResourceName>,
     /// A resource whose statements still waited when a call was sent that is not yet answered.
     overtaken: Option<ResourceName>,
+    /// The same for calls that are answered. Their header may have been used for another call too.
+    overtaken_earlier: Option<ResourceName>,
 }
 
 impl Statements {
@@ -40,7 +42,12 @@ impl Statements {
     }
 
     pub(super) fn note_all_answered(&mut self) {
-        self.overtaken = None;
+        self.overtaken_earlier = self.overtaken.take().or(self.overtaken_earlier.take());
+    }
+
+    pub(super) fn note_reused_header(&mut self) {
+        self.overtaken = self.overtaken.take().or(self.overtaken_earlier.take());
+        self.note_unseen_call();
     }
 
     pub(super) fn note_elsewhere(&mut self, resource: &ResourceName) {

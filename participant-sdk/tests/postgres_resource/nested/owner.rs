@@ -112,6 +112,10 @@ async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked() {
                 }
                 shop.send(INNER, &call, INSERT).await?;
             }
+            if reuses_header {
+                // This runs the statements, but too late for the call.
+                shop.send(OUTER, &tx, ADD).await?;
+            }
             tx.record_response(&call.response_headers());
             Ok(())
         });
