@@ -5,7 +5,7 @@
 //! too, if they are certain to be repeated. `application/losers.rs` then lets them in one at a time.
 //!
 //! Participants note their lock waits here, and applications their runs. The table belongs to the process, because a
-//! participant can be started without its application. A wait that has just ended can cost a run, but never a commit.
+//! participant can be started without its application. A wait that has just ended can cost a needless run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
