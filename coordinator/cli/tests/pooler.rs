@@ -1,9 +1,12 @@
 //! No command leaves anything in a session that a pooler gives to other applications.
 
+use std::cell::{Cell, RefCell};
 use std::process::Command;
 
+use pactum_guards::pooler::{postgres_session, shares_sessions_of};
 use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
 use pactum_process::wait::SOON;
+use sqlx::{Connection as _, PgConnection};
 
 use crate::relay::receiver;
 use crate::support::running::Running;
@@ -120,9 +123,9 @@ fn a_pooler_that_is_slow_to_answer_is_refused_too() {
 
 #[tokio::test]
 async fn a_pooler_that_gives_the_same_session_ten_times_by_chance_is_found() {
-    let connections = std::cell::Cell::new(0);
+    let connections = Cell::new(0);
     let connect = || std::future::ready(Ok((connections.replace(1), 0)));
-    let found = pactum_guards::pooler::shares_sessions_of(
+    let found = shares_sessions_of(
         connect,
         |(connection, questions): &mut (u32, u32), _| {
             *questions += 1;
@@ -131,4 +134,20 @@ async fn a_pooler_that_gives_the_same_session_ten_times_by_chance_is_found() {
         async |_| {},
     );
     assert!(found.await.unwrap());
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
+async fn a_pooler_is_found_if_another_client_frees_a_session_during_the_check() {
+    let server = PostgresServer::start().unwrap();
+    let pooler = PgBouncer::start(&server, PoolMode::Transaction, &[]).unwrap();
+    let url = pooler.url("postgres");
+    let neighbour = tokio::sync::Mutex::new(PgConnection::connect(&url).await.unwrap());
+    let steps = RefCell::new(vec!["ROLLBACK; ", "BEGIN; "]);
+    let connect = || async {
+        let step = steps.borrow_mut().pop().unwrap();
+        postgres_session(&mut *neighbour.lock().await, step).await.unwrap();
+        PgConnection::connect(&url).await
+    };
+    assert!(shares_sessions_of(connect, postgres_session, async |_| {}).await.unwrap());
 }

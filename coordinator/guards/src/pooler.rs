@@ -106,6 +106,9 @@ async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Futur
         }
         shares = ask(&mut other, "BEGIN; ").await? == session || ask(&mut one, "").await? != session;
         ask(&mut other, "ROLLBACK; ").await?;
+        // A pooler may hand out the session that was used last, as PgBouncer does. That is now the other connection's.
+        // Without this question, both connections could get their former sessions in every round.
+        shares = shares || ask(&mut one, "").await? != session;
     }
     futures::future::join(close(one), close(other)).await;
     Ok(shares)

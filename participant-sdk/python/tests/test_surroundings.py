@@ -37,6 +37,7 @@ from support import (
 )
 
 import pactum
+from pactum._control import _shares_sessions
 from pactum.v1.types_pb2 import BRANCH_OUTCOME_ABORTED
 
 
@@ -90,6 +91,18 @@ def test_shorter_time_limits_are_kept(coordinator: Coordinator, orders: Database
     with pooled(coordinator, orders.url, url) as database, pactum.transaction(timeout=600), database.begin() as order:
         limits = "select current_setting('statement_timeout'), current_setting('lock_timeout')::interval < '10 min'"
         assert order.execute(limits).fetchall() == [("20s", True)]
+
+
+def test_a_pooler_is_found_if_another_client_frees_a_session_during_the_check(orders: Database) -> None:
+    url = orders.at(TRANSACTION_POOLER)
+    steps = iter(["BEGIN", "ROLLBACK"])
+    with psycopg.connect(url, autocommit=True) as neighbour:
+
+        def connect() -> psycopg.Connection[Any]:
+            neighbour.execute(next(steps))
+            return psycopg.connect(url, autocommit=True)
+
+        assert _shares_sessions(connect)
 
 
 def test_a_pooler_must_run_in_session_mode(coordinator: Coordinator, orders: Database) -> None:

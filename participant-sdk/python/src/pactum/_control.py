@@ -165,7 +165,8 @@ def _shares_sessions(connect: Callable[[], psycopg.Connection[Any]]) -> bool:
                     ask(other, "BEGIN", wait=_TEST_WAIT)
                     shares = process(other) == first or process(one) != first
                     ask(other, "ROLLBACK", wait=_TEST_WAIT)
-                    if shares:
+                    # PgBouncer hands out the session that was used last, which is now the other connection's.
+                    if shares or process(one) != first:
                         return True
         except psycopg.Error as error:
             # A pooler in session mode may let the second connection wait.
