@@ -10,6 +10,8 @@ use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
 
 use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
 
+const LEFT_RUNNING: &str = "a part of its work was still running when it answered";
+
 /// Rolls back the work in one database, and tells whether a statement had failed there.
 type PostMortem = Box<dyn FnOnce() -> BoxFuture<'static, bool> + Send>;
 
@@ -82,12 +84,15 @@ impl Context {
         if self.is_own() {
             return if enlisted.spoilt { Vec::new() } else { enlisted.sorted() };
         }
-        if enlisted.running.encloses_caller() {
-            enlisted.running.may_respond();
+        let failure = if enlisted.running.encloses_caller() {
+            // This may be no answer, so only this list makes a caller abort, and the work goes on.
+            let leaves_work = enlisted.running.may_respond();
+            enlisted.failure().or_else(|| leaves_work.then(|| incomplete(LEFT_RUNNING)))
         } else {
             enlisted.respond();
-        }
-        enlisted.failure().map_or_else(
+            enlisted.failure()
+        };
+        failure.map_or_else(
             || enlisted.sorted(),
             |reason| vec![headers::stand_in(reason.kind, enlisted.branches.first())],
         )
@@ -133,7 +138,7 @@ impl Context {
 impl Enlisted {
     fn respond(&mut self) {
         if self.running.respond() {
-            self.break_for(incomplete("a part of its work was still running when it answered"));
+            self.break_for(incomplete(LEFT_RUNNING));
         }
     }
 

@@ -53,13 +53,19 @@ impl Running {
         ENCLOSING.with_borrow(|enclosing| self.scopes.iter().any(|scope| enclosing.contains(scope)))
     }
 
-    /// Code inside of the work has read the branches. It may answer with them, or only look and go on.
-    pub(super) fn may_respond(&mut self) {
-        self.is_answered = true;
-        if !self.awaits_scopes {
-            self.answering = ENCLOSING.with_borrow(Vec::clone);
-            self.awaits_scopes = true;
+    /// Code inside of the work has read the branches. It may answer with them, or only look and go on. Returns the same as
+    /// [`Self::respond`].
+    pub(super) fn may_respond(&mut self) -> bool {
+        let mut enclosing = ENCLOSING.with_borrow(Vec::clone);
+        let has_other_scope = self.scopes.iter().any(|scope| !enclosing.contains(scope));
+        if self.awaits_scopes {
+            // Any of the readers may be the one that answers, so only the futures around all of them are not awaited.
+            enclosing.retain(|scope| self.answering.contains(scope));
         }
+        self.answering = enclosing;
+        self.awaits_scopes = true;
+        self.is_answered = true;
+        has_other_scope && !self.has_voter
     }
 
     fn has_awaited_scope(&self) -> bool {

@@ -110,15 +110,31 @@ async fn an_answer_by_hand_waits_for_all_work_but_the_future_around_it() {
 async fn a_list_of_branches_from_inside_of_the_handler_waits_for_its_task() {
     TASKS_PATIENCE.set(Duration::from_millis(50));
     let shop = Shop::lenient().await;
-    let tx = shop.pactum.begin().await.unwrap();
-    let call = Context::new(tx.id(), tx.time_left());
-    let _task = std::future::pending::<()>().with(&call);
-    let handler = async {
-        shop.joined(INSERT).await.unwrap();
-        call.enlisted()
-    };
-    for branch in Box::pin(handler).with(&call).await {
-        tx.context().record_enlisted(branch);
+    for (writes, task_looks, words) in [
+        (true, false, "still running"),
+        (true, true, "still running"),
+        (false, false, "a called service has failed"),
+        (false, true, "a called service has failed"),
+    ] {
+        let tx = shop.pactum.begin().await.unwrap();
+        let call = Context::new(tx.id(), tx.time_left());
+        let task = async {
+            if task_looks {
+                assert_eq!(call.enlisted(), []);
+            }
+            std::future::pending::<()>().await;
+        };
+        let mut task = Box::pin(task.with(&call));
+        assert!(futures::poll!(&mut task).is_pending());
+        let handler = async {
+            if writes {
+                shop.joined(INSERT).await.unwrap();
+            }
+            call.enlisted()
+        };
+        for branch in Box::pin(handler).with(&call).await {
+            tx.context().record_enlisted(branch);
+        }
+        shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), words).await;
     }
-    shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), "still running").await;
 }
