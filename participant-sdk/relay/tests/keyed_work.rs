@@ -168,8 +168,13 @@ async fn other_processes_and_clients_of_sql_wait_for_the_work_until_its_deadline
 
     let late = key("late");
     let short = first.pactum.begin().timeout(Duration::from_secs(2));
-    let stuck = short.idempotent(&first.stock, &late, async |_| second.repeat(key("late")).await);
-    stuck.await.unwrap_err();
+    let stuck = short.idempotent(&first.stock, &late, async |_| {
+        second.repeat(key("late")).await?;
+        Ok::<_, BoxError>(String::from("too late"))
+    });
+    // The call aborts. If it then finds the result of the repetition, it returns that instead of its error.
+    let returned = stuck.await.ok();
+    assert!(matches!(returned.as_deref(), None | Some("again")), "{returned:?}");
     assert_eq!(first.once(late, async |_| Ok(String::new())).await.unwrap(), "again");
 }
 
