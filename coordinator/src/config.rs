@@ -83,7 +83,7 @@ pub struct Config {
     /// A file with the tokens for the admin address: see `docs/console.md`. It is read again when it changes. Default
     /// none. Without it and without `identities`, no token is needed, and only a loopback address is allowed.
     pub admin_tokens: Option<PathBuf>,
-    /// Refuse every act on the admin address, from everyone. Default false.
+    /// Refuse every change on the admin address, from everyone. Default false.
     pub admin_read_only: bool,
     /// Host names under which browsers reach the admin address, without a port. Default none. Loopback names, the bound
     /// address and the host of `advertise` are always accepted. Requests for any other name are refused, which prevents
@@ -94,7 +94,7 @@ pub struct Config {
     pub unsafe_admin: bool,
 
     // Load and memory
-    /// Number of tasks that share the transactions by gid. Default: one fewer than processors, and at least one. More
+    /// Number of tasks that share the transactions by their ids. Default: one fewer than processors, and at least one. More
     /// than there are worker threads makes batches smaller; fewer leaves threads idle.
     pub shards: usize,
     /// Limit of open transactions, all shards together. Default 1 000 000. More costs memory: about 1 KiB each, and
@@ -142,7 +142,7 @@ pub struct Config {
     /// read their own writes; less answers sooner while a participant is disconnected.
     #[serde(with = "humantime_serde")]
     pub finished_bound: Duration,
-    /// How long a caller waits, after the answer of a register was lost, before it gets *unknown*. Default 2 s. More
+    /// How long a caller waits, after the answer to a commit was lost, before it gets *unknown*. Default 2 s. More
     /// gives more callers a definite answer at once; less makes them ask again.
     #[serde(with = "humantime_serde")]
     pub unknown_bound: Duration,
@@ -159,8 +159,8 @@ pub struct Config {
     /// depends on it.
     #[serde(with = "humantime_serde")]
     pub prepare_record_after: Duration,
-    /// How many ended gids are remembered, all shards together. Default 200 000. More costs memory, 20 to 300 bytes
-    /// each; with fewer, slow applications more often need a new gid.
+    /// How many ids of ended transactions are remembered, all shards together. Default 200 000. More costs memory, 20 to 300 bytes
+    /// each; with fewer, slow applications more often need a new transaction id.
     pub remembered_max: usize,
 
     // Participants and other coordinators
