@@ -18,6 +18,7 @@
 //! * [`notices`] reads the WARNINGs of a PostgreSQL server, which turn a success into an unknown result.
 //! * [`pooler`] detects a connection pooler behind which session settings do not hold.
 //! * [`restore`] keeps Pactum out of a database whose restore has not ended.
+//! * [`prepared_locks!`] reads the locks of prepared transactions.
 //! * [`rights`] finds the functions of a server that a role may not use.
 //! * [`standbys`] counts the synchronous standbys that a server lacks.
 //!
@@ -39,6 +40,7 @@ pub mod durability;
 pub mod hosting;
 pub mod hosts;
 pub mod last_branch;
+mod locks;
 pub mod maintenance;
 pub mod notices;
 pub mod panics;

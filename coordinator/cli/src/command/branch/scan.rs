@@ -67,32 +67,26 @@ SELECT gid, transaction::text, age(transaction)::int8, owner::text, extract(epoc
   FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, $1)
  ORDER BY prepared, gid";
 
-/// `$1`: low halves of xids. A prepared transaction has no process. All its locks have the same virtual transaction as
-/// the lock on its own xid.
-const LOCKS: &str = "\
-WITH holder AS (
-    SELECT transactionid::text AS xid, virtualtransaction AS vt FROM pg_locks
-     WHERE locktype = 'transactionid' AND granted AND pid IS NULL AND transactionid::text = ANY ($1)
-)
-SELECT DISTINCT h.xid, coalesce(
+/// `$1`: low halves of xids.
+const LOCKS: &str = concat!(
+    "WITH ",
+    pactum_guards::prepared_locks!(),
+    "
+SELECT DISTINCT l.xid, coalesce(
            CASE WHEN l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
                 THEN l.relation::regclass::text END, l.locktype), l.mode
-  FROM holder h JOIN pg_locks l ON l.virtualtransaction = h.vt AND l.pid IS NULL AND l.granted
+  FROM held l
  WHERE l.locktype NOT IN ('transactionid', 'virtualxid')
- ORDER BY 1, 2, 3";
+ ORDER BY 1, 2, 3"
+);
 
 /// `$1` as above. Finds sessions that wait for a lock of these transactions, and sessions that wait for those sessions.
-const WAITERS: &str = "\
-WITH RECURSIVE holder AS (
-    SELECT transactionid::text AS xid, virtualtransaction AS vt FROM pg_locks
-     WHERE locktype = 'transactionid' AND granted AND pid IS NULL AND transactionid::text = ANY ($1)
-), waiting AS MATERIALIZED (
-    SELECT w.*, pg_blocking_pids(w.pid) AS behind FROM pg_locks w WHERE NOT w.granted AND w.pid IS NOT NULL
+const WAITERS: &str = concat!("WITH RECURSIVE ", pactum_guards::prepared_locks!(), ", waiting AS MATERIALIZED (
+    SELECT w.*, pg_blocking_pids(w.pid) AS behind FROM locks w WHERE NOT w.granted AND w.pid IS NOT NULL
 ), direct AS (
-    SELECT DISTINCT h.xid, w.pid
-      FROM holder h
-      JOIN pg_locks l ON l.virtualtransaction = h.vt AND l.pid IS NULL AND l.granted AND l.mode <> 'SIReadLock'
-      JOIN waiting w ON 0 = ANY (w.behind)
+    SELECT DISTINCT l.xid, w.pid
+      FROM held l
+      JOIN waiting w ON 0 = ANY (w.behind) AND l.mode <> 'SIReadLock'
        AND (w.locktype, w.database, w.relation, w.page, w.tuple, w.virtualxid, w.transactionid, w.classid, w.objid, w.objsubid)
            IS NOT DISTINCT FROM
            (l.locktype, l.database, l.relation, l.page, l.tuple, l.virtualxid, l.transactionid, l.classid, l.objid, l.objsubid)
@@ -107,7 +101,7 @@ SELECT b.xid, b.pid, coalesce(a.usename::text, ''), coalesce(a.application_name,
        (b.xid, b.pid) IN (SELECT d.xid, d.pid FROM direct d)
   FROM blocked b LEFT JOIN pg_stat_activity a ON a.pid = b.pid
  ORDER BY b.xid, 6 DESC NULLS LAST, b.pid
- LIMIT 1000";
+ LIMIT 1000");
 
 /// `$1` gids, `$2` incarnations, `$3` branches, all in the same order.
 const MARKERS: &str = "\

@@ -55,13 +55,12 @@ const OTHERS: &str = "SELECT split_part(gid, ':', 2), count(*), \
     AND gid ~ '^[^:]+:[^:]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}$' \
   GROUP BY 1 ORDER BY oldest DESC LIMIT $3";
 
-/// The locks of the prepared transactions, found by their virtual transactions.
-const HELD: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks), \
-     own AS (SELECT transactionid::text AS xid, virtualtransaction AS vxid FROM locks \
-              WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted AND pid IS NULL \
-                AND transactionid::text = ANY($1)), \
-     held AS (SELECT own.xid, locks.* FROM own JOIN locks ON locks.virtualtransaction = own.vxid \
-               WHERE locks.pid IS NULL AND locks.granted AND locks.mode <> 'SIReadLock') ";
+/// The locks of the prepared transactions, and those that sessions wait for.
+const HELD: &str = concat!(
+    "WITH ",
+    pactum_guards::prepared_locks!(),
+    ", waits AS MATERIALIZED (SELECT * FROM locks WHERE NOT granted AND pid IS NOT NULL) "
+);
 
 /// Names the tables among some locks that were changed, or have locked rows. Reading the catalog waits for none of them.
 macro_rules! tables {
@@ -72,7 +71,8 @@ macro_rules! tables {
 }
 
 /// Counts the locks of each, and names its tables.
-const COUNTED: &str = concat!("SELECT xid, count(*), ", tables!(), " FROM held GROUP BY xid");
+const COUNTED: &str =
+    concat!("SELECT xid, count(*), ", tables!(), " FROM held WHERE mode <> 'SIReadLock' GROUP BY xid");
 
 /// The note about an open branch, whose session has the name `$1`.
 const OPEN: &str = concat!(
@@ -92,8 +92,8 @@ struct Locks {
 const WAITING: &str = concat!(
     "SELECT held.xid, waits.pid, max(activity.usename::text), max(activity.application_name), \
         max(greatest(extract(epoch FROM clock_timestamp() - waits.waitstart), 0))::float8 AS seconds \
-   FROM held JOIN locks AS waits \
-     ON NOT waits.granted AND waits.pid IS NOT NULL AND waits.locktype = held.locktype \
+   FROM held JOIN waits \
+     ON held.mode <> 'SIReadLock' AND waits.locktype = held.locktype \
     AND (waits.database, waits.relation, waits.page, waits.tuple, waits.transactionid, waits.classid, waits.objid, waits.objsubid) \
         IS NOT DISTINCT FROM \
         (held.database, held.relation, held.page, held.tuple, held.transactionid, held.classid, held.objid, held.objsubid) \
