@@ -140,7 +140,8 @@ async fn a_pooler_that_gives_the_same_session_ten_times_by_chance_is_found() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn a_pooler_is_found_if_another_client_frees_a_session_during_the_check() {
     let server = PostgresServer::start().unwrap();
-    let pooler = PgBouncer::start(&server, PoolMode::Transaction, &[]).unwrap();
+    let settings = [("ignore_startup_parameters", "extra_float_digits")];
+    let pooler = PgBouncer::start(&server, PoolMode::Transaction, &settings).unwrap();
     let url = pooler.url("postgres");
     let neighbour = tokio::sync::Mutex::new(PgConnection::connect(&url).await.unwrap());
     let steps = RefCell::new(vec!["ROLLBACK; ", "BEGIN; "]);
