@@ -15,6 +15,7 @@ from gateway_stage import ENVIRONMENT, postgres, processes, report, say, start_s
 PASSWORD = secrets.token_hex(16)
 LOGIN = f"security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\nsasl.username=relay\nsasl.password={PASSWORD}\n"
 BODY = "a lamp for Ann"
+ROWS = "SELECT outbox::text FROM pactum_participant.outbox"
 
 BROKER = """\
 process.roles=broker,controller
@@ -81,19 +82,30 @@ def check(command: str, jars: Path) -> int:
         return not server.sql("SELECT id FROM pactum_participant.outbox")
 
     settings = folder / "settings"
-    settings.write_text(LOGIN)
     log = folder / "relay.log"
     relay = [command, "relay", f"--database={server.url}", "--destination=events", "--at-once"]
     relay += [f"--to=kafka://127.0.0.1:{port}", f"--credentials={settings}"]
+    settings.write_text(f"sasl.password: {PASSWORD}==\n")
+    said = subprocess.run(relay, env=ENVIRONMENT, capture_output=True, text=True, timeout=60, check=False).stderr
+    if "line 1" not in said or PASSWORD in said:
+        raise processes.Failure(f"After a typo, the relay must name the line and hide the password: {said}")
+
+    settings.write_text(LOGIN)
     with log.open("w") as output:
         processes.start(relay, env=ENVIRONMENT, stdout=output, stderr=output)
     try:
         refusal = "certificate verify failed"
         processes.wait_until(lambda: refusal in log.read_text(), "The relay has not refused an unknown authority.")
+        processes.wait_until(lambda: refusal in str(server.sql(ROWS)), "The outbox does not say why its message waits.")
         if stored() or is_sent():
             raise processes.Failure("The relay has sent to a broker that it cannot trust.")
-        # The relay reads this file again when it changes.
-        settings.write_text(f"{LOGIN}ssl.ca.location={certificates}/ca.pem\n")
+        # The relay reads the settings again when they change, and also when a file changes that they name.
+        processes.run([command, "ca", "server", "127.0.0.1", f"--dir={folder}/other"], env=ENVIRONMENT)
+        renewed = folder / "renewed"
+        renewed.write_text(f"{LOGIN}ssl.ca.location={folder}/other/ca.pem\n")
+        renewed.replace(settings)
+        processes.wait_until(lambda: "file is in force" in log.read_text(), "The relay has not read its new settings.")
+        shutil.copy(certificates / "ca.pem", folder / "other")
         processes.wait_until(lambda: stored() and is_sent(), "The message has not reached Kafka.")
     finally:
         say(log.read_text())

@@ -1,5 +1,7 @@
 //! Kafka.
 
+mod connection_errors;
+
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -9,8 +11,11 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{DeliveryFuture, FutureProducer, FutureRecord, Producer as _};
 
+use self::connection_errors::ConnectionErrors;
 use super::kafka_settings::{TIMEOUT, missing_defaults, timeout};
 use crate::sink::{Delivery, Limits, Outgoing, Sink};
+
+type Producer = FutureProducer<ConnectionErrors>;
 
 /// Sends each message to the topic of that name, and waits for all replicas that are in sync. While the topic does not
 /// exist, the message waits.
@@ -19,7 +24,8 @@ pub struct Kafka {
     config: ClientConfig,
     limits: Limits,
     /// The usual one, and one that makes no batches. Each is made when it is needed.
-    producers: Arc<Mutex<[Option<FutureProducer>; 2]>>,
+    producers: Arc<Mutex<[Option<Producer>; 2]>>,
+    errors: ConnectionErrors,
 }
 
 impl Kafka {
@@ -34,7 +40,9 @@ impl Kafka {
         }
         config.remove("request.required.acks").set("acks", "all").set("enable.idempotence", "true");
         let limits = Limits::new(timeout(|name| config.get(name)), 2000);
-        Ok(Self { producers: Arc::new(Mutex::new([Some(config.create()?), None])), config, limits })
+        let errors = ConnectionErrors::default();
+        let producer = config.create_with_context(errors.clone())?;
+        Ok(Self { producers: Arc::new(Mutex::new([Some(producer), None])), config, limits, errors })
     }
 
     /// Default: the setting `delivery.timeout.ms` or else 10 s, and 2 000 messages.
@@ -51,10 +59,11 @@ impl Kafka {
 
     fn enqueue(&self, message: &Outgoing, is_alone: bool) -> Result<DeliveryFuture, KafkaError> {
         let slot = &mut self.producers.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(is_alone)];
+        let create = |config: &ClientConfig| config.create_with_context(self.errors.clone());
         let producer = match slot {
             Some(producer) => producer,
-            None if is_alone => slot.insert(self.config.clone().set("batch.num.messages", "1").create()?),
-            None => slot.insert(self.config.create()?),
+            None if is_alone => slot.insert(create(self.config.clone().set("batch.num.messages", "1"))?),
+            None => slot.insert(create(&self.config)?),
         };
         let sent = enqueue(producer, message);
         // An idempotent producer stops for good after some errors of a broker.
@@ -71,7 +80,11 @@ impl Kafka {
         match stored(self.enqueue(message, false)).await {
             // A broker rejects a whole batch of the producer for the fault of one message, or for its size.
             Delivery::Rejected(_) => stored(self.enqueue(message, true)).await,
-            delivery @ (Delivery::Delivered | Delivery::Again(_)) => delivery,
+            Delivery::Again(reason) => Delivery::Again(self.errors.explain(reason)),
+            Delivery::Delivered => {
+                self.errors.clear();
+                Delivery::Delivered
+            }
         }
     }
 }
@@ -93,7 +106,7 @@ impl Sink for Kafka {
     }
 }
 
-fn enqueue(producer: &FutureProducer, message: &Outgoing) -> Result<DeliveryFuture, KafkaError> {
+fn enqueue(producer: &Producer, message: &Outgoing) -> Result<DeliveryFuture, KafkaError> {
     let mut buffer = uuid::Uuid::encode_buffer();
     let id: &str = message.id.hyphenated().encode_lower(&mut buffer);
     let given = message.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));

@@ -15,6 +15,7 @@ const READ_AGAIN: Duration = Duration::from_millis(250);
 /// Files, and what they had when they were last read.
 pub(super) struct Changes {
     files: Vec<PathBuf>,
+    named_in: fn(&Path) -> Vec<PathBuf>,
     contents: Vec<Option<Vec<u8>>>,
 }
 
@@ -23,14 +24,25 @@ pub(super) fn follow(mut files: Vec<PathBuf>) -> Changes {
     if !files.iter().all(|file| file.is_file()) {
         files.clear();
     }
-    Changes { contents: contents(&files), files }
-}
-
-fn contents(files: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
-    files.iter().map(|file| std::fs::read(file).ok()).collect()
+    Changes { files, named_in: |_| Vec::new(), contents: Vec::new() }.noting_contents()
 }
 
 impl Changes {
+    /// Also follows the files that these files name.
+    #[cfg(feature = "kafka")]
+    pub(super) fn with_named_files(self, named_in: fn(&Path) -> Vec<PathBuf>) -> Self {
+        Self { named_in, ..self }.noting_contents()
+    }
+
+    fn noting_contents(self) -> Self {
+        Self { contents: self.read(), ..self }
+    }
+
+    fn read(&self) -> Vec<Option<Vec<u8>>> {
+        let named = self.files.iter().flat_map(|file| (self.named_in)(file)).filter(|file| file.is_file());
+        self.files.iter().cloned().chain(named).map(|file| std::fs::read(file).ok()).collect()
+    }
+
     /// Calls `apply` after each change.
     pub(super) fn spawn<F>(mut self, apply: impl Fn() -> F + Send + 'static)
     where
@@ -39,9 +51,11 @@ impl Changes {
         tokio::spawn(async move {
             while !self.files.is_empty() {
                 tokio::time::sleep(READ_AGAIN).await;
-                if std::mem::replace(&mut self.contents, contents(&self.files)) == self.contents {
+                let contents = self.read();
+                if contents == self.contents {
                     continue;
                 }
+                self.contents = contents;
                 match apply().await {
                     Ok(()) => tracing::info!(files = ?self.files, "a changed file is in force"),
                     Err(failure) => {

@@ -1,5 +1,8 @@
 //! The sink of `pactum relay`, from its URL. That may contain a secret, so no message repeats it.
 
+#[cfg(feature = "kafka")]
+mod kafka;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +60,10 @@ impl Target {
     /// Does not wait for a broker.
     pub(super) async fn open(self) -> Result<Current, Failure> {
         let files = self.to_file.iter().chain(&self.credentials).cloned().collect();
-        let (changes, target) = (follow(files), Arc::new(self));
+        let changes = follow(files);
+        #[cfg(feature = "kafka")]
+        let changes = changes.with_named_files(kafka::named_files);
+        let target = Arc::new(self);
         let (sink, current) = watch::channel(Arc::new(target.limited().await?));
         changes.spawn(move || {
             let (target, sink) = (Arc::clone(&target), sink.clone());
@@ -86,10 +92,14 @@ impl Target {
     async fn sink(&self) -> Result<AnySink, Failure> {
         let url = self.to_file.as_deref().map(read).transpose()?.or(self.to.clone()).unwrap_or_default();
         let (url, credentials) = (unquoted(&url), self.credentials.as_deref().map(read).transpose()?);
-        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        let (scheme, _) = url.split_once("://").unwrap_or_default();
         match scheme.to_ascii_lowercase().as_str() {
             "nats" | "tls" => nats(url, credentials.as_deref()).await,
-            "kafka" => kafka(rest, credentials.as_deref()),
+            #[cfg(feature = "kafka")]
+            "kafka" => kafka::open(url, credentials.as_deref().unwrap_or_default()).map(AnySink::Kafka),
+            #[cfg(not(feature = "kafka"))]
+            "kafka" => Err(Failure::usage("this program was built without Kafka")
+                .next("build it with --features kafka-tls")),
             "http" | "https" => {
                 let sign = |webhook: Webhook| {
                     credentials
@@ -144,50 +154,6 @@ async fn nats(urls: &str, credentials: Option<&str>) -> Result<AnySink, Failure>
     let servers = servers.map_err(|error| refused(&error))?;
     let client = super::nats::connect(options, servers).await.map_err(|error| refused(&error))?;
     Ok(AnySink::Nats(Box::new(Nats::new(client))))
-}
-
-#[cfg(feature = "kafka")]
-fn kafka(brokers: &str, settings: Option<&str>) -> Result<AnySink, Failure> {
-    use rdkafka::{ClientConfig, error::KafkaError};
-    let (mut config, brokers) = (ClientConfig::new(), brokers.replace("kafka://", ""));
-    if brokers.is_empty() || brokers.contains('@') {
-        return Err(
-            unusable().next("write its URL like kafka://host:9092, and put a login into --credentials")
-        );
-    }
-    config.set("bootstrap.servers", brokers.trim_end_matches('/'));
-    let lines =
-        (1..).zip(settings.unwrap_or_default().lines().flat_map(|line| line.split('\r')).map(str::trim));
-    for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
-        let malformed = || unusable().cause(format!("line {number} of its settings is not NAME=VALUE"));
-        let (name, value) = line.split_once('=').ok_or_else(malformed)?;
-        // Of two names for one setting, either could win.
-        config.set(name.trim().replace("metadata.broker.list", "bootstrap.servers"), value.trim());
-    }
-    #[cfg(feature = "kafka-tls")]
-    default_to_system_authorities(&mut config);
-    pactum_relay::Kafka::new(config).map(AnySink::Kafka).map_err(|error| {
-        // This error would show the value.
-        if let KafkaError::ClientConfig(_, problem, ..) = error {
-            unusable().cause(problem)
-        } else {
-            refused(&error)
-        }
-    })
-}
-
-/// The OpenSSL inside this program would look for authorities in `/usr/local/ssl`, where most systems have none.
-#[cfg(feature = "kafka-tls")]
-fn default_to_system_authorities(config: &mut rdkafka::ClientConfig) {
-    let is_chosen = config.get("ssl.ca.location").is_some() || config.get("ssl.ca.pem").is_some();
-    if !is_chosen && let Some(file) = openssl_probe::probe().cert_file {
-        config.set("ssl.ca.location", file.display().to_string());
-    }
-}
-
-#[cfg(not(feature = "kafka"))]
-fn kafka(_: &str, _: Option<&str>) -> Result<AnySink, Failure> {
-    Err(Failure::usage("this program was built without Kafka").next("build it with --features kafka-tls"))
 }
 
 impl AnySink {
