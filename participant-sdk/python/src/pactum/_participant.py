@@ -126,13 +126,14 @@ class Participant:
         self.changed = threading.Condition(self._lock)
         self.streams: list[Stream] = []
         for database in databases:
-            database._participant, database.own.keeps = self, True
+            database._participant = self
             keep_running("pactum-scan", partial(self._scan, database))
         for target in targets:
             self.follow(target, learned=False)
 
     def _first_look(self, database: Postgres) -> set[str]:
         """Checks a database, and lists its branches. One that is down must not keep those of the others prepared."""
+        database.own.keeps = True
         database.own.survey.start()
         try:
             database.check()
