@@ -33,6 +33,7 @@ use crate::registry::{Absence, Registry};
 use crate::reply::ReplyTo;
 use crate::session::Session;
 use crate::shard::{Input, Request, Shards};
+use crate::stalls::Stalls;
 use crate::tasks::Tasks;
 use crate::wire::{self, Answer, FromParticipant, Hello, Refused, ToParticipant};
 use crate::witness;
@@ -46,6 +47,7 @@ pub(crate) struct SessionContext {
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) examiner: Examiner,
+    pub(crate) stalls: Stalls,
     pub(crate) tasks: Tasks,
     pub(crate) metrics: Metrics,
     /// How long to wait for the Hello.
@@ -94,6 +96,7 @@ impl SessionContext {
             );
         }
         for resource in session.resources.keys() {
+            self.lifecycle.outages.attached(resource);
             let (resource, instance) = (resource.clone(), session.instance);
             self.shards.tell_all(&Event::InstanceAttached { resource, instance });
         }
@@ -203,6 +206,9 @@ impl SessionContext {
                 }
             }
             Notice::LockWaits(resource, waits) => {
+                if self.stalls.has_outages() {
+                    self.tasks.spawn(self.stalls.clone().abort_waiters(resource.clone(), waits.clone()));
+                }
                 for deadlock in self.registry.lock_waits.report(session.instance, &resource, waits) {
                     let Deadlock { gid, branch, reason } = deadlock;
                     tracing::debug!(%gid, %reason, "found a deadlock");
@@ -292,11 +298,14 @@ struct Detach {
 impl Drop for Detach {
     fn drop(&mut self) {
         self.session.outbox.close(None);
-        let SessionContext { shards, registry, tasks, grace, .. } = &self.context;
+        let SessionContext { shards, registry, lifecycle, tasks, grace, .. } = &self.context;
         // Without a runtime the whole process is ending, and nothing needs to be told.
         if let Some(absence) = registry.detach(&self.session)
             && tokio::runtime::Handle::try_current().is_ok()
         {
+            for resource in self.session.resources.keys() {
+                lifecycle.outages.may_be_absent(resource);
+            }
             let lost = Lost {
                 shards: Arc::clone(shards),
                 registry: Arc::clone(registry),

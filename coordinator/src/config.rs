@@ -142,8 +142,9 @@ pub struct Config {
     /// read their own writes; less answers sooner while a participant is disconnected.
     #[serde(with = "humantime_serde")]
     pub finished_bound: Duration,
-    /// How long a caller waits, after the answer to a commit was lost, before it gets *unknown*. Default 2 s. More
-    /// gives more callers a definite answer at once; less makes them ask again.
+    /// The patience: how long requests wait for a database, the log or a coordinator that does not answer, counted from
+    /// the start of the outage: see `docs/outages.md`. Default 2 s. More waits through a failover, and keeps the workers of
+    /// your services busy meanwhile; less only tells a caller sooner that its commit is *unknown*.
     #[serde(with = "humantime_serde")]
     pub unknown_bound: Duration,
     /// Pause before the second attempt at a delivery. It is doubled each time. Default 100 ms. More finishes a branch

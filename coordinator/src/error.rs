@@ -53,6 +53,9 @@ pub(crate) enum ServiceError {
     /// The log cannot be written now; `why` is its error. Nothing happened.
     #[error("the decision log cannot be written now: {why}")]
     LogAway { why: String },
+    /// The log has been away for longer than the patience, so the caller should not wait. Nothing happened.
+    #[error("{0}")]
+    LogDown(std::sync::Arc<str>),
     /// The log could not be read for an operator. Nothing happened.
     #[error("the log could not be read: {why}")]
     LogFailed { why: String },
@@ -114,6 +117,7 @@ impl ServiceError {
             Self::TooSlow => (ErrorCode::StreamTooSlow, Some(RETRY_AFTER)),
             Self::TooManyParticipants => (ErrorCode::TooManyParticipants, Some(RETRY_AFTER)),
             Self::LogAway { .. } | Self::LogFailed { .. } => (ErrorCode::LogUnavailable, Some(RETRY_AFTER)),
+            Self::LogDown(_) => (ErrorCode::LogUnavailable, None),
             Self::Stopped | Self::Broken { .. } => (ErrorCode::OutcomeUnknown, Some(RETRY_AFTER)),
             Self::Denied { code, .. } | Self::Act { code, .. } => (*code, None),
             Self::Internal => (ErrorCode::Internal, None),

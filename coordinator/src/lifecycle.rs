@@ -9,12 +9,14 @@ use std::time::SystemTime;
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
 
 use crate::decision_log::{LogView, Replication};
 use crate::error::ServiceError;
 use crate::log_clock::{LogClock, NewGids};
 use crate::metrics::Recovery;
 use crate::newcomers::Newcomers;
+use crate::outages::OutageDetector;
 
 /// The state that streams get at their start and after each change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub(crate) struct Standing {
     pub(crate) cluster: Cluster,
     /// The incarnation for new transactions; `None` while there is none, and while draining.
     pub(crate) incarnation: Option<Incarnation>,
+    /// Our incarnation even while draining, since participants must still enlist the branches of its transactions.
+    pub(crate) own: Option<Incarnation>,
     /// The gids of new transactions must be greater.
     pub(crate) floor: Gid,
     /// The log's own floor, which may be lower.
@@ -84,6 +88,9 @@ pub(crate) struct Lifecycle {
     failure: watch::Sender<Option<&'static str>>,
     known: Mutex<Known>,
     pub(crate) newcomers: Newcomers,
+    pub(crate) outages: OutageDetector,
+    /// The applications that a stop waits for. They may have begun transactions of which we have not heard yet.
+    pub(crate) applications: TaskTracker,
 }
 
 /// The state that is not sent to streams.
@@ -101,10 +108,11 @@ struct Known {
 }
 
 impl Lifecycle {
-    pub(crate) fn new(cluster: Cluster) -> Self {
+    pub(crate) fn new(cluster: Cluster, outages: OutageDetector) -> Self {
         let standing = Standing {
             cluster,
             incarnation: None,
+            own: None,
             floor: Gid::NIL,
             log_floor: Gid::NIL,
             // Until the log's clock has been read. Nothing is served before.
@@ -120,6 +128,8 @@ impl Lifecycle {
             failure: watch::Sender::new(None),
             known: Mutex::default(),
             newcomers: Newcomers::default(),
+            outages,
+            applications: TaskTracker::new(),
         }
     }
 
@@ -219,8 +229,10 @@ impl Lifecycle {
         let beats = |member: &&Member| !known.still.contains_key(&member.incarnation);
         let coordinators: Vec<Member> = known.members.iter().filter(told).filter(beats).cloned().collect();
         self.standing.send_if_modified(|standing| {
-            let changed = standing.incarnation != incarnation || standing.coordinators != coordinators;
+            let changed = (standing.incarnation, standing.own) != (incarnation, known.own)
+                || standing.coordinators != coordinators;
             standing.incarnation = incarnation;
+            standing.own = known.own;
             standing.coordinators = coordinators;
             changed
         });
@@ -248,6 +260,7 @@ impl Lifecycle {
     /// Sets whether the log can be written; `problem` is why not. Returns whether the availability has changed.
     pub(crate) fn log_availability_changed(&self, problem: Option<&str>) -> bool {
         let available = problem.is_none();
+        self.outages.log_answered(problem);
         self.known().problem = problem.map(Arc::from);
         self.log_available.send_if_modified(|before| std::mem::replace(before, available) != available)
     }

@@ -183,6 +183,7 @@ impl Keeper {
 
     /// Sends one heartbeat, or returns why it failed. One that takes longer than a lease has failed.
     async fn beat(&self, own: Incarnation) -> Result<LogView, String> {
+        self.lifecycle.outages.log_asked();
         match timeout(self.lease, self.journal.log.heartbeat(own)).await {
             Ok(Ok(view)) => Ok(view),
             Ok(Err(error)) => Err(chain(&error)),

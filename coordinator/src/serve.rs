@@ -1,7 +1,8 @@
 //! Runs one coordinator: starts its parts, opens its ports, and stops it.
 //!
-//! A coordinator stops in this order. It starts nothing new. It finishes open transactions, up to a time limit. It ends
-//! the streams. It ends its incarnation in the log, so that no other one has to wait for the lease. At a hard deadline
+//! A coordinator stops in this order. It tells applications to begin elsewhere. It serves the transactions that have begun,
+//! up to a time limit. It ends the streams.
+//! It ends its incarnation in the log, so that no other one has to wait for the lease. At a hard deadline
 //! it closes all connections, because one silent peer would keep tonic's graceful shutdown waiting for ever.
 
 use std::fmt;
@@ -34,6 +35,7 @@ use crate::examine::Examiner;
 use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{History, Metrics, not_ready};
+use crate::outages::OutageDetector;
 use crate::recovery::{Keeper, Takeover, complete_for_ever, forget_for_ever};
 use crate::registry::Registry;
 use crate::service::admin::Latest;
@@ -246,7 +248,8 @@ impl Coordinator {
             admin.as_ref().map(|_| addresses.admin),
         )?;
 
-        let lifecycle = Arc::new(Lifecycle::new(log.cluster().clone()));
+        let lifecycle =
+            Arc::new(Lifecycle::new(log.cluster().clone(), OutageDetector::new(config.unknown_bound)));
         let tasks = Tasks::new(Arc::clone(&lifecycle));
         let registry = Arc::new(Registry::new(config.participants_max));
         let undecided_always = config.prepare_record_after.is_zero();
@@ -302,6 +305,7 @@ impl Coordinator {
             open_max: config.transactions_open_max,
         };
         parts.spawn_until_drain("the keeper of the incarnation", keeper.run());
+        parts.detect_outages();
         parts.spawn_until_drain("recovery", takeover.run(members.clone()));
         parts.tasks.spawn(forget_for_ever(log, config.retention, parts.metrics.clone()));
         let reporting = parts.tasks.outlasting_failure();
@@ -473,7 +477,7 @@ impl Coordinator {
     async fn drained(&self, limit: Instant) {
         let shards = &self.parts.shards;
         let own = || shards.open().saturating_sub(shards.recovering());
-        while own() > 0 {
+        while !self.parts.lifecycle.applications.is_empty() || own() > 0 {
             if Instant::now() >= limit {
                 let open = own();
                 tracing::warn!(

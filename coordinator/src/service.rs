@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod decisions;
 pub(crate) mod http;
 pub(crate) mod in_flight;
+mod outages;
 pub(crate) mod participants;
 pub(crate) mod pipeline;
 pub(crate) mod relays;

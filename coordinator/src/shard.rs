@@ -29,9 +29,10 @@ use std::sync::Arc;
 use foldhash::fast::RandomState;
 use pactum_core::coordinator::{Answer, Command, Coordinator, Event, IllegalEvent, Refusal, RequestId};
 use pactum_core::id::{Branch, Gid, Incarnation, InstanceId, TransactionId};
+use pactum_core::outage::Outages;
 use pactum_core::time::Timestamp;
 use pactum_guards::last_branch::LastBranches;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 pub(crate) use admission::Admission;
@@ -81,6 +82,7 @@ pub(crate) struct Shard {
     pub(crate) journal: ShardJournal,
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) outages: watch::Receiver<Outages>,
     pub(crate) observer: Observer,
     pub(crate) gauge: Arc<Gauge>,
     /// Measurements and steps of transactions.
@@ -131,6 +133,10 @@ impl Shard {
                 count = self.inputs.recv_many(&mut inputs, BATCH_MAX) => count > 0,
                 count = self.calls.recv_many(&mut calls, BATCH_MAX) => count > 0,
                 () = self.journal.room(), if self.journal.is_waiting() => true,
+                Ok(()) = self.outages.changed() => {
+                    self.outages.mark_changed();
+                    true
+                }
                 () = &mut alarm, if due.is_some() => true,
             };
             if !more {
@@ -153,6 +159,10 @@ impl Shard {
             }
             let now = self.now();
             self.new_gids = self.lifecycle.new_gids();
+            if self.outages.has_changed().unwrap_or(false) {
+                let outages = self.outages.borrow_and_update().clone();
+                self.core.set_outages(outages, now);
+            }
             for event in answers.drain(..) {
                 self.answered(event, now);
             }
@@ -223,6 +233,11 @@ impl Shard {
                 if reply.send(self.progress.in_doubt(&gids, &self.core, now)).is_err() {
                     tracing::debug!("an operator disconnected before the answer");
                 }
+            }
+            Input::Stalled(gids, reply) => {
+                let known = gids.iter().filter(|gid| self.core.knows(**gid));
+                // The caller may have gone.
+                reply.send(known.map(|gid| (*gid, self.core.stalled_by(*gid).cloned())).collect()).ok();
             }
             Input::Steps(gid, reply) => {
                 if reply.send(self.progress.steps(gid)).is_err() {
@@ -463,7 +478,12 @@ impl Shard {
         to.send(if answer == Answer::Refused(Refusal::LogUnavailable) {
             self.progress.metrics().shed(Shed::Log);
             let why = self.lifecycle.log_problem();
-            Err(ServiceError::LogAway { why: why.as_deref().unwrap_or("it has just come back").to_owned() })
+            Err(match self.core.outages().of_log() {
+                Some(outage) => ServiceError::LogDown(Arc::clone(outage)),
+                None => ServiceError::LogAway {
+                    why: why.as_deref().unwrap_or("it has just come back").to_owned(),
+                },
+            })
         } else {
             Ok(answer)
         });

@@ -77,6 +77,7 @@ mod local;
 mod losers;
 mod members;
 pub(crate) mod mode;
+mod outages;
 mod pipeline;
 mod runs;
 mod snapshot;
@@ -111,7 +112,7 @@ use self::local::Local;
 use self::losers::Losers;
 use self::members::Follower;
 use self::mode::{Mode, mode_options};
-use self::pipeline::{Pipeline, State};
+use self::pipeline::{Hold, Pipeline, State, TakesNew};
 pub use self::submit::Submit;
 pub use self::transaction::{Abort, Begin, BoxFuture, Commit, Transaction};
 use crate::context::Context;
@@ -255,7 +256,7 @@ pub struct Builder {
     addresses: Vec<String>,
     tls: Option<Tls>,
     connector: Option<Connector>,
-    connect_timeout: Duration,
+    connect_timeout: Option<Duration>,
     grace: Duration,
     discovery: bool,
     here: Option<Calls>,
@@ -269,7 +270,7 @@ impl Builder {
             addresses: addresses.into_iter().map(Into::into).collect(),
             tls: None,
             connector: None,
-            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
+            connect_timeout: None,
             grace: GRACE_DEFAULT,
             discovery: true,
             here: None,
@@ -291,10 +292,12 @@ impl Builder {
         self
     }
 
-    /// How long to wait for a coordinator when connecting, and in `begin` when none can be used.
-    /// Default: 5 s. A longer time survives a coordinator's restart; a shorter one reports problems sooner.
+    /// How long to wait for a coordinator when connecting. Default: 5 s.
+    ///
+    /// If you set it, each `begin` also waits this long when no coordinator can be used. Otherwise `begin` waits only for the
+    /// first 2 s of such an outage, or as long as the coordinators' setting `unknown_bound` says.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = Some(timeout);
         self
     }
 
@@ -330,7 +333,7 @@ impl Builder {
 
     fn connecting(self) -> BoxFuture<Result<Pactum, ConnectError>> {
         Box::pin(async move {
-            let until = Instant::now() + self.connect_timeout;
+            let until = Instant::now() + self.connect_timeout.unwrap_or(CONNECT_TIMEOUT_DEFAULT);
             let pactum = self.connect_lazy()?;
             let shared = &pactum.shared;
             let up = || shared.pipelines().iter().any(|pipeline| pipeline.is_up()).then_some(());
@@ -365,12 +368,8 @@ impl Builder {
         }
         // Participants also attach to other coordinators on the log.
         let follows = is_application && self.discovery && self.here.is_none();
-        let dialer = Dialer {
-            tls: self.tls,
-            connector: self.connector,
-            connect_timeout: self.connect_timeout,
-            here: self.here,
-        };
+        let connect_timeout = self.connect_timeout.unwrap_or(CONNECT_TIMEOUT_DEFAULT);
+        let dialer = Dialer { tls: self.tls, connector: self.connector, connect_timeout, here: self.here };
         let local = Local::new(self.addresses.clone(), dialer.clone(), self.discovery);
         let mut targets = Vec::with_capacity(self.addresses.len());
         for address in self.addresses {
@@ -381,7 +380,7 @@ impl Builder {
         let claims = Claims::default();
         let pipelines = targets.into_iter().filter(|_| is_application).map(|(address, target)| {
             let (changes, claims) = (changes.clone(), Some(claims.clone()));
-            Arc::new(Pipeline::start(address, target, self.connect_timeout, changes, claims))
+            Arc::new(Pipeline::start(address, target, connect_timeout, changes, claims))
         });
         let shared = Arc::new(Shared {
             pipelines: RwLock::new(pipelines.collect()),
@@ -389,7 +388,8 @@ impl Builder {
             descriptions: Descriptions::default(),
             gids: GidMaker::default(),
             losers: Losers::default(),
-            connect_timeout: self.connect_timeout,
+            connect_timeout,
+            is_timeout_chosen: self.connect_timeout.is_some(),
             grace: self.grace,
             mode: self.mode,
             local: Mutex::new(local),
@@ -420,6 +420,8 @@ pub(crate) struct Shared {
     gids: GidMaker,
     losers: Losers,
     connect_timeout: Duration,
+    /// Whether the program has set `connect_timeout`, and so wants each request to wait for a coordinator.
+    is_timeout_chosen: bool,
     grace: Duration,
     mode: Mode,
     local: Mutex<Local>,
@@ -500,23 +502,31 @@ impl Shared {
     /// processes choose the owner by the same function.
     ///
     /// It has the age of `earlier`, as far as that is possible. Returns `None` if no gid is left above the floor.
-    async fn name_new(&self, earlier: Option<Gid>) -> Result<Option<TransactionId>, Unreachable> {
+    async fn name_new(&self, earlier: Option<Gid>) -> Result<Option<(TransactionId, Hold)>, Unreachable> {
         let usable = || {
             let pipelines = self.pipelines();
-            let states = pipelines.iter().filter_map(|pipeline| pipeline.takes_new());
-            let usable: Vec<_> = states.collect();
-            (!usable.is_empty()).then_some(usable)
+            let usable: Vec<_> = pipelines.iter().filter_map(|it| Some((it, it.takes_new()?))).collect();
+            // A coordinator that another one does not list hangs, has lost the log, or is too new for all participants.
+            let is_suspect = |(pipeline, takes): &(&Arc<Pipeline>, TakesNew)| {
+                pipeline.lists(takes.incarnation)
+                    && usable.iter().any(|(other, _)| !other.lists(takes.incarnation))
+            };
+            let has_choice = usable.len() > 1 && !usable.iter().all(is_suspect);
+            let chosen = usable.iter().filter(|it| !(has_choice && is_suspect(it)));
+            (!usable.is_empty()).then(|| chosen.map(|(_, takes)| takes.clone()).collect::<Vec<_>>())
         };
-        let until = Instant::now() + self.connect_timeout;
-        let Some(usable) = self.find(until, usable).await else { return Err(self.unreachable()) };
+        let Some(usable) = self.find(self.end_of_patience(), usable).await else {
+            return Err(self.unreachable());
+        };
         let floor = usable.iter().map(|takes| takes.floor).max().unwrap_or(Gid::NIL);
         // All coordinators share one log, so any of them can tell its clock.
         let log_clock = usable.iter().find_map(|takes| takes.log_clock);
         let mark = usable.iter().find_map(|takes| takes.mark);
         let Some(gid) = self.gids.make(floor, log_clock, mark) else { return Ok(None) };
         let gid = earlier.map_or(gid, |earlier| gid::as_old_as(earlier, gid, floor));
-        let owner = rendezvous::winner(gid, usable.into_iter().map(|takes| takes.incarnation));
-        Ok(owner.map(|incarnation| TransactionId { incarnation, gid }))
+        let owner = rendezvous::winner(gid, usable.iter().map(|takes| takes.incarnation));
+        let owner = usable.into_iter().find(|takes| Some(takes.incarnation) == owner);
+        Ok(owner.map(|TakesNew { incarnation, hold, .. }| (TransactionId { incarnation, gid }, hold)))
     }
 
     fn unreachable(&self) -> Unreachable {

@@ -40,7 +40,7 @@ impl<T: Listing> Database for T {}
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CatchUpError {
-    /// A branch has not ended within 10 s.
+    /// A branch waits for a part that is down, or has not ended within 10 s.
     #[error("{resource} is behind: the branch {branch} is still prepared, and {problem}. See `pactum tx show {}`", branch.id.gid)]
     Behind {
         /// The database.
@@ -50,7 +50,7 @@ pub enum CatchUpError {
         /// What is known of its transaction, for people.
         problem: String,
     },
-    /// The database did not list its branches within that time.
+    /// The database is down, or did not list its branches within that time.
     #[error("{resource} may be behind, and does not list its prepared branches: {problem}")]
     Database {
         /// Its name.
@@ -98,8 +98,15 @@ impl<'a> CatchUp<'a> {
                 return Ok(waited);
             };
             // The limit counts from the first program's wait. Otherwise each request would occupy a worker for that long.
-            if entry.since.min(began).elapsed() >= CATCH_UP.get() {
-                return Err(self.behind(name, &entry.decided));
+            if entry.since.min(began).elapsed() >= self.limit() {
+                return Err(self.behind(name, entry.decided.describe()));
+            }
+            // Until its branches are known, a commit may turn out to be of no concern to this program.
+            if (!matches!(entry.decided, Decided::Commit(None))
+                || entry.since.elapsed() >= CATCH_UP_ANSWER.get())
+                && let Some(outage) = self.pactum.stalled_by(name.id).await
+            {
+                return Err(self.behind(name, outage));
             }
             pause(began).await;
             let entries = self.look(began).await?;
@@ -115,16 +122,22 @@ impl<'a> CatchUp<'a> {
         let ask = |ids: Vec<TransactionId>, with_branches| async move {
             decided(self.pactum, &ids, with_branches).await
         };
-        loop {
-            match self.database.backlog().look(|| self.prepared(), ask).await {
-                Ok(entries) => return Ok(entries),
-                Err(_) if began.elapsed() < CATCH_UP.get() => pause(began).await,
-                Err(error) => {
-                    let resource = self.database.resource().clone();
-                    return Err(CatchUpError::Database { resource, problem: error.to_string() });
-                }
+        let availability = self.database.availability();
+        let problem = loop {
+            let looking = Box::pin(self.database.backlog().look(|| self.prepared(), ask));
+            match availability.unless_down(looking).await {
+                Ok(Ok(entries)) => return Ok(entries),
+                Ok(Err(_)) if began.elapsed() < self.limit() => pause(began).await,
+                Ok(Err(error)) => break error.to_string(),
+                Err(outage) => break outage.to_string(),
             }
-        }
+        };
+        Err(CatchUpError::Database { resource: self.database.resource().clone(), problem })
+    }
+
+    /// How long to wait while no part is known to be down.
+    fn limit(&self) -> Duration {
+        CATCH_UP.get().max(self.pactum.patience())
     }
 
     /// Without the branches of other clusters, of which our log knows nothing.
@@ -142,10 +155,14 @@ impl<'a> CatchUp<'a> {
         for used in &self.used {
             let mut branches = awaited.values().filter_map(|entry| entry.decided.branches()).flatten();
             if branches.any(|branch| branch.resource == *used.resource()) {
-                asked.push(timeout(CATCH_UP_ANSWER.get(), used.hidden()));
+                let (availability, hidden) = (used.availability(), used.hidden());
+                asked.push(timeout(
+                    CATCH_UP_ANSWER.get(),
+                    async move { availability.unless_down(hidden).await },
+                ));
             }
         }
-        join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?.ok()).flatten().collect()
+        join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?.ok()?.ok()).flatten().collect()
     }
 
     fn must_wait_for(&self, name: &PreparedName, decided: &Decided, hidden: &BTreeSet<PreparedName>) -> bool {
@@ -167,11 +184,7 @@ impl<'a> CatchUp<'a> {
         must_wait(standing, sights.as_deref())
     }
 
-    fn behind(&self, name: &PreparedName, decided: &Decided) -> CatchUpError {
-        let problem = match decided {
-            Decided::Commit(_) => String::from("its transaction has committed"),
-            Decided::Perhaps(why) => why.to_string(),
-        };
+    fn behind(&self, name: &PreparedName, problem: String) -> CatchUpError {
         CatchUpError::Behind {
             resource: self.database.resource().clone(),
             branch: Box::new(name.clone()),

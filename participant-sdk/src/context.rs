@@ -16,6 +16,7 @@
 //! A spawned task does not inherit the context. Wrap its work in [`WithTransaction::with`] again.
 
 mod answer;
+mod interruption;
 mod layer;
 mod running;
 mod split;
@@ -70,6 +71,7 @@ struct Inner {
     traceparent: Option<Arc<str>>,
     enlisted: Mutex<Enlisted>,
     end: Mutex<End>,
+    interruption: interruption::Interruption,
 }
 
 /// What waits until the application is done with its transaction.
@@ -166,6 +168,7 @@ impl Context {
                 traceparent: traceparent.map(Into::into),
                 enlisted: Mutex::default(),
                 end: Mutex::default(),
+                interruption: interruption::Interruption::default(),
             }),
             closure: None,
         }

@@ -56,7 +56,7 @@ pub use crate::session::status::{Quarantined, SessionState, SessionStatus};
 use crate::session::tasks::Tasks;
 pub use crate::session::turns::Turn;
 use crate::session::wire::Clock;
-use crate::session::{Input, Shared, check, scan, waits};
+use crate::session::{Input, Shared, check, pings, scan, waits};
 use crate::transport::connector::Connector;
 use crate::transport::endpoint;
 use crate::transport::endpoint::Tls;
@@ -444,6 +444,7 @@ impl ParticipantBuilder {
             is_strict: self.is_strict,
             calls: crate::session::CallContexts::default(),
             reported: Reported::default(),
+            availabilities: crate::session::availability::Availabilities::default(),
             connections: crate::session::reports::Connections::default(),
             observer: self.observer.clone(),
             failure: OnceLock::new(),
@@ -485,6 +486,7 @@ impl ParticipantBuilder {
             tasks.spawn(Follower::new(sessions.clone(), dialer).run());
         }
         for resource in &*resources {
+            tasks.spawn(pings::run(Arc::clone(resource), Arc::clone(&shared)));
             tasks.spawn(waits::run(Arc::clone(resource), Arc::clone(&shared)));
             let scan = scan::run(
                 Arc::clone(resource),

@@ -14,6 +14,7 @@
 //! through the `Enlister` in `enlister.rs`.
 
 mod attachment;
+pub(crate) mod availability;
 mod batch;
 mod calls;
 mod checks;
@@ -28,6 +29,7 @@ pub(crate) mod members;
 mod operators;
 mod owners;
 mod peers;
+pub(crate) mod pings;
 pub(crate) mod reported;
 pub(crate) mod reports;
 pub(crate) mod resource;
@@ -131,6 +133,7 @@ pub(crate) struct Shared {
     pub(crate) is_strict: bool,
     pub(crate) calls: CallContexts,
     pub(crate) reported: Reported,
+    pub(crate) availabilities: availability::Availabilities,
     pub(crate) connections: reports::Connections,
     pub(crate) observer: Observer,
     /// Why the participant has [failed](tasks).

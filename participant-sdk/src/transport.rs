@@ -3,3 +3,4 @@
 pub(crate) mod connector;
 pub(crate) mod endpoint;
 pub(crate) mod here;
+pub(crate) mod patience;

@@ -884,6 +884,10 @@ pub mod transactions_service_client {
         }
         /// The same calls on one stream, many at a time and in batches. The first answer is a Welcome. Each call works
         /// like the unary rpc of its name. If the stream ends, with whatever error, the outcome of unanswered calls is unknown.
+        ///
+        /// A coordinator that stops sends a Welcome without an incarnation, and still serves the transactions that have begun.
+        /// If the request has the header `pactum-releases`, the coordinator stays until the caller sends an empty batch, which
+        /// says that these transactions have ended.
         pub async fn pipeline(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::PipelineRequest>,
@@ -967,6 +971,10 @@ pub mod transactions_service_server {
             + 'static;
         /// The same calls on one stream, many at a time and in batches. The first answer is a Welcome. Each call works
         /// like the unary rpc of its name. If the stream ends, with whatever error, the outcome of unanswered calls is unknown.
+        ///
+        /// A coordinator that stops sends a Welcome without an incarnation, and still serves the transactions that have begun.
+        /// If the request has the header `pactum-releases`, the coordinator stays until the caller sends an empty batch, which
+        /// says that these transactions have ended.
         async fn pipeline(
             &self,
             request: tonic::Request<tonic::Streaming<super::PipelineRequest>>,
@@ -5220,6 +5228,438 @@ pub mod decisions_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "pactum.v1.DecisionsService";
     impl<T> tonic::server::NamedService for DecisionsServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// The state of one resource, as one participant sees it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportOutageRequest {
+    /// As in its Hello.
+    #[prost(bytes = "vec", tag = "1")]
+    pub instance: ::prost::alloc::vec::Vec<u8>,
+    /// The resource.
+    #[prost(string, tag = "2")]
+    pub resource: ::prost::alloc::string::String,
+    /// Why the resource cannot be reached, for people; empty if it is back. The first 512 bytes are kept.
+    #[prost(string, tag = "3")]
+    pub problem: ::prost::alloc::string::String,
+}
+/// Later requests find the report in effect.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportOutageResponse {}
+/// Asks about transactions that have a prepared branch, or whose outcome is unknown.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetStalledRequest {
+    /// 16 bytes each; at most 256.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub gids: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+/// What waits for a part that is down.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetStalledResponse {
+    /// In any order.
+    #[prost(message, repeated, tag = "1")]
+    pub stalled: ::prost::alloc::vec::Vec<StalledTransaction>,
+    /// Whether any part is down. If not, no transaction is stalled.
+    #[prost(bool, tag = "2")]
+    pub has_outages: bool,
+}
+/// A transaction that cannot end until a part is back.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StalledTransaction {
+    /// 16 bytes.
+    #[prost(bytes = "vec", tag = "1")]
+    pub gid: ::prost::alloc::vec::Vec<u8>,
+    /// Names the part and its problem, for people.
+    #[prost(string, tag = "2")]
+    pub outage: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+pub mod outages_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Optional. A part is down when it has not answered for the patience. The responses of Attach and Pipeline give that
+    /// time in their header `pactum-patience`, in milliseconds. UNIMPLEMENTED: the coordinator is older than this service.
+    #[derive(Debug, Clone)]
+    pub struct OutagesServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl OutagesServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> OutagesServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OutagesServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            OutagesServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Says that a participant cannot reach its resource, or that it can again. The coordinator then aborts the
+        /// transactions that have a branch there and are not proposed yet. Send it to every coordinator, and repeat it each
+        /// second, since it is forgotten after 5 s. The caller must be a participant for the resource.
+        pub async fn report_outage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportOutageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportOutageResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.OutagesService/ReportOutage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pactum.v1.OutagesService", "ReportOutage"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells which of these transactions cannot end until a part is back. Use the answer only to stop waiting. Decides
+        /// nothing, and may be repeated. The caller must be an application.
+        pub async fn get_stalled(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetStalledRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetStalledResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.OutagesService/GetStalled",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pactum.v1.OutagesService", "GetStalled"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod outages_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with OutagesServiceServer.
+    #[async_trait]
+    pub trait OutagesService: std::marker::Send + std::marker::Sync + 'static {
+        /// Says that a participant cannot reach its resource, or that it can again. The coordinator then aborts the
+        /// transactions that have a branch there and are not proposed yet. Send it to every coordinator, and repeat it each
+        /// second, since it is forgotten after 5 s. The caller must be a participant for the resource.
+        async fn report_outage(
+            &self,
+            request: tonic::Request<super::ReportOutageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportOutageResponse>,
+            tonic::Status,
+        >;
+        /// Tells which of these transactions cannot end until a part is back. Use the answer only to stop waiting. Decides
+        /// nothing, and may be repeated. The caller must be an application.
+        async fn get_stalled(
+            &self,
+            request: tonic::Request<super::GetStalledRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetStalledResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Optional. A part is down when it has not answered for the patience. The responses of Attach and Pipeline give that
+    /// time in their header `pactum-patience`, in milliseconds. UNIMPLEMENTED: the coordinator is older than this service.
+    #[derive(Debug)]
+    pub struct OutagesServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> OutagesServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for OutagesServiceServer<T>
+    where
+        T: OutagesService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/pactum.v1.OutagesService/ReportOutage" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportOutageSvc<T: OutagesService>(pub Arc<T>);
+                    impl<
+                        T: OutagesService,
+                    > tonic::server::UnaryService<super::ReportOutageRequest>
+                    for ReportOutageSvc<T> {
+                        type Response = super::ReportOutageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportOutageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OutagesService>::report_outage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportOutageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pactum.v1.OutagesService/GetStalled" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetStalledSvc<T: OutagesService>(pub Arc<T>);
+                    impl<
+                        T: OutagesService,
+                    > tonic::server::UnaryService<super::GetStalledRequest>
+                    for GetStalledSvc<T> {
+                        type Response = super::GetStalledResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetStalledRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OutagesService>::get_stalled(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetStalledSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for OutagesServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "pactum.v1.OutagesService";
+    impl<T> tonic::server::NamedService for OutagesServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -19,6 +19,12 @@ use uuid::Uuid;
 /// The request header's name.
 pub const CONTEXT_HEADER: &str = "pactum-context";
 
+/// In the responses of a coordinator's streams: for how many milliseconds an interruption is bridged.
+pub const PATIENCE_HEADER: &str = "pactum-patience";
+
+/// In the request of a pipeline: the application will tell a stopping coordinator when its transactions have ended.
+pub const RELEASES_HEADER: &str = "pactum-releases";
+
 /// The response header's name.
 pub const ENLISTED_HEADER: &str = "pactum-enlisted";
 

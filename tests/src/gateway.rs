@@ -10,7 +10,10 @@ use sqlx::postgres::PgConnectOptions;
 use tokio::net::TcpListener;
 
 /// Starts a gateway on a free port.
-pub(crate) async fn start(
+///
+/// # Errors
+/// It does not start.
+pub async fn start(
     pactum: &Pactum,
     databases: &[Database],
     observer: Observer,
@@ -24,7 +27,10 @@ pub(crate) async fn start(
 }
 
 /// How a client reaches a database through the gateway, with the login of `url`.
-pub(crate) fn through(address: SocketAddr, name: &str, url: &str) -> sqlx::Result<PgConnectOptions> {
+///
+/// # Errors
+/// The URL is invalid.
+pub fn through(address: SocketAddr, name: &str, url: &str) -> sqlx::Result<PgConnectOptions> {
     Ok(url.parse::<PgConnectOptions>()?.host("127.0.0.1").port(address.port()).database(name))
 }
 

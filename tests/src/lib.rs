@@ -18,7 +18,7 @@ pub mod cluster;
 mod dice;
 pub mod effects;
 pub mod faults;
-mod gateway;
+pub mod gateway;
 pub mod gauntlet;
 pub mod history;
 mod http_bank;

@@ -31,7 +31,7 @@ impl Needed {
 }
 
 /// The table. Planning changes nothing, so viewers may do it.
-const CALLS: [(&str, &str, Needed); 37] = {
+const CALLS: [(&str, &str, Needed); 39] = {
     use Needed::{Application, Identity, Nothing, Participant, Role as Of};
     const ADMIN: &str = "pactum.v1.AdminService";
     const TRANSACTIONS: &str = "pactum.v1.TransactionsService";
@@ -52,6 +52,8 @@ const CALLS: [(&str, &str, Needed); 37] = {
         (HTTP, "ask", Application),
         ("pactum.v1.ParticipantsService", "Attach", Participant),
         ("pactum.v1.DecisionsService", "GetDecided", Application),
+        ("pactum.v1.OutagesService", "ReportOutage", Participant),
+        ("pactum.v1.OutagesService", "GetStalled", Application),
         ("pactum.v1.RelaysService", "GetUnfinished", Application),
         ("pactum.v1.ReportsService", "Report", Participant),
         // It also needs `Identity::takes_snapshots`.

@@ -10,6 +10,7 @@ use pactum_core::time::Timestamp;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::decisions_service_server::DecisionsServiceServer;
+use pactum_proto::v1::outages_service_server::OutagesServiceServer;
 use pactum_proto::v1::relays_service_server::RelaysServiceServer;
 use pactum_proto::v1::reports_service_server::ReportsServiceServer;
 use pactum_proto::v1::snapshots_service_server::SnapshotsServiceServer;
@@ -40,6 +41,7 @@ use crate::service::transactions::Transactions;
 use crate::service::{STREAM_BYTES_MAX, http};
 use crate::shard::history::STEPS_MAX;
 use crate::shard::{Admission, Backlog, Gauge, Owners, Shard, Shards, TransactionProgress};
+use crate::stalls::Stalls;
 use crate::tasks::Tasks;
 use crate::wire;
 
@@ -85,6 +87,7 @@ pub(super) fn start_shards(
             journal: journal.of_shard(answer_sender.clone(), tasks),
             registry: Arc::clone(registry),
             lifecycle: Arc::clone(lifecycle),
+            outages: lifecycle.outages.subscribe(),
             observer: config.observer.clone(),
             gauge: Arc::clone(&gauge),
             progress: TransactionProgress::new(
@@ -123,6 +126,20 @@ impl Parts {
     ) {
         let lifecycle = Arc::clone(&self.lifecycle);
         self.tasks.spawn_necessary(name, move || lifecycle.is_draining(), task);
+    }
+
+    pub(super) fn detect_outages(&self) {
+        let (lifecycle, registry) = (Arc::clone(&self.lifecycle), Arc::clone(&self.registry));
+        let is_attached = move |resource: &_| registry.sessions().is_attached(resource);
+        self.tasks.spawn(async move { lifecycle.outages.run(is_attached).await });
+    }
+
+    fn stalls(&self) -> Stalls {
+        Stalls {
+            log: Arc::clone(&self.journal.log),
+            shards: Arc::clone(&self.shards),
+            lifecycle: Arc::clone(&self.lifecycle),
+        }
     }
 
     /// The monitoring pages.
@@ -189,6 +206,7 @@ impl Parts {
             examiner: self.examiner.clone(),
             tasks: self.tasks.clone(),
             metrics: self.metrics.clone(),
+            stalls: self.stalls(),
             hello_timeout: config.handshake_timeout,
             grace: config.participant_grace,
         };
@@ -200,7 +218,7 @@ impl Parts {
         )
     }
 
-    /// These services, and those for decisions, relays, reports and snapshots.
+    /// These services, and those for decisions, outages, relays, reports and snapshots.
     pub(super) fn routes(&self, config: &Config) -> Routes {
         let (transactions, participants) = self.calls(config);
         let decisions =
@@ -220,6 +238,7 @@ impl Parts {
         Routes::new(transactions)
             .add_service(participants)
             .add_service(decisions)
+            .add_service(OutagesServiceServer::new(self.stalls()).max_decoding_message_size(UNARY_BYTES_MAX))
             .add_service(relays)
             .add_service(reports)
             .add_service(snapshots)

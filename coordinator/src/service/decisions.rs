@@ -27,7 +27,11 @@ impl DecisionsService for Decisions {
         &self,
         request: Request<v1::GetDecidedRequest>,
     ) -> Result<Response<v1::GetDecidedResponse>, Status> {
-        Ok(Response::new(self.decided(request.into_inner()).await?))
+        tokio::select! {
+            biased;
+            outage = self.lifecycle.outages.log_is_down() => Err(ServiceError::LogDown(outage).into()),
+            decided = self.decided(request.into_inner()) => Ok(Response::new(decided?)),
+        }
     }
 }
 

@@ -34,6 +34,6 @@ impl ParticipantsService for Participants {
         let caller = request.extensions().get::<Caller>().cloned();
         self.tasks.spawn(self.sessions.clone().serve(request.into_inner(), outbox, peer, caller));
         let responses = drain.map(|batch| Ok(wire::to_participant(&batch?)));
-        Ok(Response::new(responses.boxed()))
+        Ok(self.sessions.lifecycle.outages.with_patience(responses.boxed()))
     }
 }

@@ -31,16 +31,19 @@ pub(crate) struct PipelineContext {
 
 impl PipelineContext {
     /// Opens a pipeline: the stream of its answers, and the body that reads its calls.
+    ///
+    /// `releases`: when we stop, the application will tell us that its transactions have ended.
     pub(crate) fn open(
         self,
         transactions: Transactions,
         inbound: Streaming<Frame>,
         caller: Option<Caller>,
+        releases: bool,
     ) -> (BoxStream<'static, Result<Frame, Status>>, impl Future<Output = ()> + Send) {
         let (outbox, drain) = Outbox::new(self.limits);
         let responses = drain.map(|batch| Ok(wire::to_application(&batch?))).boxed();
         let in_flight = InFlight::new(self.in_flight_max);
-        let pipeline = Pipeline { transactions, outbox, in_flight, caller };
+        let pipeline = Pipeline { transactions, outbox, in_flight, caller, releases };
         (responses, pipeline.serve(inbound))
     }
 }
@@ -50,6 +53,7 @@ struct Pipeline {
     outbox: Outbox<ToApplication>,
     in_flight: InFlight,
     caller: Option<Caller>,
+    releases: bool,
 }
 
 impl Pipeline {
@@ -64,7 +68,9 @@ impl Pipeline {
     }
 
     async fn converse(&self, mut inbound: Streaming<Frame>) -> Result<(), ServiceError> {
-        let mut standing = self.transactions.lifecycle.subscribe();
+        let lifecycle = &self.transactions.lifecycle;
+        let mut awaited = self.releases.then(|| lifecycle.applications.token());
+        let mut standing = lifecycle.subscribe();
         let mut open = self.welcome(&standing.borrow_and_update());
         while open {
             tokio::select! {
@@ -72,6 +78,7 @@ impl Pipeline {
                     open = self.welcome(&standing.borrow_and_update());
                 }
                 batch = inbound.message() => match batch.map_err(|status| ServiceError::from_stream(&status))? {
+                    Some(batch) if batch.0.is_empty() && lifecycle.is_draining() => drop(awaited.take()),
                     Some(batch) => {
                         self.batch(&batch).await?;
                         open = !self.outbox.is_closed();

@@ -43,6 +43,9 @@ impl ReportsService for Reports {
             }
             if !present.is_empty() {
                 let is_attached = self.registry.sessions().of_instance(instance, &resource).is_some();
+                if !is_attached {
+                    self.lifecycle.outages.may_be_absent(&resource);
+                }
                 self.registry.reported.keep(resource, instance, is_attached, present);
             }
         }

@@ -173,9 +173,10 @@ impl TransactionsService for Transactions {
         self.lifecycle.serves()?;
         let context = self.pipelines.clone();
         let caller = caller(&request);
-        let (responses, body) = context.open(self.clone(), request.into_inner(), caller);
+        let releases = request.metadata().contains_key(pactum_proto::headers::RELEASES_HEADER);
+        let (responses, body) = context.open(self.clone(), request.into_inner(), caller, releases);
         self.tasks.spawn(body);
-        Ok(Response::new(responses))
+        Ok(self.lifecycle.outages.with_patience(responses))
     }
 }
 

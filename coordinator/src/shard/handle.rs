@@ -34,7 +34,12 @@ pub(crate) enum Input {
     Steps(Gid, oneshot::Sender<Vec<PastStep>>),
     /// An operator's query of the transactions in doubt, and of the given ones.
     InDoubt(Arc<[Gid]>, oneshot::Sender<InDoubt>),
+    /// Asks which of these transactions an outage has stalled.
+    Stalled(Arc<[Gid]>, oneshot::Sender<Stalled>),
 }
+
+/// Transactions that are open or remembered, each with the outage that stalls it.
+pub(crate) type Stalled = Vec<(Gid, Option<Arc<str>>)>;
 
 /// A request that needs exactly one answer.
 #[derive(Debug)]
@@ -289,6 +294,11 @@ impl Shards {
         let asked = self.inputs[self.index(gid)].send(Input::Steps(gid, reply)).await;
         asked.map_err(|_closed| ServiceError::Stopped)?;
         answer.await.map_err(|_closed| ServiceError::Stopped)
+    }
+
+    /// What stalls these transactions. Those of other coordinators are left out.
+    pub(crate) async fn stalled(&self, gids: Arc<[Gid]>) -> Stalled {
+        self.ask_all(|reply| Input::Stalled(Arc::clone(&gids), reply)).await.unwrap_or_default().concat()
     }
 
     /// The transactions in doubt of each shard, and the given ones if they are open here.

@@ -16,7 +16,8 @@ impl Shard {
     /// Handles a request, unless it is refused or shed.
     pub(super) fn request(&mut self, request: Request, now: Timestamp) {
         let Request { gid, starts, by, mut event, name, to } = request;
-        if let Err(error) = self.may_be_named(&event).and_then(|()| self.admits(gid, starts, by, now)) {
+        if let Err(error) = self.may_be_named(&event).and_then(|()| self.admits(&event, gid, starts, by, now))
+        {
             to.send(Err(error));
             return;
         }
@@ -87,16 +88,19 @@ impl Shard {
     /// Whether a request may open a transaction now, or look one up in the log.
     fn admits(
         &mut self,
+        event: &Event,
         gid: Gid,
         starts: bool,
         by: Option<[u8; 3]>,
         now: Timestamp,
     ) -> Result<(), ServiceError> {
+        // An SDK begins without a call, so its first message may come after we have begun to drain.
+        let has_begun = matches!(event, Event::EnlistRequested { .. } | Event::CommitRequested { .. });
         let what_holds = if self.journal.looks_up_enough() {
             Some((ServiceError::shed("too many look-ups wait for the log"), Shed::Queue))
         } else if !starts {
             None
-        } else if self.lifecycle.is_draining() {
+        } else if self.lifecycle.is_draining() && !has_begun {
             Some((ServiceError::Draining, Shed::Draining))
         } else if self.core.len() >= self.open_max {
             Some((ServiceError::shed("too many open transactions"), Shed::Transactions))

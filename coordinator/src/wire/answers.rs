@@ -148,7 +148,8 @@ pub(crate) fn welcome(standing: &Standing) -> v1::Welcome {
 
 /// A Welcome to a participant.
 pub(crate) fn welcome_participant(standing: &Standing) -> ToParticipant {
-    message(ToParticipantMessage::Welcome(welcome(standing)))
+    let standing = Standing { incarnation: standing.own, ..standing.clone() };
+    message(ToParticipantMessage::Welcome(welcome(&standing)))
 }
 
 pub(crate) fn prepare(

@@ -3,6 +3,15 @@
 use std::time::Duration;
 
 timers! {
+    /// The least time that a part must be away before requests stop waiting for it. The setting `unknown_bound` lengthens it.
+    PATIENCE_MIN = Duration::from_secs(2);
+
+    /// How long a participant's report of an outage counts. The participant repeats it each second.
+    OUTAGE_REPORT_KEPT = Duration::from_secs(5);
+
+    /// After this time, a resource without any participant counts as retired, and no longer as down.
+    ABSENCE_KEPT = Duration::from_hours(1);
+
     /// The pause between attempts to store heuristic outcomes.
     HEURISTICS_RETRY = Duration::from_secs(1);
 

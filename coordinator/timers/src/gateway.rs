@@ -54,6 +54,12 @@ timers! {
     /// How long the server may take to accept a session that exports snapshots, or to answer in it.
     EXPORT_ANSWER = Duration::from_secs(4);
 
+    /// How often to look for statements that wait for a lock which an outage keeps.
+    STALLED_LOCKS_EVERY = Duration::from_millis(250);
+
+    /// How long one database may delay that look at the others.
+    STALLED_LOCKS_WITHIN = Duration::from_secs(4);
+
     /// The time between two looks at the databases.
     LOOK_EVERY = Duration::from_secs(5);
 

@@ -125,6 +125,18 @@ timers! {
     /// How long a resource may take to list its waits for locks.
     LOCK_WAITS_ANSWER = Duration::from_secs(5);
 
+    /// How often a resource is asked whether it can be reached.
+    PING_INTERVAL = Duration::from_millis(500);
+
+    /// A ping that takes longer may never be answered. A new connection is tried beside it.
+    PING_USUAL = Duration::from_millis(500);
+
+    /// When a ping is given up, and the next one begins.
+    PING_TIME_MAX = Duration::from_secs(2);
+
+    /// A server that has refused a login is not pinged with another for this long, since each leaves a line in its log.
+    PING_AFTER_REFUSAL = Duration::from_secs(5);
+
     // All databases
 
     /// A connection that was idle for at most this long is used without a test, which would cost each branch a round trip.

@@ -52,6 +52,9 @@ async fn after_databases(shared: &Shared, served: &Served, names: &str) -> Resul
 async fn after_commit(shared: &Shared, id: TransactionId) -> Result<Duration, String> {
     let (began, mut waited) = (Instant::now(), Duration::ZERO);
     loop {
+        if let Some(outage) = shared.pactum.stalled_by(id).await {
+            return Err(format!("the transaction is not visible in all databases yet, and {outage}"));
+        }
         let problem = match shared.pactum.unfinished(&[id].into()).await {
             Ok(unfinished) if unfinished.is_empty() => return Ok(waited),
             Ok(_) => format!(
@@ -60,7 +63,7 @@ async fn after_commit(shared: &Shared, id: TransactionId) -> Result<Duration, St
             ),
             Err(error) => error.to_string(),
         };
-        if began.elapsed() >= CATCH_UP.get() {
+        if began.elapsed() >= CATCH_UP.get().max(shared.pactum.patience()) {
             return Err(problem);
         }
         sleep(LOOK_AGAIN).await;

@@ -280,6 +280,8 @@ pub(crate) struct Cancel {
     request: Arc<[u8]>,
     /// Tells the session of its client's request.
     pub(crate) requested: Arc<tokio::sync::Notify>,
+    /// Asks the session to end its statement with this error, since the statement waits for the end of an outage.
+    pub(crate) stalled: tokio::sync::watch::Sender<Option<crate::protocol::Report>>,
 }
 
 impl Cancel {
@@ -291,7 +293,12 @@ impl Cancel {
             server,
             request: [head.as_flattened(), key].concat().into(),
             requested: Arc::default(),
+            stalled: tokio::sync::watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn is_at(&self, database: &str) -> bool {
+        self.database.name() == database
     }
 
     /// Returns when the server has signalled the session, which it shows by closing the connection.

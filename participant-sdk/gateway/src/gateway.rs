@@ -122,6 +122,8 @@ impl Gateway {
         // This opens a connection before clients can take all that the server has.
         timeout(FIRST_LOOK_WITHIN.get(), shared.look()).await.ok();
         shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).watch()));
+        shared
+            .spawn(ended.clone().run_until_cancelled_owned(crate::stalled_locks::watch(Arc::clone(&shared))));
         shared.spawn(ended.run_until_cancelled_owned(Arc::clone(&shared).watch_coordinators()));
         Ok(gateway)
     }

@@ -41,6 +41,7 @@ mod refusals;
 mod session;
 mod shared;
 mod snapshot;
+mod stalled_locks;
 mod tls;
 mod watch;
 

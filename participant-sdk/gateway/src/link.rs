@@ -5,9 +5,11 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BytesMut};
+use futures::future::{BoxFuture, MaybeDone, maybe_done};
 use pactum::SqlError;
 use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFuture};
 use pactum_timers::gateway::LAST_BYTES_WITHIN;
@@ -32,6 +34,9 @@ pub(crate) enum Closed {
     Client,
     #[error("the connection to the database is lost")]
     Server,
+    /// The client waits for a database that is down.
+    #[error("{0}")]
+    Down(Arc<str>),
     #[error(transparent)]
     Fault(#[from] Fault),
 }
@@ -82,10 +87,16 @@ pub(crate) struct Link {
     is_lost: bool,
     /// The first error of the gateway's statements since this was taken.
     pub(crate) error: Option<Report>,
+    /// Returns when the database is down. An idle session does not look at it, and may outlast the outage.
+    outage: MaybeDone<BoxFuture<'static, Arc<str>>>,
 }
 
 impl Link {
-    pub(crate) fn new(client: Box<dyn Socket>, server: Box<dyn Socket>) -> Self {
+    pub(crate) fn new(
+        client: Box<dyn Socket>,
+        server: Box<dyn Socket>,
+        outage: BoxFuture<'static, Arc<str>>,
+    ) -> Self {
         let side = |socket| Side { socket, has_ended: false, needs_flush: false };
         Self {
             proxy: Proxy::default(),
@@ -93,6 +104,7 @@ impl Link {
             server: side(server),
             is_lost: false,
             error: None,
+            outage: maybe_done(outage),
         }
     }
 
@@ -102,6 +114,11 @@ impl Link {
             loop {
                 if let Some(event) = self.proxy.advance()? {
                     return Poll::Ready(Ok(Some(event)));
+                }
+                if let Some(outage) = self.awaited_outage(context) {
+                    // A silent server would run these statements when it is back.
+                    self.proxy.to_server.clear();
+                    return Poll::Ready(Err(Closed::Down(outage)));
                 }
                 if self.write(context) || self.read(context) {
                     continue;
@@ -114,6 +131,14 @@ impl Link {
             }
         })
         .await
+    }
+
+    /// The outage of the database, if an answer of the database is due.
+    fn awaited_outage(&mut self, context: &mut Context<'_>) -> Option<Arc<str>> {
+        if !self.proxy.awaits_server() || Pin::new(&mut self.outage).poll(context).is_pending() {
+            return None;
+        }
+        Pin::new(&mut self.outage).output_mut().cloned()
     }
 
     /// What has arrived before the end is still passed on, and a statement of the gateway needs no client.

@@ -153,7 +153,11 @@ pub(crate) async fn serve(
         })?;
         let host = chosen.database.server();
         let logging_in = Box::pin(log_in(&mut client, &chosen, &host, &start, shared.options.unsafe_trust));
-        let (server, key) = timeout(LOGIN_WITHIN.get(), logging_in).await.map_err(too_late)??;
+        let (server, key) = tokio::select! {
+            biased;
+            outage = chosen.database.resource().outage() => return Err(Report::error("08001", &outage).into()),
+            logged_in = timeout(LOGIN_WITHIN.get(), logging_in) => logged_in.map_err(too_late)??,
+        };
         Ok((chosen, is_strict, login, place, host, server, key))
     };
     match admitted.await {
@@ -161,7 +165,7 @@ pub(crate) async fn serve(
             let (cancel, _counted) =
                 (Cancel::new(&chosen.database, host.clone(), &key), chosen.metrics.connected());
             shared.keys().insert(key.clone(), cancel.clone());
-            let mut link = Link::new(client.socket, server);
+            let mut link = Link::new(client.socket, server, chosen.database.resource().outage());
             link.proxy.is_strict = is_strict;
             // Whatever the session does: at a former primary, a PREPARE can wait for a standby without end.
             tokio::select! {

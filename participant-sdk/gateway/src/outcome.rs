@@ -73,7 +73,9 @@ async fn visible(shared: &Shared, id: TransactionId, branches: &[Branch]) {
         // It keeps a connection for this, also while clients have all others.
         let resource = served.database.resource();
         waits.push(async move {
-            while resource.recover(cluster).await.is_ok_and(has_it) {
+            while shared.pactum.stalled_by(id).await.is_none()
+                && resource.recover(cluster).await.is_ok_and(has_it)
+            {
                 sleep(LOOK_AGAIN).await;
             }
         });

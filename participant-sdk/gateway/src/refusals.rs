@@ -7,6 +7,8 @@ use pactum::participant::EnlistError;
 use pactum::resource::BranchError;
 use pactum::snapshot::SnapshotError;
 use pactum::{AbortReason, BeginError, OutcomeError, SqlError};
+use pactum_core::id::{Gid, ResourceName};
+use pactum_core::outage::describe_lock;
 use pactum_proto::error::ErrorCode;
 
 use crate::protocol::message::Field;
@@ -58,6 +60,16 @@ pub(crate) fn invalid(problem: &str, hint: &str) -> Report {
 /// Nothing was done, and another gateway or a later attempt may succeed.
 pub(crate) fn unavailable(why: &str) -> Report {
     Report::error("57P03", why)
+}
+
+/// The session's own database is down. As after any lost connection, its last statement may still take effect.
+pub(crate) fn down(outage: &str) -> Report {
+    Report::error("08006", outage)
+}
+
+/// The statement has waited for a lock that stays until the outage is over.
+pub(crate) fn stalled_lock(database: &ResourceName, holder: Gid, outage: &str) -> Report {
+    Report::error("55P03", &describe_lock(database, holder, outage))
 }
 
 pub(crate) fn cancelled() -> Report {

@@ -14,8 +14,8 @@ use pactum::application::Commit;
 use pactum::resource::postgres::LentBranch;
 use pactum::resource::postgres::driver::Session as _;
 use pactum::{AbortKind, AbortReason, Certainty, CommitOrder, Context, Outcome, Transaction};
-use pactum_timers::gateway::CLEAR_WITHIN;
-use tokio::time::{Instant, sleep_until, timeout};
+use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::database::Cancel;
 use crate::link::{Closed, Link};
@@ -82,6 +82,7 @@ impl Session {
     async fn serve(&mut self) -> Option<Report> {
         let (mut closing, mut is_closing) = (pin!(self.shared.closing.clone().cancelled_owned()), false);
         let mut leaving = pin!(self.shared.leaving.clone().cancelled_owned());
+        let mut stalled = self.cancel.stalled.subscribe();
         loop {
             let aborted = self.open.as_ref().map(|open| open.branch.aborted());
             let cancel_at = self
@@ -92,6 +93,7 @@ impl Session {
                 biased;
                 () = or_never(aborted) => self.aborted().boxed().await,
                 () = or_never(cancel_at) => self.cancel_statement().boxed().await,
+                Ok(()) = stalled.changed() => self.end_stalled_statement().boxed().await,
                 () = &mut leaving, if !self.link.proxy.is_leaving => {
                     self.link.proxy.is_leaving = true;
                     Continue(())
@@ -102,9 +104,10 @@ impl Session {
                 }
                 event = self.link.next(is_closing) => match event {
                     // In a box, so that a session that only forwards needs little memory.
-                    Ok(Some(event)) => self.handle(event).boxed().await,
+                    Ok(Some(event)) => self.handle_unless_down(event).boxed().await,
                     Ok(None) => Break(refusals::stopping()),
                     Err(Closed::Client | Closed::Server) => return None,
+                    Err(Closed::Down(outage)) => Break(refusals::down(&outage)),
                     Err(Closed::Fault(fault)) => {
                         self.shared.metrics.malformed();
                         tracing::warn!(database = self.served.name(), %fault, "a connection breaks the protocol, and is closed");
@@ -116,6 +119,39 @@ impl Session {
                 return Some(error);
             }
         }
+    }
+
+    /// Ends the session if its database goes down meanwhile. If a branch is left prepared, a scan finds it after the outage.
+    async fn handle_unless_down(&mut self, event: Event) -> Step {
+        let root = self.open.as_ref().filter(|open| open.root.is_some() && matches!(event, Event::Commit(_)));
+        let committing = root.map(|open| open.context.clone());
+        // The coordinator learns of the outage too, and usually has a definite answer for a commit.
+        let down = self
+            .served
+            .database
+            .resource()
+            .outage()
+            .then(|outage| sleep(REASON_WITHIN.get()).map(|()| outage));
+        tokio::select! {
+            biased;
+            step = self.handle(event) => step,
+            outage = down => Break(match committing {
+                Some(context) => {
+                    self.served.metrics.ended(Ending::Unknown);
+                    refusals::unknown(&outage, &receipt(&context))
+                }
+                None => refusals::down(&outage),
+            }),
+        }
+    }
+
+    /// Nothing is forwarded meanwhile, so the cancellation cannot hit a later statement.
+    async fn end_stalled_statement(&mut self) -> Step {
+        if self.link.proxy.is_busy() {
+            self.link.proxy.cancel_reason.clone_from(&self.cancel.stalled.borrow());
+            self.cancel.send().await;
+        }
+        Continue(())
     }
 
     async fn handle(&mut self, event: Event) -> Step {

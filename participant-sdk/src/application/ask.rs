@@ -100,21 +100,28 @@ impl Ask<'_> {
             if Instant::now() >= limit {
                 return gave_up(problem.as_deref().unwrap_or("its deadline has passed"));
             }
+            // A call that has not arrived is known to have no effect, so nothing is gained by waiting through an outage.
+            let fails_early =
+                !(may_have_arrived || self.undecided_is_answer || self.shared.is_timeout_chosen);
+            let connected_by = if fails_early { limit.min(self.shared.end_of_patience()) } else { limit };
             let Some(pipeline) = self
                 .shared
-                .find(limit, || {
+                .find(connected_by, || {
                     self.shared.choose(&self.id, if self.whom == Whom::Owner { 0 } else { silent })
                 })
                 .await
             else {
                 return gave_up(&self.shared.unreachable().to_string());
             };
-            let must_own = match self.whom {
-                Whom::Anyone => false,
-                Whom::OwnerFirst => !may_have_arrived,
-                Whom::Owner => true,
+            let may_be_asked = match self.whom {
+                Whom::Anyone => true,
+                Whom::OwnerFirst => {
+                    may_have_arrived
+                        || pipeline.takes_new().is_some_and(|it| it.incarnation == self.id.incarnation)
+                }
+                Whom::Owner => pipeline.owns(self.id.incarnation),
             };
-            if must_own && !pipeline.owns(self.id.incarnation) {
+            if !may_be_asked {
                 let problem = problem.as_deref().unwrap_or("its coordinator is not connected").to_owned();
                 return Asked::OwnerGone { problem };
             }
@@ -132,6 +139,9 @@ impl Ask<'_> {
                         if !self.undecided_is_answer =>
                     {
                         may_have_arrived = true;
+                        if let Some(problem) = Box::pin(self.shared.stalled_by(self.id)).await {
+                            return Asked::GaveUp { problem, may_have_arrived };
+                        }
                         problem = Some("the transaction is not decided yet".into());
                         // Ask the coordinator that answered again, not the silent owner: if the owner hangs,
                         // each attempt at it would delay the answer.
@@ -147,6 +157,8 @@ impl Ask<'_> {
                 Answer::Error(error) => match read_error(&error) {
                     ErrorKind::NothingHappened { refusal } => {
                         wait_min = spread(refusal.retry_after.unwrap_or_default());
+                        // A longer pause could outlast the patience.
+                        wait_max = UNDECIDED_DELAY_MAX;
                         problem = Some(refusal.to_string().into());
                     }
                     ErrorKind::Refused { refusal } => return Asked::Refused { refusal, may_have_arrived },

@@ -137,10 +137,13 @@ async fn repeat<T, E, W: Future<Output = Result<T, E>>>(
         let run = runs.register(&transaction);
         let result = tokio::select! {
             biased;
-            result = inside(transaction.context(), &mut work) => Some(result),
-            () = runs.time_is_up() => None,
+            result = inside(transaction.context(), &mut work) => Ok(result),
+            reason = runs.cut_short(&transaction) => Err(reason),
         };
-        let Some(result) = result else { return Err(give_up(transaction).await) };
+        let result = match result {
+            Ok(result) => result,
+            Err(reason) => return Err(give_up(transaction, reason).await),
+        };
         let failure = result.as_ref().err().map(judge);
         match runs.end(transaction, run, failure).await {
             Next::Return => return Ok(result),
@@ -150,12 +153,19 @@ async fn repeat<T, E, W: Future<Output = Result<T, E>>>(
     }
 }
 
-pub(super) async fn as_part<T, E, W: Future<Output = Result<T, E>>>(
+pub(super) async fn as_part<T, E: From<TransactionError>, W: Future<Output = Result<T, E>>>(
     joined: Joined<'_>,
     work: impl FnOnce(Context) -> W,
     judge: fn(&E) -> Failure,
 ) -> Result<T, E> {
-    let error = match inside(&joined.context, work).await {
+    let result = tokio::select! {
+        biased;
+        result = inside(&joined.context, work) => result,
+        reason = joined.context.interrupted() => {
+            return Err(TransactionError::Aborted { id: joined.context.id(), reason }.into());
+        }
+    };
+    let error = match result {
         Ok(value) => {
             joined.succeeded();
             return Ok(value);

@@ -12,6 +12,7 @@
 //! wins.
 
 mod batch;
+mod hold;
 mod outdated;
 
 use std::collections::HashMap;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use backon::BackoffBuilder as _;
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_guards::panics::{before_restart, caught};
+use pactum_proto::headers::RELEASES_HEADER;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_answer::Answer as WireAnswer;
 use pactum_proto::v1::pipeline_call::Call;
@@ -35,12 +37,15 @@ use tonic::Streaming;
 use tracing::{debug, info, warn};
 
 use self::batch::{BATCH_CALLS_MAX, cut};
+pub(super) use self::hold::Hold;
+use self::hold::Holds;
 use super::claims::{Claim, Claims};
 use super::gid::{LogClock, Mark};
 use crate::error::chain;
 use crate::members::{self, Member};
 use crate::transport::endpoint::Target;
 use crate::transport::here::Connection;
+use crate::transport::patience::Patience;
 
 /// The most calls that wait for the task. If the queue is full, callers wait until their own deadlines.
 const QUEUE_MAX: usize = 4096;
@@ -55,9 +60,10 @@ const IN_FLIGHT_MAX: usize = 65_536;
 /// The largest response that is read: 1024 answers that list 64 unfinished branches each.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// Shortest and longest pause before reconnecting. Jitter keeps clients from reconnecting at the same time.
+/// Shortest and longest pause before reconnecting. Jitter keeps clients from reconnecting at the same time. In a rolling
+/// restart, a coordinator that is back must be connected before the next one stops.
 const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(50);
-const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(3);
+const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// What a coordinator said about itself.
 #[derive(Clone, Debug)]
@@ -65,6 +71,9 @@ pub(super) struct Welcome {
     pub(super) cluster: Cluster,
     /// `None` while it takes no new transactions.
     pub(super) incarnation: Option<Incarnation>,
+    /// The latest incarnation on this stream. A coordinator that stops still owns the transactions that have begun.
+    owner: Option<Incarnation>,
+    hold: Option<Hold>,
     pub(super) floor: Gid,
     /// The log's clock, if the coordinator sends it.
     pub(super) log_clock: Option<LogClock>,
@@ -75,7 +84,7 @@ pub(super) struct Welcome {
 }
 
 /// What is needed to make the id of a new transaction.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct TakesNew {
     /// The incarnation that will own it.
     pub(super) incarnation: Incarnation,
@@ -83,6 +92,16 @@ pub(super) struct TakesNew {
     pub(super) floor: Gid,
     pub(super) log_clock: Option<LogClock>,
     pub(super) mark: Option<Mark>,
+    pub(super) hold: Hold,
+}
+
+/// Since when a coordinator has taken no new transactions.
+#[derive(Clone, Copy, Debug)]
+enum Absence {
+    /// It was never connected. The first connection may take until this time.
+    Connecting(Instant),
+    Since(Instant),
+    None,
 }
 
 /// Whether the stream can be used.
@@ -114,6 +133,8 @@ pub(super) struct Pipeline {
     queue: mpsc::Sender<Queued>,
     state: watch::Receiver<State>,
     connection: watch::Receiver<Option<Connection>>,
+    absence: watch::Receiver<Absence>,
+    patience: Arc<Patience>,
 }
 
 #[derive(Debug)]
@@ -152,6 +173,8 @@ impl Pipeline {
         let (state_sender, state) = watch::channel(State::Down { problem: "not connected yet".into() });
         let (connected, connection) = watch::channel(None);
         let learned = claims.is_none();
+        let (absence_sender, absence) = watch::channel(Absence::Connecting(Instant::now() + connect_timeout));
+        let patience = Arc::default();
         let task = Task {
             address: address.clone(),
             target,
@@ -162,9 +185,12 @@ impl Pipeline {
             changes,
             claims,
             claim: None,
+            holds: Holds::default(),
+            absence: absence_sender,
+            patience: Arc::clone(&patience),
         };
         tokio::spawn(task.run());
-        Self { address, learned, queue, state, connection }
+        Self { address, learned, queue, state, connection, absence, patience }
     }
 
     pub(super) fn is_learned(&self) -> bool {
@@ -192,8 +218,31 @@ impl Pipeline {
     /// Whether calls can be sent, and this coordinator owns the transactions of `incarnation`.
     pub(super) fn owns(&self, incarnation: Incarnation) -> bool {
         match &*self.state.borrow() {
-            State::Up(welcome) => welcome.incarnation == Some(incarnation),
+            State::Up(welcome) => welcome.owner == Some(incarnation),
             State::Down { .. } => false,
+        }
+    }
+
+    /// Whether this coordinator lists that one among the living.
+    pub(super) fn lists(&self, incarnation: Incarnation) -> bool {
+        matches!(&*self.state.borrow(), State::Up(it) if it.members.iter().any(|it| it.incarnation == incarnation))
+    }
+
+    pub(super) fn patience(&self) -> Duration {
+        self.patience.get()
+    }
+
+    pub(super) fn knows_outages(&self) -> bool {
+        self.patience.is_told()
+    }
+
+    /// Until when requests wait for this coordinator.
+    pub(super) fn end_of_patience(&self) -> Instant {
+        let patience = self.patience();
+        match *self.absence.borrow() {
+            Absence::Connecting(until) => until,
+            Absence::Since(since) => since + patience,
+            Absence::None => Instant::now() + patience,
         }
     }
 
@@ -205,6 +254,7 @@ impl Pipeline {
                 floor: welcome.floor,
                 log_clock: welcome.log_clock,
                 mark: welcome.mark,
+                hold: welcome.hold.clone()?,
             }),
             State::Down { .. } => None,
         }
@@ -256,11 +306,15 @@ struct Task {
     claims: Option<Claims>,
     /// The coordinator that this address has claimed, while its stream is open.
     claim: Option<Claim>,
+    holds: Holds,
+    absence: watch::Sender<Absence>,
+    patience: Arc<Patience>,
 }
 
 /// One open stream.
 struct Open {
     connection: Connection,
+    headers: tonic::metadata::MetadataMap,
     outbox: mpsc::Sender<v1::PipelineRequest>,
     responses: Streaming<v1::PipelineResponse>,
     in_flight: HashMap<u64, oneshot::Sender<Answer>>,
@@ -299,6 +353,7 @@ impl Task {
                 Some(Ok(Ok((open, welcome)))) => {
                     info!(address = self.address, "connected to the coordinator");
                     delays = reconnect_delays();
+                    self.patience.learn(&open.headers);
                     self.connected.send_replace(Some(open.connection.clone()));
                     let end = match self.welcomed(welcome) {
                         Ok(()) => self.serve(open).await,
@@ -318,7 +373,9 @@ impl Task {
                 Some(Ok(Err(problem))) => problem,
                 Some(Err(_elapsed)) => String::from("no answer within the connect timeout"),
             };
-            if !self.target.is_stopping() {
+            let is_known =
+                matches!(&*self.state.borrow(), State::Down { problem: known } if **known == problem);
+            if !is_known && !self.target.is_stopping() {
                 warn!(address = self.address, problem, "not connected to the coordinator; trying again");
             }
             self.set(State::Down { problem: problem.into() });
@@ -330,7 +387,7 @@ impl Task {
     }
 
     /// Accepts a Welcome, unless another given address leads to the same coordinator.
-    fn welcomed(&mut self, welcome: Welcome) -> Result<(), End> {
+    fn welcomed(&mut self, mut welcome: Welcome) -> Result<(), End> {
         if let (Some(claims), Some(incarnation)) = (&self.claims, welcome.incarnation)
             && self.claim.as_ref().is_none_or(|claim| claim.incarnation != incarnation)
         {
@@ -338,6 +395,9 @@ impl Task {
             self.claim = None;
             self.claim = Some(claims.take(incarnation).ok_or(End::Double(incarnation))?);
         }
+        let before = if let State::Up(before) = &*self.state.borrow() { before.owner } else { None };
+        welcome.owner = welcome.incarnation.or(before);
+        welcome.hold = self.holds.welcomed(welcome.incarnation.is_some());
         self.set(State::Up(welcome));
         Ok(())
     }
@@ -354,6 +414,12 @@ impl Task {
     }
 
     fn set(&self, state: State) {
+        let takes_new = matches!(&state, State::Up(welcome) if welcome.incarnation.is_some());
+        self.absence.send_modify(|absence| match absence {
+            _ if takes_new => *absence = Absence::None,
+            Absence::None => *absence = Absence::Since(Instant::now()),
+            Absence::Connecting(_) | Absence::Since(_) => {}
+        });
         self.state.send_replace(state);
         self.changes.send_modify(|changes| *changes = changes.wrapping_add(1));
     }
@@ -381,6 +447,7 @@ impl Task {
 
     async fn serve(&mut self, mut open: Open) -> End {
         let mut batch: Vec<Queued> = Vec::new();
+        let mut must_release = false;
         let end = loop {
             let room = open.in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
@@ -398,7 +465,13 @@ impl Task {
                         break End::Closed;
                     }
                 }
-                permit = open.outbox.reserve(), if !batch.is_empty() => match permit {
+                () = self.holds.released() => must_release = self.patience.is_told(),
+                permit = open.outbox.reserve(), if !batch.is_empty() || must_release => match permit {
+                    // An empty batch lets the coordinator stop.
+                    Ok(permit) if batch.is_empty() => {
+                        must_release = false;
+                        permit.send(v1::PipelineRequest::default());
+                    }
                     Ok(permit) => {
                         while batch.len() < BATCH_CALLS_MAX
                             && let Ok(queued) = self.calls.try_recv()
@@ -491,14 +564,16 @@ async fn dial(address: &str, target: &Target) -> Result<(Open, Welcome), String>
     let mut client =
         TransactionsServiceClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let (outbox, requests) = mpsc::channel(OUTBOX_MAX);
-    let response = client.pipeline(ReceiverStream::new(requests)).await;
-    let mut responses = response.map_err(|status| status_text(&status))?.into_inner();
+    let mut request = tonic::Request::new(ReceiverStream::new(requests));
+    request.metadata_mut().insert(RELEASES_HEADER, 1.into());
+    let response = client.pipeline(request).await;
+    let (headers, mut responses, _) = response.map_err(|status| status_text(&status))?.into_parts();
     let first = responses.message().await.map_err(|status| status_text(&status))?;
     let welcome = first.and_then(|first| first.welcome);
     let welcome = welcome.ok_or("the stream did not open with a Welcome")?;
     outdated::warn_if_without_order(address, &welcome, &connection);
     let welcome = read_welcome(&welcome)?;
-    let open = Open { connection, outbox, responses, in_flight: HashMap::new(), next_call_id: 1 };
+    let open = Open { connection, headers, outbox, responses, in_flight: HashMap::new(), next_call_id: 1 };
     Ok((open, welcome))
 }
 
@@ -511,6 +586,8 @@ fn read_welcome(welcome: &v1::Welcome) -> Result<Welcome, String> {
         } else {
             Some(Incarnation::from_slice(&welcome.incarnation).map_err(malformed)?)
         },
+        owner: None,
+        hold: None,
         floor: Gid::from_slice(&welcome.floor).map_err(malformed)?,
         log_clock: welcome.log_clock.and_then(LogClock::told),
         mark: match welcome.gid_mark.as_slice() {

@@ -12,7 +12,7 @@
 
 use std::error::Error;
 use std::fmt::Display;
-use std::future::{Ready, pending, ready};
+use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -142,9 +142,12 @@ impl Runs {
         })
     }
 
-    /// Returns when the total timeout has passed.
-    pub(super) fn time_is_up(&self) -> BoxFuture<'static, ()> {
-        self.until.map_or_else(|| pending().boxed(), |until| tokio::time::sleep_until(until).boxed())
+    /// Returns when the closure must be dropped: at the total timeout, or in an outage of a database that it holds.
+    pub(super) fn cut_short<'a>(&self, transaction: &'a Transaction) -> BoxFuture<'a, AbortReason> {
+        let interrupted = transaction.context().interrupted();
+        let Some(until) = self.until else { return interrupted.boxed() };
+        let time_is_up = |_elapsed| AbortReason::new(AbortKind::Deadline, "its total timeout has passed");
+        tokio::time::timeout_at(until, interrupted).map(move |ended| ended.unwrap_or_else(time_is_up)).boxed()
     }
 
     fn time_left(&self) -> Duration {
@@ -285,6 +288,12 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
         Ok(Outcome::Aborted { reason, heuristic: None, .. }) if reason.is_deadlock() => {
             (Some(TransactionError::Aborted { id, reason }), Some(Duration::ZERO))
         }
+        // The same for an outage, which another run would meet again.
+        Ok(Outcome::Aborted { reason, heuristic: None, .. })
+            if failure.is_certain && reason.cause() == Some(AbortCause::Outage) =>
+        {
+            (Some(TransactionError::Aborted { id, reason }), None)
+        }
         Ok(outcome) if outcome.heuristic().is_some() => {
             (Some(TransactionError::Heuristic { id, outcome }), None)
         }
@@ -305,16 +314,13 @@ async fn give_way(transaction: Transaction) -> Ended {
     }
 }
 
-/// Ends a run that the total timeout has cut short.
-pub(super) fn give_up(transaction: Transaction) -> BoxFuture<'static, TransactionError> {
+/// Ends a run that was [cut short](Runs::cut_short).
+pub(super) fn give_up(transaction: Transaction, reason: AbortReason) -> BoxFuture<'static, TransactionError> {
     Box::pin(async move {
-        let (id, why) = (transaction.id(), "its total timeout has passed");
-        let failure = Failure::last(&why);
+        let id = transaction.id();
+        let failure = Failure::last(&reason);
         let (error, _) = abort(transaction, &failure).await;
-        error.unwrap_or_else(|| TransactionError::Aborted {
-            id,
-            reason: AbortReason::new(AbortKind::Deadline, why),
-        })
+        error.unwrap_or(TransactionError::Aborted { id, reason })
     })
 }
 

@@ -75,7 +75,7 @@ impl Begin {
         earlier: Option<Gid>,
     ) -> Result<Transaction, BeginError> {
         self.details.check()?;
-        let id = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
+        let (id, hold) = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
         if self.shared.mode.is_strict {
             context.make_strict();
@@ -87,6 +87,7 @@ impl Begin {
             details: self.details,
             ended: false,
             _running: running,
+            _hold: hold,
         })
     }
 }
@@ -113,6 +114,8 @@ pub struct Transaction {
     ended: bool,
     /// A shutdown waits until this is dropped.
     _running: TaskTrackerToken,
+    /// So does the stop of its coordinator.
+    _hold: super::pipeline::Hold,
 }
 
 impl Transaction {

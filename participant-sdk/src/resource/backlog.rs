@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::lookup::LookUps;
 use crate::error::Unreachable;
+use crate::session::availability::Availability;
 use crate::session::resource::HookError;
 
 /// What a database does for programs that catch up. Only this crate can name it.
@@ -18,6 +19,8 @@ pub trait Listing: Send + Sync {
     fn resource(&self) -> &ResourceName;
 
     fn backlog(&self) -> &Backlog;
+
+    fn availability(&self) -> Arc<Availability>;
 
     /// Includes each prepared branch whose rows are not visible yet.
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>>;
@@ -36,6 +39,14 @@ pub(crate) enum Decided {
 }
 
 impl Decided {
+    /// For people who wait for one of its branches.
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Commit(_) => String::from("its transaction has committed"),
+            Self::Perhaps(why) => why.to_string(),
+        }
+    }
+
     pub(crate) fn branches(&self) -> Option<&[Branch]> {
         match self {
             Self::Commit(branches) => branches.as_deref(),

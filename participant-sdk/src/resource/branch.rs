@@ -19,6 +19,7 @@ use super::options::BeginOptions;
 use crate::context::{Context, WithTransaction as _};
 use crate::lone_commit::State;
 use crate::participant::{EnlistError, Enlister};
+use crate::session::availability::InUse;
 use crate::session::resource::BranchContext;
 use crate::session::turns::{Access, Purpose};
 
@@ -29,6 +30,8 @@ pub(super) struct Branch<D: Database> {
     database: Arc<D>,
     /// `None` if a contract test began the branch without a coordinator.
     global: Option<(Context, Enlister)>,
+    /// Lets an outage of the database interrupt the work.
+    in_use: Option<InUse>,
     /// `None` without strict mode. It is dropped last, when the next part can find the work.
     access: Option<Access>,
 }
@@ -55,6 +58,20 @@ impl<D: Database> Branch<D> {
     }
 
     pub(super) async fn begin_for(
+        purpose: Purpose,
+        database: &Arc<D>,
+        context: &Context,
+        options: BeginOptions,
+    ) -> Result<Self, BranchError> {
+        let availability = database.availability();
+        let beginning = std::pin::pin!(Self::begin_or_resume(purpose, database, context, options));
+        let begun = availability.unless_down(beginning).await;
+        let mut branch = begun.map_err(|message| BranchError::NoConnection { message })??;
+        branch.in_use = Some(availability.used_by(context));
+        Ok(branch)
+    }
+
+    async fn begin_or_resume(
         purpose: Purpose,
         database: &Arc<D>,
         context: &Context,
@@ -97,7 +114,13 @@ impl<D: Database> Branch<D> {
         if let Some(mut work) = Work::resume(database, context, &enlister, draw(), options).await? {
             work.local.report(State::InUse);
             *work.local.user() = Some(context.clone());
-            return Ok(Self { work: Some(work), database: Arc::clone(database), global, access });
+            return Ok(Self {
+                work: Some(work),
+                database: Arc::clone(database),
+                global,
+                in_use: None,
+                access,
+            });
         }
         if let Some(preferred) = database.begun().preferred(context.id()).filter(|_| !options.separate) {
             options = options.or(preferred);
@@ -184,7 +207,7 @@ impl<D: Database> Branch<D> {
             place.watch(reporter.watch());
             global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
         }
-        Self { work: Some(Work::new(local, place, None)), database, global, access }
+        Self { work: Some(Work::new(local, place, None)), database, global, in_use: None, access }
     }
 
     /// Takes the work from the service.

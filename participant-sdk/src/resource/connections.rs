@@ -16,6 +16,7 @@
 //! 7. The databases of one server may share a [`Budget`].
 
 mod budget;
+mod ping;
 
 use std::fmt;
 use std::future::Future;
@@ -32,6 +33,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout, timeout_at};
 
 pub(super) use self::budget::{Budget, Need};
+pub(super) use self::ping::Pings;
 use super::ending::Failed;
 use super::errors::unsettled;
 use super::pool::{Source, again_if_moved};

@@ -22,6 +22,7 @@ use super::options::{BeginOptions, Isolation};
 use crate::context::Context;
 use crate::lone_commit::{self, Reporter, State};
 use crate::participant::Enlister;
+use crate::session::availability::Availability;
 use crate::session::resource::BranchContext;
 
 /// The pause between two looks whether a closure has returned.
@@ -37,6 +38,11 @@ pub(super) trait Database: Send + Sync + Sized + 'static {
     fn name(&self) -> &ResourceName;
 
     fn enlister(&self) -> Option<Enlister>;
+
+    /// Without a participant nothing pings the database, and it never counts as down.
+    fn availability(&self) -> Arc<Availability> {
+        self.enlister().map(|enlister| enlister.availability(self.name())).unwrap_or_default()
+    }
 
     /// The branches that have not been asked to vote.
     fn begun(&self) -> &Arc<BegunBranches<Finished<Self>>>;

@@ -32,6 +32,7 @@ macro_rules! delegate_hooks {
             commit(branch: &BranchContext, decided: &Evidence, prepared: Option<&Evidence>) -> Result<BranchOutcome, HookError>;
             abort(branch: &BranchContext, prepared: Option<&Evidence>) -> Result<BranchOutcome, HookError>;
             recover(cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError>;
+            check_reachable() -> Result<(), HookError>;
             lock_waits() -> Result<Vec<LockWait>, HookError>;
             stop_waiting(branch: &BranchContext) -> ();
             commit_one_phase(branch: &BranchContext, operation: Option<&Operation>) -> RegisterAnswer;

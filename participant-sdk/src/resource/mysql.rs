@@ -99,6 +99,7 @@ impl MysqlResource {
                 ending: OnceLock::new(),
                 looking: OnceLock::new(),
                 backlog: super::backlog::Backlog::default(),
+                pings: super::connections::Pings::default(),
                 turns: Semaphore::new(turns as usize),
                 listings: sessions::Listings::default(),
                 owners: sessions::Owners::default(),

@@ -185,6 +185,10 @@ impl Enlister {
         self.shared.inputs.send(Input::Lost { id: name.id, branch, outcome }).await.ok();
     }
 
+    pub(crate) fn availability(&self, resource: &ResourceName) -> Arc<super::availability::Availability> {
+        self.shared.availabilities.of(resource)
+    }
+
     pub(crate) fn is_strict(&self) -> bool {
         self.shared.is_strict
     }

@@ -48,6 +48,7 @@ hooks! {
     recover(cluster: &'a Cluster) -> Result<Vec<PreparedBranch>, HookError>;
     catch_up(cluster: &'a Cluster) -> Result<(), HookError>;
     forget(branch: &'a BranchContext) -> ();
+    check_reachable() -> Result<(), HookError>;
     lock_waits() -> Result<Vec<LockWait>, HookError>;
     stop_waiting(branch: &'a BranchContext) -> ();
     commit_one_phase(branch: &'a BranchContext, operation: Option<&'a Operation>) -> RegisterAnswer;

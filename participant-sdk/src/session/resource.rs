@@ -181,6 +181,18 @@ pub trait Resource: Send + Sync + 'static {
         )))
     }
 
+    /// Asks the store for any answer. If this fails or hangs for the patience, about 2 s, the resource counts as down until
+    /// it succeeds again. Transactions that need the resource then fail at once, instead of waiting for their deadlines.
+    ///
+    /// Called twice a second, and more often while it fails. Runs at the same time as other hooks, and is dropped after 2 s.
+    /// By default the resource never counts as down.
+    ///
+    /// # Errors
+    /// The store cannot be reached. Say why.
+    fn check_reachable(&self) -> impl Future<Output = Result<(), HookError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Reports which branches wait for locks at this resource now, and for whom. From this coordinators recognise a
     /// deadlock that leads through another resource, and abort one of its transactions. At most 256 waits are sent.
     ///

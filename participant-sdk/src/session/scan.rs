@@ -177,6 +177,7 @@ mod tests {
             is_strict: false,
             calls: crate::session::CallContexts::default(),
             reported: crate::session::reported::Reported::default(),
+            availabilities: crate::session::availability::Availabilities::default(),
             connections: crate::session::reports::Connections::default(),
             observer: Observer::default(),
             failure: std::sync::OnceLock::new(),

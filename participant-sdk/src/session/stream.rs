@@ -52,6 +52,7 @@ pub(super) struct Stream {
     /// Messages that arrived with the Welcome.
     first: Vec<Result<Incoming, Malformed>>,
     pub(super) welcome: Welcome,
+    headers: tonic::metadata::MetadataMap,
 }
 
 /// Why a stream ended or could not be opened.
@@ -106,7 +107,7 @@ impl Stream {
         requests.try_send(hello.into()).map_err(|error| broken(error.to_string()))?;
         let response =
             ParticipantsServiceClient::new(connection.clone()).attach(ReceiverStream::new(outgoing)).await;
-        let mut responses = response?.into_inner();
+        let (headers, mut responses, _) = response?.into_parts();
         let first = responses.message().await?;
         let first = first.ok_or_else(|| broken("the coordinator ended the stream at once"))?;
         let no_welcome = || broken("the stream did not open with a Welcome");
@@ -118,7 +119,7 @@ impl Stream {
             Err(error) => return Err(broken(error.to_string())),
         };
         let first = first.collect();
-        Ok(Self { session, connection, requests, responses, first, welcome })
+        Ok(Self { session, connection, requests, responses, first, welcome, headers })
     }
 }
 
@@ -130,7 +131,8 @@ impl Attachment {
         left_out: Vec<Arc<dyn DynResource>>,
         led_to: &mut Option<Incarnation>,
     ) -> End {
-        let Stream { session, connection, requests, mut responses, first, welcome } = stream;
+        let Stream { session, connection, requests, mut responses, first, welcome, headers } = stream;
+        self.shared.availabilities.patience.learn(&headers);
         info!(address = self.address, session = session.0, incarnation = ?welcome.incarnation, "attached to the coordinator");
         let (outbox, mut waiting) = mpsc::channel(OUTBOX_MAX);
         let attached = Input::Attached { session, place: self.place, welcome: welcome.clone(), outbox };

@@ -33,6 +33,7 @@ pub use config::{Config, Mutant};
 pub use event::{Event, Operation, RegisterAnswer, RequestId, SubmittedBranch, Wait};
 
 use crate::id::{Branch, BranchId, Gid, Incarnation, ResourceName, TransactionId};
+use crate::outage::Outages;
 use crate::outcome::{BranchOutcome, Decision, DecisionRecord, Details};
 use crate::time::Timestamp;
 use crate::vote::{AbortReason, Vote};
@@ -63,6 +64,7 @@ pub struct Coordinator {
     /// The log's floor: nothing at or below it is written or answered (law 7).
     floor: Gid,
     log_available: bool,
+    outages: Outages,
     /// Boxed, because the tree's nodes are only half full when gids arrive in order.
     open: BTreeMap<Gid, Box<Transaction>>,
     /// When each open transaction must next act on its timer.
@@ -89,6 +91,7 @@ impl Coordinator {
             live: incarnation.into_iter().collect(),
             floor,
             log_available: true,
+            outages: Outages::default(),
             open: BTreeMap::new(),
             wakes: BTreeSet::new(),
             questions: Questions::default(),
@@ -233,6 +236,22 @@ impl Coordinator {
     /// nothing unless commit is decided and the branch waits.
     pub fn unblock(&mut self, id: TransactionId, branch: BranchId, now: Timestamp) {
         self.with_same(id, now, |transaction, step| transaction.unblock(branch, step));
+    }
+
+    /// Replaces the known [outages](crate::outage), and ends the waits for them.
+    pub fn set_outages(&mut self, outages: Outages, now: Timestamp) {
+        self.outages = outages;
+        self.with_each(now, Transaction::heed_outages);
+    }
+
+    /// What was given to [`set_outages`](Self::set_outages).
+    pub fn outages(&self) -> &Outages {
+        &self.outages
+    }
+
+    /// The outage that keeps an open transaction from its end.
+    pub fn stalled_by(&self, gid: Gid) -> Option<&Arc<str>> {
+        self.open.get(&gid)?.outage(&self.outages)
     }
 
     /// Gives an active transaction its name and labels, unless it has some. This starts nothing, and affects no outcome.
@@ -436,8 +455,13 @@ impl Coordinator {
     /// Runs the first step of a new transaction and adds it to the table.
     fn start(&mut self, now: Timestamp, make: impl FnOnce(&mut Step<'_>) -> Transaction) {
         let first_order = self.commands.len();
-        let mut step =
-            Step { commands: &mut self.commands, overtaken: &mut self.overtaken, config: &self.config, now };
+        let mut step = Step {
+            commands: &mut self.commands,
+            overtaken: &mut self.overtaken,
+            config: &self.config,
+            outages: &self.outages,
+            now,
+        };
         let mut transaction = Box::new(make(&mut step));
         note_wake(&mut self.wakes, &self.config, &mut transaction);
         if transaction.is_over() {
@@ -457,9 +481,15 @@ impl Coordinator {
         act: impl FnOnce(&mut Transaction, &mut Step<'_>) -> R,
     ) -> Option<R> {
         let transaction = self.open.get_mut(&gid)?;
-        let mut step =
-            Step { commands: &mut self.commands, overtaken: &mut self.overtaken, config: &self.config, now };
+        let mut step = Step {
+            commands: &mut self.commands,
+            overtaken: &mut self.overtaken,
+            config: &self.config,
+            outages: &self.outages,
+            now,
+        };
         let result = act(transaction, &mut step);
+        transaction.heed_outages(&mut step);
         note_wake(&mut self.wakes, &self.config, transaction);
         if transaction.is_over()
             && let Some(over) = self.open.remove(&gid)

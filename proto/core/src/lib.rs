@@ -79,6 +79,7 @@ pub mod deadlock;
 pub mod id;
 mod labels;
 pub mod majority;
+pub mod outage;
 pub mod outcome;
 pub mod participant;
 pub mod proof;

@@ -18,6 +18,7 @@ use crate::vote::{AbortCause, AbortKind, AbortReason};
 
 const DEADLOCK: &str = "deadlock: ";
 const DEADLOCK_WITH_ITSELF: &str = "deadlock: the transaction waits for itself in ";
+const OUTAGE: &str = "outage: ";
 const WITHDRAWN: &str = " had not committed: its client has rolled it back";
 const LONE_COMMIT: &str = "committed alone: the local transaction was ended by its user, with COMMIT";
 const HAS: &str = " has ";
@@ -74,8 +75,8 @@ pub(crate) fn split_reason(kind: AbortKind, message: &str) -> (Option<AbortCause
         AbortKind::LockTimeout => split_statement(message).or_else(|| split_deadlock(message)),
         AbortKind::LocalFailure => split_statement(message).or_else(|| split_local_end(message)),
         AbortKind::VotedNo | AbortKind::Deadline => split_statement(message),
+        AbortKind::NotAttached => message.strip_prefix(OUTAGE).map(|text| (AbortCause::Outage, text)),
         AbortKind::Requested
-        | AbortKind::NotAttached
         | AbortKind::BranchSetDiffers
         | AbortKind::Resolved
         | AbortKind::OwnerEnded
@@ -141,6 +142,7 @@ fn words_around(cause: AbortCause<'_>) -> (&'static str, String) {
     match cause {
         AbortCause::Deadlock => (DEADLOCK, String::new()),
         AbortCause::DeadlockWithItself => (DEADLOCK_WITH_ITSELF, String::new()),
+        AbortCause::Outage => (OUTAGE, String::new()),
         AbortCause::Withdrawn => ("", WITHDRAWN.to_owned()),
         AbortCause::LoneCommit => ("", [HAS, LONE_COMMIT].concat()),
         AbortCause::SuspectedLoneCommit => ("", [MAY_HAVE, LONE_COMMIT].concat()),

@@ -89,6 +89,7 @@ impl AbortReason {
                 AbortKind::LocalFailure
             }
             AbortCause::Statement { .. } => AbortKind::VotedNo,
+            AbortCause::Outage => AbortKind::NotAttached,
         };
         spelling::write_reason(kind, Some(cause), text, spelling::CAUSED_BYTES_MAX)
     }
@@ -150,6 +151,8 @@ pub enum AbortCause<'a> {
         /// The constraint that was violated.
         constraint: Option<&'a str>,
     },
+    /// A database or the decision log is down. The transaction needed that part, or a lock that is held until it is back.
+    Outage,
 }
 
 impl fmt::Display for AbortReason {

@@ -130,6 +130,8 @@ pub struct Proxy {
     pub from_server: BytesMut,
     /// What the client must get.
     pub to_client: BytesMut,
+    /// Why the gateway has cancelled the running statement. The client gets this instead of the server's error.
+    pub(crate) cancel_reason: Option<Report>,
     /// Whether only its branches may write.
     pub is_strict: bool,
     /// Whether it should end at a good moment.
@@ -301,6 +303,7 @@ impl Proxy {
                 if Status::read(body) == Status::Idle && !self.flow.is_busy() {
                     self.portals.clear();
                 }
+                self.cancel_reason = None;
                 self.block.ready(Status::read(body))
             }
             Backend::Error => {
@@ -319,7 +322,9 @@ impl Proxy {
             return;
         }
         let own = if let Owner::Refused(own) = owner { Some(&**own) } else { self.block.doom.as_ref() };
-        if let Some(own) = own {
+        let is_cancelled = |_: &Report| Report::read(body).field(Field::Sqlstate).as_deref() == Some("57014");
+        let cancel_reason = self.cancel_reason.take().filter(is_cancelled);
+        if let Some(own) = own.or(cancel_reason.as_ref()) {
             self.down.is_hidden = Report::read(body).is("ERROR");
             if self.down.is_hidden {
                 own.put(&mut self.to_client);
@@ -474,6 +479,11 @@ impl Proxy {
     /// Whether the server may be running a statement. One about a savepoint does not count: it ends by itself.
     pub fn is_busy(&self) -> bool {
         self.flow.is_busy() && self.flow.savepoint().is_none()
+    }
+
+    /// Whether the server owes an answer.
+    pub(crate) fn awaits_server(&self) -> bool {
+        self.flow.is_busy()
     }
 
     /// Whether a transaction is open at the server.

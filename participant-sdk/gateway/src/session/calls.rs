@@ -149,6 +149,12 @@ impl Session {
 
     /// Gets the session ready to become a branch.
     async fn admit(&mut self) -> Result<(), Report> {
+        self.served
+            .database
+            .resource()
+            .check_available()
+            .await
+            .map_err(|outage| refusals::unavailable(&outage))?;
         if let Some(problem) = self.served.watch.problem_now(&self.served.database).await {
             return Err(refusals::unavailable(&problem));
         }

@@ -1,11 +1,15 @@
 //! This database's part when a program [catches up](crate::catch_up).
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use pactum_core::id::{PreparedName, ResourceName};
 
 use super::{MysqlResource, sessions};
 use crate::resource::backlog::{Backlog, Listing};
+use crate::resource::database::Database as _;
 use crate::resource::limits::prompt;
+use crate::session::availability::Availability;
 use crate::session::resource::HookError;
 
 impl Listing for MysqlResource {
@@ -15,6 +19,10 @@ impl Listing for MysqlResource {
 
     fn backlog(&self) -> &Backlog {
         &self.inner.backlog
+    }
+
+    fn availability(&self) -> Arc<Availability> {
+        self.inner.availability()
     }
 
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {

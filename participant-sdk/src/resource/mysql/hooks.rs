@@ -145,6 +145,10 @@ impl Resource for Inner {
         ending::overrule(self, &branch.name, prepared, commit).await
     }
 
+    async fn check_reachable(&self) -> Result<(), HookError> {
+        self.pings.ping(|| self.looking().clone()).await
+    }
+
     async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
         waits::lock_waits(self).await
     }

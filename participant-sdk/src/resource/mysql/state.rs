@@ -17,7 +17,7 @@ use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
-use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
+use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, Pings, connections_for};
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
 use crate::session::resource::HookError;
@@ -41,6 +41,7 @@ pub(super) struct Inner {
     pub(super) turns: Semaphore,
     pub(super) listings: sessions::Listings,
     pub(super) backlog: Backlog,
+    pub(super) pings: Pings,
     pub(super) owners: sessions::Owners,
     /// Branches that have not been asked to vote.
     pub(super) begun: Arc<BegunBranches<Finished>>,

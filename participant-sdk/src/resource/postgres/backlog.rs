@@ -1,5 +1,7 @@
 //! This database's part when a program [catches up](crate::catch_up).
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use pactum_core::id::{PreparedName, ResourceName};
 
@@ -8,7 +10,9 @@ use super::recovery::listing::still_prepared;
 use super::state::Inner;
 use super::{LentResource, PostgresResource};
 use crate::resource::backlog::{Backlog, Listing};
+use crate::resource::database::Database as _;
 use crate::resource::limits::prompt;
+use crate::session::availability::Availability;
 use crate::session::resource::HookError;
 
 const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = current_database()";
@@ -53,6 +57,10 @@ macro_rules! listing {
 
         fn backlog(&self) -> &Backlog {
             &self.inner.backlog
+        }
+
+        fn availability(&self) -> Arc<Availability> {
+            self.inner.availability()
         }
 
         fn prepared(&self) -> Listed<'_> {

@@ -177,6 +177,13 @@ impl Resource for Inner {
         visits::recover(self, &PreparedName::prefix_of(cluster)).await
     }
 
+    async fn check_reachable(&self) -> Result<(), HookError> {
+        match self.tenant.get().filter(|tenant| tenant.is_one_of_many()) {
+            Some(tenant) => tenant.ping().await,
+            None => self.pings.ping(|| self.looking().clone()).await,
+        }
+    }
+
     async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {
         lock_waits::lock_waits(self).await
     }

@@ -27,7 +27,7 @@ use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
-use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, connections_for};
+use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, Pings, connections_for};
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
 use crate::session::resource::HookError;
@@ -61,6 +61,7 @@ pub(super) struct Inner {
     /// Pending look-ups of prepared transactions.
     pub(super) look_ups: lookup::LookUps,
     pub(super) backlog: Backlog,
+    pub(super) pings: Pings,
     #[cfg(feature = "outbox")]
     pub(super) key_locks: Locks,
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
@@ -128,6 +129,7 @@ impl Inner {
             tenant: OnceLock::new(),
             look_ups: lookup::LookUps::default(),
             backlog: Backlog::default(),
+            pings: Pings::default(),
             #[cfg(feature = "outbox")]
             key_locks: Locks::default(),
             begun: Arc::default(),

@@ -125,4 +125,7 @@ pub enum Mutant {
     /// Rolls back a second execution once the decided one has ended, even heuristically (law 1, H3).
     #[cfg(pactum_mutants)]
     EndedTakenForCommitted,
+    /// Aborts without asking the register after it has proposed, when a part is down (law 4).
+    #[cfg(pactum_mutants)]
+    OutageAbortsProposed,
 }

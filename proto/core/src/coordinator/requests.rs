@@ -40,6 +40,11 @@ impl Coordinator {
         }
     }
 
+    /// Whether callers should try again in a moment. Once the interruption is an outage, their transactions abort instead.
+    fn is_log_interrupted(&self) -> bool {
+        !self.log_available && self.outages.of_log().is_none()
+    }
+
     pub(super) fn begin(
         &mut self,
         id: TransactionId,
@@ -74,6 +79,10 @@ impl Coordinator {
         });
         if let (None, Some(branch)) = (&told, joins) {
             self.may_start(id)?;
+            // The application would never end a transaction that has no branch.
+            if self.outages.of_log().is_some() && !is_own_register([&branch]) {
+                return Err(Refusal::LogUnavailable);
+            }
             let (mut told, nothing_said) = (Ok(()), Arc::clone(&self.nothing_said));
             self.start(now, |step| {
                 let mut transaction = Transaction::begin(id, nothing_said, time_left, step);
@@ -109,7 +118,7 @@ impl Coordinator {
             self.ask_outcome(id, Some(branches), wait, request, now);
             return;
         }
-        if !self.log_available && !is_own_register(&branches) && !branches.is_empty() {
+        if self.is_log_interrupted() && !is_own_register(&branches) && !branches.is_empty() {
             self.reply(request, Answer::Refused(Refusal::LogUnavailable));
             return;
         }
@@ -161,7 +170,7 @@ impl Coordinator {
             None if self.may_start_unknown(id).is_err() => {
                 self.ask_outcome(id, Some(names()), wait, request, now);
             }
-            None if !self.log_available && !is_own_register(&names()) => {
+            None if self.is_log_interrupted() && !is_own_register(&names()) => {
                 self.reply(request, Answer::Refused(Refusal::LogUnavailable));
             }
             None => {

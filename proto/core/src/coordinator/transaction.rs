@@ -25,6 +25,7 @@ mod finishing;
 mod instances;
 mod nesting;
 mod order;
+mod outages;
 mod voting;
 mod withdrawal;
 
@@ -41,6 +42,7 @@ use super::event::{RequestId, Wait};
 use super::memory::{Ended, Ending};
 use crate::commit_order::CommitOrder;
 use crate::id::{Branch, BranchId, TransactionId};
+use crate::outage::Outages;
 use crate::outcome::{DecidedBranch, Details};
 use crate::time::Timestamp;
 use crate::vote::{AbortReason, Evidence};
@@ -54,6 +56,7 @@ pub(super) struct Step<'a> {
     pub(super) commands: &'a mut VecDeque<Command>,
     pub(super) overtaken: &'a mut VecDeque<(TransactionId, Branch)>,
     pub(super) config: &'a Config,
+    pub(super) outages: &'a Outages,
     pub(super) now: Timestamp,
 }
 

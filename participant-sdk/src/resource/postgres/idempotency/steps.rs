@@ -29,6 +29,7 @@ use super::turns::Ticket;
 use crate::context::Context;
 use crate::error::Unreachable;
 use crate::resource::branch::Branch;
+use crate::resource::database::Database;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::limited;
 use crate::resource::options::BeginOptions;
@@ -97,11 +98,16 @@ impl<'a> Call<'a> {
 
     /// Steps 1 and 2.
     pub(crate) fn enter(self, tx: &'a Context) -> BoxFuture<'a, Found> {
-        Box::pin(async move {
+        Box::pin(self.unless_down(Box::pin(async move {
             self.take_turn(tx).await?;
             self.inner.begun.prefer(tx, self.key.options);
             self.look_up(tx.deadline()).await
-        })
+        })))
+    }
+
+    async fn unless_down(self, step: BoxFuture<'a, Found>) -> Found {
+        let found = Database::availability(&**self.inner).unless_down(step).await;
+        found.map_err(|message| BranchError::NoConnection { message })?
     }
 
     async fn take_turn(self, tx: &Context) -> Result<(), KeyError> {
@@ -142,7 +148,7 @@ impl<'a> Call<'a> {
     pub(crate) async fn look_again(self, deadline: Instant) -> Found {
         // The caller should not wait long for its error if the database is down.
         let deadline = deadline.min(Instant::now() + IDLE_ANSWER_TIME_MAX.get());
-        match timeout_at(deadline.into(), self.look_up(deadline)).await {
+        match timeout_at(deadline.into(), self.unless_down(self.look_up(deadline))).await {
             Ok(found @ (Ok(_) | Err(KeyError::Reused))) => found,
             Ok(Err(_)) | Err(_) => Ok(None),
         }

@@ -10,10 +10,10 @@
 //! Copies of a service with embedded coordinators share nothing but their databases. So a process whose pool is full tells
 //! the others in the text of a query, which the server shows until the session's next one.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pactum_core::deadlock::LockWait;
-use pactum_core::id::PreparedName;
+use pactum_core::id::{Gid, PreparedName};
 use pactum_timers::sdk::CANCEL_QUEUE_MAX;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
@@ -111,26 +111,49 @@ pub(crate) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError
     Ok(report(&pools, waits))
 }
 
+/// The server processes that wait for a lock of a prepared branch, with that branch's transaction.
+pub(crate) async fn behind_prepared(inner: &Inner) -> Result<Vec<(i32, Gid)>, HookError> {
+    if let Some(tenant) = inner.tenant.get()
+        && !tenant.may_have_waits().await
+    {
+        return Ok(Vec::new());
+    }
+    let mut control = inner.looking().acquire().await?;
+    let asked = prompt(read(control.session(), Duration::ZERO)).await;
+    let (edges, _) = control.conclude(asked, "looking for lock waits")?;
+    let direct = edges.iter().filter(|edge| edge.holder_session.is_none());
+    Ok(direct.filter_map(|edge| Some((edge.session, edge.holder?.0))).collect())
+}
+
 /// Reads the waits for locks and the full pools of all processes, and tells of this one's.
 async fn ask(
     session: &mut PgConnection,
     look: &Look,
 ) -> Result<(Vec<Edge<i32>>, Vec<FullPool>), sqlx::Error> {
-    let rows =
-        sqlx::query(WAITS).bind(look.wait_min.as_secs_f64()).bind(POOL).fetch_all(&mut *session).await?;
-    let (mut edges, mut pools) = (Vec::new(), look.pool.as_slice().to_vec());
+    let (edges, shown) = read(session, look.wait_min).await?;
+    let mut pools = [look.pool.as_slice(), &shown].concat();
+    // The sort is stable, so of this process's pool the newest state stays.
+    pools.sort_by_key(|pool| pool.number);
+    pools.dedup_by_key(|pool| pool.number);
+    if let Some(text) = look.pool.as_ref().and_then(FullPool::text) {
+        simple(session, Sql::default().text(POOL).splice(&text).text("'")).await?;
+    }
+    Ok((edges, pools))
+}
+
+/// Runs [`WAITS`].
+async fn read(
+    session: &mut PgConnection,
+    wait_min: Duration,
+) -> Result<(Vec<Edge<i32>>, Vec<FullPool>), sqlx::Error> {
+    let rows = sqlx::query(WAITS).bind(wait_min.as_secs_f64()).bind(POOL).fetch_all(session).await?;
+    let (mut edges, mut pools) = (Vec::new(), Vec::new());
     for row in &rows {
         if row.try_get::<Option<i32>, _>(0)?.is_some() {
             edges.push(edge(row)?);
         } else {
             pools.extend(FullPool::read(row.try_get::<&str, _>(1)?.trim_end_matches('\'')));
         }
-    }
-    // The sort is stable, so of this process's pool the newest state stays.
-    pools.sort_by_key(|pool| pool.number);
-    pools.dedup_by_key(|pool| pool.number);
-    if let Some(text) = look.pool.as_ref().and_then(FullPool::text) {
-        simple(session, Sql::default().text(POOL).splice(&text).text("'")).await?;
     }
     Ok((edges, pools))
 }
@@ -195,8 +218,6 @@ fn edge(row: &PgRow) -> Result<Edge<i32>, sqlx::Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use pactum_core::id::Cluster;
     use sqlx::postgres::PgPoolOptions;
     use sqlx::{Connection as _, PgPool};

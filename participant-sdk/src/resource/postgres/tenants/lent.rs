@@ -1,12 +1,16 @@
 //! What the gateway does with its tenants. None of it is part of the SDK's interface.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
-use pactum_core::id::Cluster;
+use pactum_core::id::{Cluster, Gid};
 use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
 use super::servers::Servers;
 use super::tenant::Tenant;
+use crate::resource::backlog::Listing as _;
 use crate::resource::postgres::branch::client_session::LentResource;
+use crate::resource::postgres::sessions::lock_waits::behind_prepared;
 use crate::session::resource::HookError;
 
 #[doc(hidden)]
@@ -68,6 +72,26 @@ impl LentResource {
             if let Some(tenant) = self.inner.tenant.get() {
                 tenant.server().ending.give_way().await;
             }
+        })
+    }
+
+    /// Fails if the database is known to be down.
+    pub fn check_available(&self) -> BoxFuture<'static, Result<(), Arc<str>>> {
+        let availability = self.availability();
+        Box::pin(async move { availability.check().await })
+    }
+
+    /// Returns the database's outage, once there is one.
+    pub fn outage(&self) -> BoxFuture<'static, Arc<str>> {
+        let availability = self.availability();
+        Box::pin(async move { availability.outage().await })
+    }
+
+    /// The server processes that wait for a lock of a prepared branch, each with that branch's transaction.
+    pub fn waiting_for_prepared(&self) -> BoxFuture<'_, Vec<(i32, Gid)>> {
+        Box::pin(async move {
+            let listed = self.availability().unless_down(behind_prepared(&self.inner)).await;
+            listed.ok().and_then(Result::ok).unwrap_or_default()
         })
     }
 

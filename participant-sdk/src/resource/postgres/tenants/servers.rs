@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::overview::{Overview, Run};
 use super::strays;
 use super::tenant::Tenant;
-use crate::resource::connections::{Budget, Need};
+use crate::resource::connections::{Budget, Need, Pings};
 use crate::resource::postgres::sessions::connections::{Connections, Purpose};
 
 /// So many databases keep two sessions each. With those of a log and of the searches for the primary, that makes ten.
@@ -61,6 +61,8 @@ pub(super) struct Server {
     members: Mutex<Vec<Weak<Tenant>>>,
     /// Locked while the next one is read.
     newest: tokio::sync::Mutex<Option<Reading>>,
+    /// By host and port, since one route to the server may fail alone.
+    pings: Mutex<BTreeMap<(String, u16), Arc<Pings>>>,
     tidying: Arc<Semaphore>,
     strays: watch::Sender<Vec<String>>,
 }
@@ -85,6 +87,7 @@ impl Servers {
             retries: Arc::new(Semaphore::new(RETRIES_MAX)),
             members: Mutex::default(),
             newest: tokio::sync::Mutex::default(),
+            pings: Mutex::default(),
             tidying: Arc::new(Semaphore::new(1)),
             strays: watch::Sender::default(),
         });
@@ -148,7 +151,11 @@ impl Server {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tenants(&self) -> Vec<Arc<Tenant>> {
+    pub(super) fn pings(&self, address: (String, u16)) -> Arc<Pings> {
+        Arc::clone(self.pings.lock().unwrap_or_else(PoisonError::into_inner).entry(address).or_default())
+    }
+
+    pub(super) fn tenants(&self) -> Vec<Arc<Tenant>> {
         let mut members = self.members();
         members.retain(|member| member.strong_count() > 0);
         members.iter().filter_map(Weak::upgrade).collect()

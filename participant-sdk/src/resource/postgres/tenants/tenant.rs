@@ -157,6 +157,26 @@ impl Tenant {
         Some((home, overview))
     }
 
+    pub(crate) fn is_one_of_many(&self) -> bool {
+        self.server().has_many()
+    }
+
+    /// The databases at one address share a ping, through one that has a session anyway.
+    pub(crate) async fn ping(&self) -> Result<(), HookError> {
+        let (server, address) = (self.server(), self.address());
+        let guide = || {
+            let neighbours = server.tenants().into_iter().filter(|it| it.address() == address);
+            let open = neighbours.filter(|it| it.looking.has_any()).max_by_key(|it| it.looking.has_idle());
+            open.map_or_else(|| self.looking.clone(), |it| it.looking.clone())
+        };
+        server.pings(address.clone()).ping(guide).await
+    }
+
+    fn address(&self) -> (String, u16) {
+        let options = self.looking.options();
+        (options.get_host().to_owned(), options.get_port())
+    }
+
     /// Whether it is worth a session to look for waits for locks.
     pub(crate) async fn may_have_waits(&self) -> bool {
         if self.looking.has_idle() {

@@ -46,6 +46,8 @@ pub struct Trouble {
     pub by_hand: u8,
     /// An operator gives up the commit order, at any coordinator.
     pub unblocks: u8,
+    /// A coordinator takes the log or a resource for down.
+    pub outages: u8,
     /// A database loses the end of a branch, which is prepared again.
     pub reappearances: u8,
     /// The log's floor is raised.
@@ -95,6 +97,7 @@ pub enum Action {
     Scan(usize),
     Retry(usize, usize),
     Unblock(usize, usize),
+    DeclareOutage(Option<usize>, usize),
     LoseInstance(usize, usize),
     EndByHand { place: usize, key: BranchKey, commit: bool },
     Reappear(usize, BranchKey),
@@ -292,6 +295,10 @@ impl State {
         if world.log.doubted.contains(&own) && world.log.live.contains(&own) {
             actions.push(Action::Vouch(place));
         }
+        if left.outages > 0 {
+            let parts = (0..world.participants.len()).map(Some).chain([None]);
+            actions.extend(parts.map(|part| Action::DeclareOutage(part, place)));
+        }
         if left.unblocks > 0 {
             actions
                 .extend((0..world.transactions.len()).map(|transaction| Action::Unblock(transaction, place)));
@@ -350,6 +357,10 @@ impl State {
                 let mut live = world.log.live.clone();
                 live.remove(&incarnation(run));
                 world.tell_coordinator(at, coordinator::Event::LiveIncarnationsRead { live }, NOW);
+            }
+            Action::DeclareOutage(part, place) => {
+                left.outages -= 1;
+                world.declare_outage(part, place, NOW);
             }
             Action::Unblock(transaction, place) => {
                 left.unblocks -= 1;

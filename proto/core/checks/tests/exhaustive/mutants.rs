@@ -48,6 +48,7 @@ fn faults_of_the_coordinator_are_caught() {
         (Fault::QuestionCommitsAgain, Explorer::new(1, ONE, RESTORED)),
         (Fault::EndedAbortsProposed, Explorer::new(2, PAIR, taken_over)),
         (Fault::NothingFoundTakenForAborted, Explorer::new(2, PAIR, Trouble { retries: 1, ..NONE })),
+        (Fault::OutageAbortsProposed, Explorer::new(1, PAIR, Trouble { outages: 1, ..NONE })),
         (Fault::LostInstanceAbortsProposed, Explorer::new(1, PAIR, Trouble { lost_instances: 1, ..NONE })),
     ];
     for (fault, explorer) in cases {

@@ -28,6 +28,7 @@ pub const NONE: Trouble = Trouble {
     lost_instances: 0,
     by_hand: 0,
     unblocks: 0,
+    outages: 0,
     reappearances: 0,
     floor_raises: 0,
     go_backs: 0,
@@ -429,6 +430,14 @@ fn branches_commit_in_order() {
         .with(nested)
         .sees(&sights)
         .explore("nested branches, an operator unblocks");
+}
+
+#[test]
+fn an_outage_changes_no_decision_and_keeps_the_order() {
+    let down = Trouble { outages: 1, lost_answers: 1, ..NONE };
+    let down = sized(down, Trouble { outages: 2, retries: 1, scans: 1, ..down });
+    Explorer::new(1, PAIR, down).with(nested).explore("an outage, nested branches");
+    Explorer::new(1, ONE, down).with(marker).explore("an outage, one phase");
 }
 
 /// Maintenance of the log delays the fence. The owner may still run, and may commit in a last branch.

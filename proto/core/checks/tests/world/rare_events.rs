@@ -3,6 +3,7 @@
 
 use pactum_core_checked::coordinator::Event;
 use pactum_core_checked::id::{Gid, Incarnation};
+use pactum_core_checked::outage::Outages;
 use pactum_core_checked::participant::BranchKey;
 use pactum_core_checked::time::Timestamp;
 
@@ -23,6 +24,23 @@ impl World {
         let event =
             Event::InstanceLost { resource: node.resource().clone(), instance: instance(place, life) };
         self.tell_coordinator(coordinator, event, now);
+    }
+
+    /// A coordinator takes a participant's resource for down, or else the log. The part goes on working, which is the worst
+    /// case, since whatever was proposed can still commit.
+    pub fn declare_outage(&mut self, participant: Option<usize>, coordinator: usize, now: Timestamp) {
+        let mut outages = Outages::default();
+        match participant {
+            Some(place) => {
+                let node = &self.participants[place];
+                outages.add_resource(node.resource(), instance(place, node.life), "no answer");
+            }
+            None => outages.add_log("no answer"),
+        }
+        if let Some(core) = self.coordinators[coordinator].core.as_mut() {
+            core.set_outages(outages, now);
+            self.drain_coordinator(coordinator, now);
+        }
     }
 
     /// A person ends a prepared branch in its database (D8, G2).

@@ -44,6 +44,9 @@ impl Transaction {
             };
         }
         match self.state {
+            State::Active if step.outages.of_log().is_some() && self.needs_log(Some(&branch)) => {
+                Err(Refusal::LogUnavailable)
+            }
             State::Active if self.branches.is_continued_by(&branch) => {
                 if self.branches.calls().len() >= CALLS_MAX {
                     return Err(Refusal::TooManyBranches);
@@ -140,6 +143,11 @@ impl Transaction {
     pub(super) fn start_voting(&mut self, step: &mut Step<'_>) {
         if self.deadline <= step.now {
             self.deadline_passed(step);
+            return;
+        }
+        // Nothing is prepared for a transaction that an outage would stall.
+        self.heed_outages(step);
+        if self.state != State::Preparing {
             return;
         }
         if !self.has_unnamed() && is_own_register(self.branches.iter().map(|state| &state.branch)) {

@@ -1,0 +1,169 @@
+//! Declares [outages](pactum_core::outage): of the log, of a resource that a participant cannot reach, and of a resource that
+//! has lost all its participants.
+//!
+//! The patience is counted in ticks. If this process is paused, it loses one tick, and does not blame the other parts.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use pactum_core::id::{InstanceId, ResourceName};
+use pactum_core::outage::Outages;
+use pactum_proto::headers::PATIENCE_HEADER;
+use pactum_timers::coordinator::{ABSENCE_KEPT, OUTAGE_REPORT_KEPT, PATIENCE_MIN};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tonic::Response;
+
+const TICK: Duration = Duration::from_millis(100);
+
+/// The most reports, and the most absent resources. Requests wait for any further ones.
+const ENTRIES_MAX: usize = 4096;
+
+#[derive(Debug)]
+pub(crate) struct OutageDetector {
+    patience: Duration,
+    troubles: Mutex<Troubles>,
+    declared: watch::Sender<Outages>,
+}
+
+#[derive(Debug, Default)]
+struct Troubles {
+    log: Option<Trouble>,
+    /// The participants have already waited for the patience. A report's age counts from its last repetition.
+    reports: BTreeMap<(ResourceName, InstanceId), Trouble>,
+    /// For how long each of these resources has had no participant.
+    absences: BTreeMap<ResourceName, Duration>,
+}
+
+#[derive(Debug)]
+struct Trouble {
+    problem: String,
+    age: Duration,
+}
+
+impl Trouble {
+    fn new(problem: &str) -> Self {
+        Self { problem: problem.to_owned(), age: Duration::ZERO }
+    }
+}
+
+impl OutageDetector {
+    pub(crate) fn new(unknown_bound: Duration) -> Self {
+        let patience = unknown_bound.max(PATIENCE_MIN.get());
+        Self { patience, troubles: Mutex::default(), declared: watch::Sender::default() }
+    }
+
+    /// The declared outages, with their changes.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Outages> {
+        self.declared.subscribe()
+    }
+
+    /// Returns the outage of the log, once there is one.
+    pub(crate) async fn log_is_down(&self) -> Arc<str> {
+        let mut declared = self.subscribe();
+        let outages = declared.wait_for(|outages| outages.of_log().is_some()).await;
+        outages.ok().and_then(|outages| outages.of_log().cloned()).unwrap_or_default()
+    }
+
+    /// The response of a stream. It tells the client the patience, so that one setting serves all processes.
+    pub(crate) fn with_patience<T>(&self, stream: T) -> Response<T> {
+        let mut response = Response::new(stream);
+        let millis = u64::try_from(self.patience.as_millis()).unwrap_or(u64::MAX);
+        response.metadata_mut().insert(PATIENCE_HEADER, millis.into());
+        response
+    }
+
+    /// A heartbeat begins. If the log is silent, the patience counts from now.
+    pub(crate) fn log_asked(&self) {
+        self.troubles().log.get_or_insert_with(|| Trouble::new("it does not answer"));
+    }
+
+    /// The log can be written, unless there is a problem.
+    pub(crate) fn log_answered(&self, problem: Option<&str>) {
+        self.change(|troubles| {
+            let age = troubles.log.as_ref().map_or(Duration::ZERO, |trouble| trouble.age);
+            troubles.log = problem.map(|problem| Trouble { age, ..Trouble::new(problem) });
+        });
+    }
+
+    /// For how long the log has not been usable.
+    pub(crate) fn log_away_for(&self) -> Duration {
+        self.troubles().log.as_ref().map_or(Duration::ZERO, |trouble| trouble.age)
+    }
+
+    pub(crate) fn patience(&self) -> Duration {
+        self.patience
+    }
+
+    /// A participant cannot reach its resource. Without a problem, it can again.
+    pub(crate) fn reported(&self, resource: ResourceName, instance: InstanceId, problem: Option<&str>) {
+        let key = (resource, instance);
+        if let (Some(problem), Some(repeated)) = (problem, self.troubles().reports.get_mut(&key)) {
+            *repeated = Trouble::new(problem);
+            return;
+        }
+        self.change(|Troubles { reports, .. }| {
+            reports.remove(&key);
+            if let Some(problem) = problem.filter(|_| reports.len() < ENTRIES_MAX) {
+                reports.insert(key, Trouble::new(problem));
+            }
+        });
+    }
+
+    /// A participant of the resource has left, or cannot attach. The next tick finds out whether another is attached.
+    pub(crate) fn may_be_absent(&self, resource: &ResourceName) {
+        let absences = &mut self.troubles().absences;
+        if absences.len() < ENTRIES_MAX {
+            absences.entry(resource.clone()).or_default();
+        }
+    }
+
+    pub(crate) fn attached(&self, resource: &ResourceName) {
+        self.change(|troubles| {
+            troubles.absences.remove(resource);
+        });
+    }
+
+    /// Counts the time, for as long as the coordinator runs.
+    pub(crate) async fn run(&self, is_attached: impl Fn(&ResourceName) -> bool) {
+        loop {
+            sleep(TICK).await;
+            self.change(|Troubles { log, reports, absences }| {
+                let troubles = log.iter_mut().chain(reports.values_mut());
+                for age in troubles.map(|trouble| &mut trouble.age).chain(absences.values_mut()) {
+                    *age += TICK;
+                }
+                reports.retain(|_, report| report.age < OUTAGE_REPORT_KEPT.get());
+                absences.retain(|resource, age| *age < ABSENCE_KEPT.get() && !is_attached(resource));
+            });
+        }
+    }
+
+    /// Changes the troubles, and declares those that have outlasted the patience.
+    fn change(&self, change: impl FnOnce(&mut Troubles)) {
+        let mut troubles = self.troubles();
+        change(&mut troubles);
+
+        let mut outages = Outages::default();
+        if let Some(log) = troubles.log.as_ref().filter(|log| log.age >= self.patience) {
+            outages.add_log(&log.problem);
+        }
+        for ((resource, instance), report) in &troubles.reports {
+            outages.add_resource(resource, *instance, &report.problem);
+        }
+        for (resource, _) in troubles.absences.iter().filter(|(_, age)| **age >= self.patience) {
+            outages.add_resource(resource, InstanceId::NIL, "no participant is attached for it");
+        }
+
+        self.declared.send_if_modified(|declared| {
+            let before = std::mem::replace(declared, outages);
+            before != *declared
+        });
+    }
+
+    /// Each change leaves the data valid, so a lock poisoned by a panic can be used.
+    fn troubles(&self) -> MutexGuard<'_, Troubles> {
+        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,66 @@
+//! Ends the statements that wait for a lock of a stalled transaction, which keeps that lock until a database or the log is back.
+//!
+//! Coordinators do this for branches. But most statements of a gateway's clients belong to no branch, and would take all of
+//! their workers just the same.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use pactum::Resource as _;
+use pactum_timers::gateway::{STALLED_LOCKS_EVERY, STALLED_LOCKS_WITHIN};
+use tokio::time::{sleep, timeout};
+
+use crate::refusals;
+use crate::shared::{Served, Shared};
+
+/// While statements run into such locks, the databases are looked at this many times as often.
+const HASTE: u32 = 10;
+
+/// For how many looks that lasts after each statement that was ended.
+const HASTY_LOOKS: u32 = 100;
+
+/// Runs as long as the gateway. The databases are asked nothing while no part is down.
+pub(crate) async fn watch(shared: Arc<Shared>) {
+    let mut hasty_looks: u32 = 0;
+    loop {
+        sleep(STALLED_LOCKS_EVERY.get() / if hasty_looks > 0 { HASTE } else { 1 }).await;
+        hasty_looks = hasty_looks.saturating_sub(1);
+        if shared.pactum.stalled(Vec::new()).await.is_none() {
+            continue;
+        }
+
+        let databases = shared.databases();
+        let mut looks = Vec::new();
+        for served in &databases {
+            looks.push(timeout(STALLED_LOCKS_WITHIN.get(), end_waits(&shared, served)));
+        }
+        if join_all(looks).await.contains(&Ok(true)) {
+            hasty_looks = HASTY_LOOKS;
+        }
+    }
+}
+
+/// Returns whether a statement of our clients was waiting.
+async fn end_waits(shared: &Shared, served: &Served) -> bool {
+    let resource = served.database.resource();
+    let waits = resource.waiting_for_prepared().await;
+    if waits.is_empty() {
+        return false;
+    }
+    let holders = waits.iter().map(|(_, holder)| *holder).collect();
+    let stalled = shared.pactum.stalled(holders).await.unwrap_or_default();
+
+    let mut has_found = false;
+    for (process, holder) in waits {
+        let Some(outage) = stalled.get(&holder) else { continue };
+        // A session's key begins with the id of its server process.
+        let keys = shared.keys();
+        let session =
+            keys.iter().find(|(key, it)| key.starts_with(&process.to_be_bytes()) && it.is_at(served.name()));
+        if let Some((_, session)) = session {
+            session.stalled.send_replace(Some(refusals::stalled_lock(resource.name(), holder, outage)));
+            has_found = true;
+        }
+    }
+    has_found
+}

@@ -1,0 +1,126 @@
+//! Pings one resource. When it has been away for the patience, this declares an [outage](pactum_core::outage), to the
+//! requests of this process and to all coordinators.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use pactum_core::outage::describe;
+use pactum_proto::v1;
+use pactum_proto::v1::outages_service_client::OutagesServiceClient;
+use pactum_timers::sdk::{PING_INTERVAL, PING_TIME_MAX, PING_USUAL, REPORT_ANSWER};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::Shared;
+use super::availability::Availability;
+use super::erased::DynResource;
+use super::hooks::caught;
+
+/// The shortest pause after a failed ping. However many requests ask, a server that is starting is not flooded.
+const RETRY_MIN: Duration = Duration::from_millis(20);
+
+/// How often coordinators are reminded of an outage.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+const NO_ANSWER: &str = "it does not answer";
+
+struct Pinger<'a> {
+    resource: &'a dyn DynResource,
+    shared: &'a Shared,
+    availability: Arc<Availability>,
+}
+
+/// Runs until the participant stops.
+pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
+    shared.stop.run_until_cancelled(watch_over(&*resource, &shared)).await;
+    // No ping would end an outage any more.
+    shared.availabilities.of(resource.name()).state.send_modify(|state| state.outage = None);
+}
+
+async fn watch_over(resource: &dyn DynResource, shared: &Shared) {
+    let pinger = Pinger { resource, shared, availability: shared.availabilities.of(resource.name()) };
+    loop {
+        sleep(PING_INTERVAL.get()).await;
+        let problem = watch::Sender::new(String::from(NO_ANSWER));
+        tokio::select! {
+            biased;
+            () = pinger.ping_until_answered(&problem) => pinger.end_outage().await,
+            never = pinger.declare_outage(&problem) => match never {},
+        }
+    }
+}
+
+impl Pinger<'_> {
+    async fn ping_until_answered(&self, problem: &watch::Sender<String>) {
+        let state = &self.availability.state;
+        loop {
+            let mut ping = pin!(timeout(PING_TIME_MAX.get(), caught(self.resource.check_reachable())));
+            let prompt = timeout(PING_USUAL.get(), &mut ping).await.ok();
+            let is_silent = prompt.is_none();
+            state.send_if_modified(|state| std::mem::replace(&mut state.is_silent, is_silent) != is_silent);
+
+            let answer = match prompt {
+                Some(answer) => answer,
+                None => ping.await,
+            };
+            problem.send_replace(match answer {
+                // A hook that panics says nothing about the resource.
+                Ok(Ok(Ok(())) | Err(_)) => return,
+                Ok(Ok(Err(error))) => error.to_string(),
+                Err(_elapsed) => String::from(NO_ANSWER),
+            });
+            state.send_modify(|state| state.failed_pings += 1);
+
+            if !is_silent {
+                sleep(RETRY_MIN).await;
+                timeout(PING_INTERVAL.get() / 4, self.availability.ping_wanted.notified()).await.ok();
+            }
+        }
+    }
+
+    /// Waits for the patience, and then keeps the outage declared.
+    async fn declare_outage(&self, problem: &watch::Sender<String>) -> Infallible {
+        let resource = self.resource.name();
+        self.shared.availabilities.patience.run_out().await;
+        tracing::warn!(%resource, problem = *problem.borrow(), "a resource is down: requests that need it fail at once");
+
+        loop {
+            let problem = problem.borrow().clone();
+            let outage = describe(resource, &problem);
+            self.availability.state.send_modify(|state| state.outage = Some(Arc::clone(&outage)));
+            self.report(&problem).await;
+            // After the report, so that the coordinator does not wait for the resource when these transactions abort.
+            self.availability.interrupt_users(&outage);
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    async fn end_outage(&self) {
+        let state = &self.availability.state;
+        if state.borrow().outage.is_some() {
+            // Requests wait until the coordinators know, which would abort their branches otherwise.
+            state.send_modify(|state| state.is_silent = false);
+            self.report("").await;
+            state.send_modify(|state| state.outage = None);
+            tracing::info!(resource = %self.resource.name(), "a resource is back");
+        }
+    }
+
+    /// A coordinator that misses a report waits for the resource, or forgets the outage by itself.
+    async fn report(&self, problem: &str) {
+        let request = v1::ReportOutageRequest {
+            instance: self.shared.instance.as_uuid().as_bytes().to_vec(),
+            resource: self.resource.name().to_string(),
+            problem: problem.to_owned(),
+        };
+        let connections = self.shared.connections.lock().clone().into_values();
+        let reports = connections.map(|connection| {
+            let request = request.clone();
+            async move { OutagesServiceClient::new(connection).report_outage(request).await }
+        });
+        timeout(REPORT_ANSWER.get(), join_all(reports)).await.ok();
+    }
+}

@@ -1,0 +1,65 @@
+//! What a transaction does while a part that it needs is down. [`crate::outage`] has the rule.
+
+use std::sync::Arc;
+
+use super::{State, Step, Transaction};
+use crate::coordinator::is_own_register;
+use crate::id::Branch;
+use crate::outage::Outages;
+use crate::vote::{AbortCause, AbortReason, Vote};
+
+impl Transaction {
+    /// The outage that keeps this transaction from its end.
+    pub(in crate::coordinator) fn outage<'a>(&self, outages: &'a Outages) -> Option<&'a Arc<str>> {
+        let unfinished = || {
+            let branches = self.branches.work();
+            branches.filter(|state| state.outcome.is_none() && state.vote() != Some(&Vote::ReadOnly))
+        };
+        let of_instance = || unfinished().find_map(|state| outages.of_instance(&state.branch));
+
+        match self.state {
+            // Long work may outlast the outage of the log. A gateway's branch would be prepared meanwhile.
+            State::Active => of_instance().or(outages.of_log().filter(|_| self.prepares_early())),
+            State::Preparing => of_instance().or(outages.of_log().filter(|_| self.needs_log(None))),
+            State::OnePhase { .. } => of_instance(),
+            State::Proposing { .. } | State::Closing { .. } => outages.of_log(),
+            State::Settling { .. } | State::Committing => {
+                unfinished().find_map(|state| outages.of_resource(&state.branch.resource))
+            }
+            State::Aborting { .. } | State::Over(_) | State::Dropped => None,
+        }
+    }
+
+    /// Whether the log is the register of these branches, with `added` among them.
+    pub(super) fn needs_log(&self, added: Option<&Branch>) -> bool {
+        let mut branches = self.branches.iter().map(|state| &state.branch).chain(added).peekable();
+        branches.peek().is_some() && !is_own_register(branches)
+    }
+
+    /// Lets no caller wait for a part that is down. Runs after each step.
+    pub(in crate::coordinator) fn heed_outages(&mut self, step: &mut Step<'_>) {
+        if step.outages.is_empty() {
+            return;
+        }
+
+        if let Some(outage) = self.outage(step.outages) {
+            let reason = AbortReason::caused_by(AbortCause::Outage, outage);
+            #[cfg(pactum_mutants)]
+            if step.config.plays(crate::coordinator::Mutant::OutageAbortsProposed) && self.is_undecided() {
+                self.abort(reason.clone(), step);
+            }
+            self.abort_if_undecided(reason, step);
+            if !matches!(self.state, State::Aborting { .. }) {
+                self.bound_passed(step);
+            }
+        }
+
+        // The answer to an abort still waits for the healthy branches. The others inquire when they are back (law 3).
+        if matches!(self.state, State::Aborting { .. }) {
+            for state in self.branches.iter_mut() {
+                state.not_attached |= step.outages.of_instance(&state.branch).is_some();
+            }
+            self.check_finished(step);
+        }
+    }
+}
