@@ -70,6 +70,7 @@ LAYERS = {
     "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies"),
     "effects_gauntlet": Layer("the same with payments and messages", f"{SEEDED} {TEST} system effects_gauntlet::"),
     "keys_gauntlet": Layer("the same with repeated requests and failovers", f"{SEEDED} {TEST} system keys_gauntlet::"),
+    "traffic": Layer("failed and slow requests in deploys and outages", "tests/checks/traffic"),
     "brokers": Layer("the relay with replicated NATS 2.10, and with Kafka", "tests/checks/brokers"),
     "backups": Layer("twenty dumps under load", f"{LARGE} {TEST} cli runbooks::backup"),
     "provider": Layer("a server as a provider gives it, by the manual alone", "tests/checks/provider"),
@@ -120,7 +121,7 @@ LAYERS = {
 FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages", "provider")},
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
-    **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book")},
+    **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
     # At full size, a single gauntlet takes up to an hour.
     **{name: layer.shortened() for name, layer in LAYERS.items() if name.endswith("gauntlet")},
 }

@@ -29,6 +29,7 @@ pub mod process;
 pub mod python;
 pub mod rewrite;
 pub mod role;
+pub mod traffic;
 pub mod ways;
 
 pub use pactum_process::wait;

@@ -1,0 +1,121 @@
+"""Requests that arrive at a steady rate, whether or not the earlier ones are answered."""
+
+import contextlib
+import http.client
+import math
+import random
+import threading
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from runbooks.support import LIMIT
+
+from .sites import DATABASES, Site
+
+#: A request is slow after so many seconds, including its wait for a worker.
+SLOW = 1.0
+
+
+@dataclass(frozen=True)
+class Kind:
+    """What a request does. The package `shops` explains modes and steps."""
+
+    name: str
+    mode: str
+    steps: str
+
+    @property
+    def databases(self) -> set[str]:
+        return {name for name in DATABASES if name in self.steps}
+
+    @property
+    def written(self) -> set[str]:
+        return {name for name in self.databases if f"read-{name}" not in self.steps}
+
+
+def kinds(failed: str | None) -> list[Kind]:
+    """Eight kinds of request, which are equally frequent."""
+    # Pactum cannot free a worker whose local transaction waits for a silent database.
+    healthy = "stock" if failed == "orders" else "orders"
+    single = [f"{action}-{name}" for name in DATABASES for action in ("read", "write")]
+    return [
+        Kind("none", "local", "nothing"),
+        Kind("local", "local", f"write-{healthy}"),
+        *(Kind(step, "atomic", step) for step in single),
+        Kind("several", "atomic", "write-orders,write-stock,pause"),
+        Kind("invoice", "atomic", "invoice-orders,write-stock"),
+    ]
+
+
+@dataclass
+class Request:
+    number: int
+    kind: Kind
+    arrived: float
+    seconds: float = math.inf
+    #: 0 if there is no answer.
+    status: int = 0
+    text: str = "no answer"
+
+    @property
+    def has_failed(self) -> bool:
+        return self.status != 200
+
+    @property
+    def is_slow(self) -> bool:
+        return self.seconds > SLOW
+
+
+class Load:
+    def __init__(self, site: Site, rate: float, failed: str | None) -> None:
+        self.requests: list[Request] = []
+        self._site, self._rate, self._kinds = site, rate, kinds(failed)
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Sends requests during the block, and then waits for their answers."""
+        stop = threading.Event()
+        arrivals = threading.Thread(target=self._arrive, args=[stop], daemon=True)
+        arrivals.start()
+        try:
+            yield
+        finally:
+            stop.set()
+        arrivals.join()
+
+    def wait_calm(self) -> float | None:
+        """Waits until new requests of all kinds succeed in time. Returns the seconds before the first of them."""
+        began, first, enough = time.monotonic(), len(self.requests), 4 * len(self._kinds)
+        while time.monotonic() < began + LIMIT:
+            time.sleep(0.25)
+            streak: list[Request] = []
+            for request in self.requests[first:]:
+                streak = [] if request.has_failed or request.is_slow else [*streak, request]
+                if len(streak) == enough:
+                    return streak[0].arrived - began
+        return None
+
+    def _arrive(self, stop: threading.Event) -> None:
+        due, senders, dice = time.monotonic(), [], random.Random(0)
+        while not stop.is_set():
+            for kind in dice.sample(self._kinds, len(self._kinds)):
+                due += 1 / self._rate
+                time.sleep(max(0, due - time.monotonic()))
+                self.requests.append(Request(len(self.requests), kind, due))
+                senders.append(threading.Thread(target=self._send, args=[self.requests[-1]], daemon=True))
+                senders[-1].start()
+
+        for sender in senders:
+            sender.join()
+
+    def _send(self, request: Request) -> None:
+        mode = "local" if self._site.is_plain else request.kind.mode
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._site.port, timeout=LIMIT)) as connection:
+            try:
+                connection.request("POST", f"/{mode}/{request.number}/{request.kind.steps}")
+                response = connection.getresponse()
+                request.status, request.text = response.status, response.read().decode()
+            except (OSError, http.client.HTTPException) as error:
+                request.text = f"no answer: {error!r}"
+        request.seconds = time.monotonic() - request.arrived
