@@ -81,6 +81,14 @@ class Process:
             if pipe is not None:
                 pipe.close()
 
+    def terminate(self) -> None:
+        """Sends SIGTERM."""
+        self._child.terminate()
+
+    def wait(self) -> int:
+        """Waits for its end, and returns its exit code."""
+        return self._child.wait(PATIENCE)
+
     def freeze(self) -> None:
         """Its connections stay open, and it answers no more."""
         self._child.send_signal(signal.SIGSTOP)

@@ -281,6 +281,7 @@ def work():
     with pactum.transaction(), database.begin():
         pass
 
+pactum._participant.OPEN_WAIT = 0.1
 waits, database = threading.Event(), Database("orders", sys.argv[2])
 pactum.connect(sys.argv[1], databases=[database])
 threading.Thread(target=work, daemon=True).start()
@@ -292,7 +293,7 @@ def test_the_end_of_the_process_waits_for_no_standby(coordinator: Coordinator, o
     """A PREPARE waits for it without a limit."""
     command = [sys.executable, "-c", STUCK, coordinator.url, orders.url]
     result = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
-    assert (result.returncode, result.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "some work did not end in time: its open branches abort\n")
 
 
 def test_threads_at_once(shop: Shop, orders: Database, stock: Database) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import contextlib
 import os
 import time
@@ -15,6 +14,7 @@ from types import TracebackType
 from typing import Literal, get_args
 from weakref import WeakSet
 
+from . import _exit
 from ._channel import CallFailed, Target, Tls, jitter, short
 from ._context import BRANCHES_MAX, Context, active
 from ._coordinators import Coordinators
@@ -77,6 +77,7 @@ class Pactum:
         if self._participant is not None:
             use_grpc(self)
             _participants.add(self._participant)
+            _exit.finish_at_exit(self._participant)
 
     def targets(self) -> list[Target]:
         """The coordinators to ask, in this order."""
@@ -107,8 +108,9 @@ class Pactum:
         return self._participant is None or self._participant.wait_for_prepared(timeout, own=False)
 
     def close(self) -> None:
-        """Stops taking part. Work in progress aborts. Prepared work gets 5 s to end, or is ended after the next start.
+        """Refuses new work, waits for the work that has begun, and stops taking part.
 
+        Open work gets 10 s, and then aborts. Prepared work gets 5 s more, and is then left to another process.
         With asyncio, use ``async with`` instead: this blocks.
         """
         global _default
@@ -117,6 +119,9 @@ class Pactum:
         if self._process != os.getpid():
             return  # Its threads and connections are those of the parent.
         self._closed = True
+        if self._participant is not None:
+            self._participant.finish(for_good=True)
+
         until = time.monotonic() + _CLOSE_WAIT
         targets = self.targets()
         detached = self._participant is None or self._participant.close(until)
@@ -263,18 +268,29 @@ class Transaction:
         self._context = None
         return context
 
+    @_exit.request()
     def _begin(self) -> Context:
+        since = time.monotonic()
         if self._pactum._closed:
             raise Refused("the connection to the coordinators was closed")
         use_grpc(self._pactum)
         self._owner, id = self._pactum._coordinators.begin(self._request, min(self._timeout, _ANSWER_WAIT))
         context = Context(id, self._timeout)
-        context._is_origin = True
+        context._is_origin, context._since = True, since
+        if participant := self._pactum._participant:
+            participant.note_transaction(context)
         if self._pactum._is_strict:
             context._make_strict()
         return context
 
     def _end(self, context: Context, error: BaseException | None) -> None:
+        try:
+            self._commit_or_abort(context, error)
+        finally:
+            if participant := self._pactum._participant:
+                participant.forget_transaction(context)
+
+    def _commit_or_abort(self, context: Context, error: BaseException | None) -> None:
         branches, may_miss, _ = context._branch_set()
         failure = context._objection()
         if may_miss and not branches:
@@ -482,12 +498,6 @@ def _connected() -> Pactum:
     return _default
 
 
-@atexit.register
-def _finish() -> None:
-    for participant in list(_participants):
-        participant.finish()
-
-
 def _forked() -> None:
     # The threads and connections of the parent do not work here.
     global _default
@@ -495,6 +505,7 @@ def _forked() -> None:
         for database in participant.databases.values():
             database.forget()
     _participants.clear()
+    _exit.forked()
     _default = None
 
 

@@ -46,7 +46,9 @@ class Context:
 
     def __init__(self, id: TransactionId, time_left: float) -> None:
         self._id = id
-        self._deadline = time.monotonic() + min(time_left, spelling.TIME_LEFT_MAX)
+        #: When the transaction or the request began in this process.
+        self._since = time.monotonic()
+        self._deadline = self._since + min(time_left, spelling.TIME_LEFT_MAX)
         self._lock = threading.Lock()
         self._branches: dict[int, Branch] = {}
         #: Those that do not merely stand for a call.

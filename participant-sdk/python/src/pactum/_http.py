@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping
+from functools import partial
 from typing import Any, TypeVar
 
+from . import _exit
 from ._context import Context, active
 from ._failure import Failure
 from ._spelling import ABORTED_HEADER, CONTEXT_HEADER, ENLISTED_HEADER
@@ -94,6 +97,8 @@ class AsgiMiddleware:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] == "lifespan":
+            receive = partial(_lifespan_event, receive)
         headers = scope.get("headers", []) if scope["type"] == "http" else []
         values = [value.decode("latin-1") for name, value in headers if name == CONTEXT_HEADER.encode()]
         if not values:
@@ -105,7 +110,8 @@ class AsgiMiddleware:
         context._tasks.note_owner()
         response, token = _Response(context, send), active.set(context)
         try:
-            await self._app(scope, receive, response.send)
+            with _exit.request():
+                await self._app(scope, receive, response.send)
         except BaseException as error:
             context._request_failed(Failure.of("the request", error))
             if isinstance(error, Exception):
@@ -117,6 +123,14 @@ class AsgiMiddleware:
             # It runs in a task of its own. If it fails after the response, that could not abort the transaction.
             context._request_failed(Failure("the request ended before a block that had joined its transaction"))
         await response.flush()
+
+
+async def _lifespan_event(receive: Receive) -> MutableMapping[str, Any]:
+    """Holds the shutdown back until the branches have ended. They need the event loop, and uvicorn skips atexit."""
+    event = await receive()
+    if event["type"] == "lifespan.shutdown":
+        await asyncio.to_thread(_exit.finish)
+    return event
 
 
 async def _plain(status: int, text: str, send: Send) -> None:
@@ -200,7 +214,8 @@ class WsgiMiddleware:
 
         token = active.set(context)
         try:
-            body = self._app(environ, start)
+            with _exit.request():
+                body = self._app(environ, start)
         except BaseException as error:
             context._request_failed(Failure.of("the request", error))
             if isinstance(error, Exception):

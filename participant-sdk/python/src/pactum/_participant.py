@@ -20,9 +20,10 @@ from weakref import WeakValueDictionary
 import psycopg
 
 from ._channel import Target, short
-from ._context import Context
+from ._context import Context, active
 from ._control import HookError
 from ._examine import examine
+from ._exit import has_request_from_before
 from ._failure import Failure, is_conflict
 from ._local import LocalWork
 from ._log import log
@@ -51,8 +52,12 @@ QUARANTINE_TURNS = 3
 TOLD_WITHIN = 0.25
 #: How many branches of one database are prepared, or ended, at the same time.
 HOOKS_MAX = 16
-#: How long the end of the process waits for prepared branches.
+#: How long the end of the process waits for open work, and how often it looks.
+OPEN_WAIT, LOOK_AGAIN = 10.0, 0.02
+#: How long it then waits for prepared branches.
 FINISH_WAIT = 5.0
+#: How long gRPC gets to send the last acknowledgement, if the process exits with its streams open.
+LAST_ANSWERS = 0.2
 #: How long to wait for a coordinator to end its side of a stream.
 STREAM_END_WAIT = 2.0
 
@@ -104,6 +109,8 @@ class Participant:
         # Of their own: a branch may have to end before another can be prepared.
         self._preparing = {name: Threads(HOOKS_MAX, "pactum-prepare") for name in self.databases}
         self._ending = {name: Threads(HOOKS_MAX, "pactum-end") for name in self.databases}
+        for threads in (self.threads, *self._preparing.values(), *self._ending.values()):
+            threads.keep_one()
         self.stopping = threading.Event()
         self.cluster = ""
         #: The last transactions that were committed here, as incarnation and gid.
@@ -111,6 +118,11 @@ class Participant:
         self.draining = False
         self.closing = False
         self._finishing = False
+        #: When each running call of `finish` began.
+        self._leaving: list[float] = []
+        #: When a branch ended last.
+        self._last_end = 0.0
+        self._transactions: WeakValueDictionary[bytes, Context] = WeakValueDictionary()
         self._branches: dict[Key, Branch] = {}
         self._ended: deque[Key] = deque()
         #: For each transaction and database.
@@ -161,21 +173,68 @@ class Participant:
             self.changed.wait_for(lambda: self.stopping.is_set() or have_ended(), seconds)
             return have_ended()
 
-    def finish(self) -> None:
-        """Gives prepared branches some time to end. A program that runs only briefly would leave them for ever."""
-        self._finishing = True
-        if not self.stopping.is_set() and not self.wait_for_prepared(FINISH_WAIT, own=True):
-            log.warning("prepared branches keep their locks until a process with their database runs")
+    def note_transaction(self, context: Context) -> None:
+        """This process has begun a transaction. A stop waits for it, although it may have no branch yet."""
+        with self._lock:
+            self._transactions[context._id.gid] = context
 
-    def close(self, until: float) -> bool:
-        """Stops, and returns whether all streams have ended. What stays prepared is ended after the next start."""
+    def forget_transaction(self, context: Context) -> None:
+        """A transaction of this process has its outcome."""
+        with self._lock:
+            self._transactions.pop(context._id.gid, None)
+
+    def finish(self, *, for_good: bool = False) -> None:
+        """Refuses new work, and gives the work that has begun some time to end.
+
+        Afterwards new work is taken again, since the program's own last steps may follow, unless this is `for_good`.
+        """
+        if self.stopping.is_set():
+            return
+        since, self._finishing = time.monotonic(), True
+        self._leaving.append(since)
+
+        while self._has_open_work(since):
+            if time.monotonic() > since + OPEN_WAIT:
+                log.warning("some work did not end in time: its open branches abort")
+                break
+            time.sleep(LOOK_AGAIN)
+        if for_good:
+            self._stop_open_work()
+
+        if not self.wait_for_prepared(FINISH_WAIT, own=True):
+            log.warning("prepared branches keep their locks until a process with their database runs")
+        if not for_good:
+            time.sleep(max(0, self._last_end + LAST_ANSWERS - time.monotonic()))
+        self._leaving.remove(since)
+
+    def _open_work(self) -> list[tuple[bytes, LocalWork]]:
+        """The work that has not voted, each with its gid."""
+        with self._lock:
+            return [(gid, work) for (gid, _, _), branch in self._branches.items() if (work := branch.work) is not None]
+
+    def _has_open_work(self, since: float) -> bool:
+        """Whether work from before this moment is still to vote. That of the caller cannot, while it waits here."""
+        own = context._id.gid if (context := active.get()) else None
+        if own is None and has_request_from_before(since):
+            return True
+        with self._lock:
+            gids = [gid for gid, context in self._transactions.items() if context._since <= since and context.time_left]
+            gids += [gid for gid, work in self._open_work() if work.time_left]
+        return any(gid != own for gid in gids)
+
+    def _is_too_late(self, context: Context) -> bool:
+        """Whether a stop keeps this transaction or request from adding a branch."""
+        is_new = any(since < context._since for since in self._leaving)
+        return is_new and all(gid != context._id.gid for gid, _ in self._open_work())
+
+    def _stop_open_work(self) -> None:
         with self._lock:
             self.closing = True
-            branches = list(self._branches.values())
-        for branch in branches:
-            if (work := branch.work) is not None and branch.vote is None:
-                work.stop("the service stopped")
-        self.finish()
+        for _, work in self._open_work():
+            work.stop("the service stopped")
+
+    def close(self, until: float) -> bool:
+        """Stops after `finish`, and returns whether all streams have ended."""
         self.stopping.set()
         with self.changed:
             streams = list(self.streams)
@@ -266,6 +325,8 @@ class Participant:
         with self._lock:
             if self.closing:
                 raise Refused("the connection to the coordinators was closed")
+            if self._leaving and self._is_too_late(context):
+                raise Refused("the service is stopping, and takes no new work")
             if key in self._branches or wire.id in context._branches:
                 raise Refused("the transaction already has a branch with this id: the random numbers repeat")
             self._branches[key] = Branch(id, work.database, work=work, continues=bool(work.name))
@@ -354,8 +415,8 @@ class Participant:
                 known = branch.outcome == types.BRANCH_OUTCOME_ABORTED
             else:
                 known = branch.outcome == types.BRANCH_OUTCOME_COMMITTED and same_execution(branch.evidence, decided)
-            # A scan has found it prepared if a coordinator was asked, whatever is remembered.
-            if stream is None or not known:
+            # A scan has found it prepared if a coordinator was asked, unless it has ended since the question.
+            if not known or (stream is None and time.monotonic() - branch.changed >= SCAN_INTERVAL / 2):
                 name = self._name(id, wire.id)
                 try:
                     if decided is None:
@@ -387,6 +448,7 @@ class Participant:
             if branch.outcome is None:
                 self._ended.append((branch.id.gid, number, branch.database.name))
             branch.outcome, branch.work, branch.changed = outcome, None, time.monotonic()
+            self._last_end = branch.changed
             while len(self._ended) > REMEMBERED_MAX:
                 self._branches.pop(self._ended.popleft(), None)
             inherited = self._inherited[branch.database.name]
@@ -502,6 +564,8 @@ class Participant:
                 if branch.evidence is not None and same_execution(branch.evidence, evidence):
                     # That of the vote, which names an earlier position in the write-ahead log.
                     evidence = branch.evidence
+                if branch.vote is not None:
+                    wire.instance = self.instance
             streams = self._attached(id.incarnation)
             if streams and ((id.gid, wire.id) not in self._quarantined or turn % QUARANTINE_TURNS == 0):
                 asked[id.gid, wire.id] = evidence

@@ -399,6 +399,9 @@ class Postgres:
     def abort(self, name: str, prepared: Evidence | None) -> BranchOutcome:
         """Rolls a branch back, if it is prepared."""
         with self.control() as connection:
+            # Most aborts are of open work. A ROLLBACK PREPARED would put an error into the server's log.
+            if prepared is None and not ask(connection, "SELECT 1 FROM pg_prepared_xacts WHERE gid = %s", [name]):
+                return BRANCH_OUTCOME_ABORTED
             if self._end(connection, "ROLLBACK", name) or prepared is None:
                 return BRANCH_OUTCOME_ABORTED
             # We ended it and lost the answer, or somebody ended it by hand. On another server the next scan finds it.

@@ -20,6 +20,7 @@ from psycopg.pq import TransactionStatus
 
 from ._control import PLACE
 from ._exchange import Results, exchange, exchange_async, literal, row_of
+from ._exit import has_ended
 from ._guard import Guard
 from ._limit import limited
 from ._log import log
@@ -290,6 +291,10 @@ class LoopSession(Session):
             raise psycopg.OperationalError(_STOPPED)
         return asyncio.run_coroutine_threadsafe(work, self.loop)
 
+    def _is_left_behind(self) -> bool:
+        """Whether the program has ended with its event loop, so that no task can use the connection any more."""
+        return has_ended() and not self.loop.is_running()
+
     def _wait(self, work: Coroutine[Any, Any, T]) -> T:
         if self.blocks_its_loop():
             work.close()
@@ -309,6 +314,8 @@ class LoopSession(Session):
         self._wait(self.connection.cancel_safe(timeout=5))
 
     def run(self, query: str, seconds: float) -> Results:
+        if self._is_left_behind():
+            return exchange(self.connection, query, seconds)
         return self._wait(self.send(query, seconds))
 
     async def send(self, query: str, seconds: float) -> Results:
@@ -334,5 +341,5 @@ class LoopSession(Session):
             except Exception as error:
                 self._not_put_back(error)
 
-        if self._pool is not None:
+        if self._pool is not None and not self._is_left_behind():
             self._start(put_back(self._pool))

@@ -104,6 +104,10 @@ class Threads:
         self._pending = 0
         self._closed = False
 
+    def keep_one(self) -> None:
+        """Starts a thread now. Python 3.12 starts none while the program exits."""
+        self.start(lambda: None)
+
     def submit(self, work: Callable[..., Any], *args: Any) -> Future[Any]:
         """Runs it soon."""
         future: Future[Any] = Future()

@@ -1,0 +1,94 @@
+"""A worker that stops lets its branches end, and fails no caller."""
+
+from __future__ import annotations
+
+import signal
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import requests
+from conftest import Shop
+from support import PATIENCE, SERVICE, Coordinator, Database, Process, add, agree, eventually, free_address
+
+import pactum
+
+#: How long a caller works on after the service was told to stop.
+WORKS_ON = 0.7
+
+WORKER = """
+import asyncio, multiprocessing, sys, pactum
+
+def serve(how, coordinator, url, header):
+    database, context = pactum.Postgres("stock", url), pactum.Context.parse(header)
+    connected = pactum.connect(coordinator, databases=[database])
+    insert = "insert into ledger values ('a', '0', 0)"
+
+    async def work():
+        async with database.begin(context) as connection:
+            await connection.execute(insert)
+
+    if how == "asyncio":
+        asyncio.run(work())
+    else:
+        with database.begin(context) as connection:
+            connection.execute(insert)
+    print("ready", context.response_headers()[0][1], flush=True)
+    if how == "close":
+        connected.close()
+
+if sys.argv[1] == "fork":
+    multiprocessing.get_context("fork").Process(target=serve, args=sys.argv[1:]).start()
+else:
+    serve(*sys.argv[1:])
+"""
+
+
+@pytest.mark.parametrize("how", ["exit", "close", "asyncio", "fork"])
+def test_a_worker_ends_after_its_caller_has_committed(how: str, coordinator: Coordinator, stock: Database) -> None:
+    with pactum.connect(coordinator.url), pactum.transaction() as tx:
+        worker = Process(sys.executable, "-c", WORKER, how, coordinator.url, stock.url, tx.header())
+        tx.record([worker.address])
+        time.sleep(WORKS_ON)
+    with worker:
+        assert worker.wait() == 0
+    agree(stock, stock, ["a"])
+
+
+@pytest.mark.parametrize("kind", ["flask", "fastapi"])
+def test_sigterm_after_the_answer_fails_no_caller(kind: str, coordinator: Coordinator, stock: Database) -> None:
+    with Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service:
+        with pactum.connect(coordinator.url), pactum.carry(requests.Session()) as session, pactum.transaction():
+            session.post(f"http://{service.address}/a").raise_for_status()
+            service.terminate()
+            time.sleep(WORKS_ON)
+        assert service.wait() == -signal.SIGTERM
+    agree(stock, stock, ["a"])
+
+
+def test_close_lets_a_transaction_go_on_and_refuses_new_calls(
+    shop: Shop, coordinator: Coordinator, orders: Database
+) -> None:
+    participant = shop.pactum._participant
+    assert participant is not None
+    with ThreadPoolExecutor() as threads, pactum.Pactum([coordinator.url]) as caller:
+        with shop.pactum.transaction():
+            closing = threads.submit(shop.pactum.close)
+            eventually(lambda: bool(participant._leaving))
+            with pytest.raises(pactum.Refused, match="stopping"), caller.transaction(join=False), shop.stock.begin():
+                pass
+            with shop.orders.begin() as order:
+                add(order, "a")
+        closing.result(PATIENCE)
+    agree(orders, orders, ["a"])
+
+
+def test_an_abort_of_open_work_sends_no_statement_that_fails(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    ends: list[object] = []
+    monkeypatch.setattr(shop.orders, "_end", lambda *arguments: ends.append(arguments))
+    with pytest.raises(KeyError), pactum.transaction() as tx:
+        with shop.orders.begin(pactum.Context.parse(tx.header())) as order:
+            add(order, "a")
+        raise KeyError
+    assert ends == []
