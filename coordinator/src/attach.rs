@@ -230,7 +230,9 @@ impl SessionContext {
                 (id.gid, Input::Request(Request { gid: id.gid, starts: true, by, event, name: request, to }))
             }
             FromParticipant::Inquiry { id, branch, evidence } => {
-                let to = ReplyTo::Inquiry { id, branch: branch.id, outbox: session.outbox.clone() };
+                let is_only_found = branch.instance != session.instance;
+                let to =
+                    ReplyTo::Inquiry { id, branch: branch.id, is_only_found, outbox: session.outbox.clone() };
                 if !session.is_heard.load(Ordering::Relaxed) {
                     // The log may have lost a commit, and would then answer abort. So the participant must ask again.
                     to.send(Ok(CoreAnswer::Inquiry(InquiryAnswer::Wait { owner: id.incarnation })));

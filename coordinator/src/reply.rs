@@ -14,8 +14,8 @@ pub(crate) enum ReplyTo {
     Pipeline { call_id: u64, permit: OwnedSemaphorePermit, outbox: Outbox<ToApplication> },
     /// A participant's Enlist.
     Enlist { call_id: u64, outbox: Outbox<ToParticipant> },
-    /// A participant's Inquiry.
-    Inquiry { id: TransactionId, branch: BranchId, outbox: Outbox<ToParticipant> },
+    /// A participant's Inquiry. `is_only_found` if it has not enlisted the branch itself.
+    Inquiry { id: TransactionId, branch: BranchId, is_only_found: bool, outbox: Outbox<ToParticipant> },
 }
 
 impl ReplyTo {
@@ -34,7 +34,7 @@ impl ReplyTo {
             Self::Enlist { call_id, outbox } => {
                 hung_up(outbox.push(wire::enlist_answer(call_id, reply)).is_err());
             }
-            Self::Inquiry { id, branch, outbox } => {
+            Self::Inquiry { id, branch, outbox, .. } => {
                 // Without an answer, the participant repeats its inquiry.
                 if let Some(answer) = wire::inquiry_answer(id, branch, reply) {
                     hung_up(outbox.push(answer).is_err());

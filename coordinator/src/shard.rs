@@ -17,6 +17,7 @@ mod admission;
 mod backlog;
 mod handle;
 pub(crate) mod history;
+mod holders;
 mod inspect;
 mod owners;
 mod progress;
@@ -38,6 +39,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) use admission::Admission;
 pub(crate) use backlog::Backlog;
 pub(crate) use handle::{Gauge, Input, Request, Shards};
+pub(crate) use holders::Holders;
 pub(crate) use inspect::{Inspect, Phases, Selection};
 pub(crate) use owners::Owners;
 pub(crate) use progress::TransactionProgress;
@@ -99,6 +101,8 @@ pub(crate) struct Shard {
     pub(crate) own: Option<Incarnation>,
     /// Decisions that wait for room in an outbox.
     pub(crate) backlog: Backlog,
+    /// Who works on which decision.
+    pub(crate) holders: Holders,
     /// Recovered commits that have not finished.
     pub(crate) recovered: HashSet<Gid>,
     /// Counts one-shot calls, to distribute them among instances.
@@ -207,9 +211,13 @@ impl Shard {
     fn take(&mut self, input: Input, now: Timestamp) {
         match input {
             Input::Event(event, from) => {
-                if let Event::BranchFinished { id, branch, .. } | Event::BranchFailed { id, branch, .. } =
-                    &event
-                {
+                if let Event::BranchFinished { id, branch, .. } = &event {
+                    let has_copies =
+                        self.registry.sessions().of_resource(&branch.resource).any(|it| it.instance != from);
+                    self.holders.ended(id.gid, branch.id, has_copies, now);
+                    self.backlog.answered(id.gid, branch.id);
+                } else if let Event::BranchFailed { id, branch, .. } = &event {
+                    self.holders.failed(id.gid, branch.id, from, now);
                     self.backlog.answered(id.gid, branch.id);
                 }
                 let named = Refused::named_by(&event).map(|(kind, _, branch)| (kind, branch.clone()));
@@ -346,10 +354,14 @@ impl Shard {
                     }
                 }
                 Command::SendCommit { id, branch, evidence, attempt } => {
-                    self.deliver(Order { id, branch, commit: Some(evidence), attempt }, &sessions, now);
+                    self.deliver(
+                        Order { id, branch, commit: Some(evidence), attempt, to: None },
+                        &sessions,
+                        now,
+                    );
                 }
                 Command::SendAbort { id, branch, attempt } => {
-                    self.deliver(Order { id, branch, commit: None, attempt }, &sessions, now);
+                    self.deliver(Order { id, branch, commit: None, attempt, to: None }, &sessions, now);
                 }
                 Command::SendSettle { id, branch, attempt } => {
                     let _span = branch_span(id, &branch).entered();
@@ -420,6 +432,7 @@ impl Shard {
             self.decision_sent(order, &sessions, now);
         }
         drop(sessions);
+        self.holders.tidy(|gid| self.core.is_open(gid), now);
         self.journal.hand_over();
     }
 
@@ -441,7 +454,8 @@ impl Shard {
 
     /// Sends a decision, or keeps it until the participant's outbox has room. If no instance is attached, the order is
     /// dropped, since the core repeats it.
-    fn deliver(&mut self, order: Order, sessions: &Sessions, now: Timestamp) {
+    fn deliver(&mut self, mut order: Order, sessions: &Sessions, now: Timestamp) {
+        order.to = self.holders.choose(&order, sessions, now);
         if self.backlog.is_in_hand(&order, sessions, self.recovered.len(), now) {
             return;
         }
@@ -459,6 +473,7 @@ impl Shard {
 
     fn decision_sent(&mut self, order: &Order, sessions: &Sessions, now: Timestamp) {
         let Order { id, branch, .. } = order;
+        self.holders.sent(order, sessions, now);
         if self.recovered.contains(&id.gid) {
             self.backlog.taken(order, sessions, self.recovered.len(), now);
         }
@@ -474,6 +489,7 @@ impl Shard {
             tracing::error!(request = request.0, ?answer, "an answer without a request");
             return;
         };
+        let answer = self.unless_held_elsewhere(&to, answer);
         let tells = to.tells_an_application();
         to.send(if answer == Answer::Refused(Refusal::LogUnavailable) {
             self.progress.metrics().shed(Shed::Log);

@@ -260,6 +260,7 @@ async fn f5_a_participant_that_comes_back_to_more_than_its_outbox_holds_is_not_c
 /// C5: the instance that enlisted the branch is attached, but hangs. Another one finishes the branch.
 #[tokio::test]
 async fn c5_an_instance_that_hangs_is_passed_over() {
+    pactum_timers::coordinator::LEFT_TO_HOLDER.set(std::time::Duration::from_millis(200));
     let node = Node::start().await;
     let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
     let second = Committer::at(&node, "bank-a").await;

@@ -67,6 +67,7 @@ struct Inner {
     id: TransactionId,
     /// Whether the transaction was begun in this process, so that this context is the one that commits.
     own: bool,
+    since: Instant,
     deadline: Instant,
     traceparent: Option<Arc<str>>,
     enlisted: Mutex<Enlisted>,
@@ -164,6 +165,7 @@ impl Context {
             inner: Arc::new(Inner {
                 id,
                 own,
+                since: now(),
                 deadline: now() + time_left.min(TIME_LEFT_MAX),
                 traceparent: traceparent.map(Into::into),
                 enlisted: Mutex::default(),
@@ -194,6 +196,11 @@ impl Context {
     /// Whether the transaction was begun in this process.
     pub(crate) fn is_own(&self) -> bool {
         self.inner.own
+    }
+
+    /// When the transaction or the call began in this process.
+    pub(crate) fn since(&self) -> Instant {
+        self.inner.since
     }
 
     /// The transaction's id.

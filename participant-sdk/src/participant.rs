@@ -35,7 +35,7 @@ use pactum_core::id::{Cluster, Incarnation, InstanceId, NameError, ResourceName}
 use pactum_core::participant as core;
 use pactum_timers::sdk::{DECISION_PATIENCE, OWNER_GRACE, QUARANTINE_INTERVAL, SCAN_INTERVAL, STOP_WAIT};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -49,6 +49,7 @@ use crate::observe::Observer;
 use crate::session::driver::Driver;
 pub use crate::session::enlister::{EnlistError, Enlister};
 use crate::session::erased::DynResource;
+use crate::session::leaving::{Gate, Leaving, all_done};
 use crate::session::members::{Follower, Sessions};
 use crate::session::reported::Reported;
 use crate::session::resource::{Registration, Resource};
@@ -232,9 +233,37 @@ impl Participant {
         self.shared.is_draining()
     }
 
-    /// Stops the participant. It takes no new branches, aborts open ones, waits for running hooks (at most
-    /// the shutdown grace) and reports their results. Prepared branches stay prepared.
-    pub async fn shutdown(self) {
+    /// Stops the participant. It refuses new work, and waits until its open and prepared branches have ended, also those of
+    /// calls that it has answered. After the [shutdown grace](ParticipantBuilder::shutdown_grace), open branches abort, and
+    /// prepared ones are left to another process.
+    pub async fn shutdown(mut self) {
+        let began = Instant::now();
+        let leaving = self.leave(Gate::Participant);
+        if timeout(self.shutdown_grace, async { all_done(vec![leaving.await]).await }).await.is_err() {
+            warn!(
+                "some branches did not end in time: open ones abort, and prepared ones are left to another process"
+            );
+        }
+
+        // The aborts need a moment, even if the grace is used up.
+        let least = self.shutdown_grace.min(STOP_WAIT.get());
+        self.shutdown_grace = self.shutdown_grace.saturating_sub(began.elapsed()).max(least);
+        self.stop().await;
+    }
+
+    /// Begins to refuse new work. The receiver tells whether the earlier work has ended.
+    pub(crate) fn leave(&self, gate: Gate) -> impl Future<Output = watch::Receiver<bool>> + use<> {
+        let ((leaving, is_done), inputs) = (Leaving::new(gate), self.shared.inputs.clone());
+        async move {
+            inputs.send(Input::Leave(leaving)).await.ok();
+            is_done
+        }
+    }
+
+    /// Aborts open branches, waits for running hooks, and stops. For the gateway, which has waited for its branches itself; no
+    /// part of the SDK's interface.
+    #[doc(hidden)]
+    pub async fn stop(self) {
         let (idle, all_ended) = oneshot::channel();
         let stopped = async {
             if self.shared.inputs.send(Input::Stop { idle }).await.is_ok() {
@@ -377,7 +406,7 @@ impl ParticipantBuilder {
         self
     }
 
-    /// How long [`Participant::shutdown`] waits for running hooks. Default: 10 s. With a longer time fewer
+    /// How long [`Participant::shutdown`] waits for branches and hooks. Default: 10 s. With a longer time fewer
     /// branches are left to end after a restart.
     pub fn shutdown_grace(mut self, grace: Duration) -> Self {
         self.shutdown_grace = grace;

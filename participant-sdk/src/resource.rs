@@ -3,9 +3,13 @@
 //! A [`Resource`] is a database, or anything else that can promise a change and later apply or undo it. Use
 //! [`PostgresResource`], or implement the trait yourself.
 //!
-//! The SDK calls one hook at a time for each branch. It may call a hook again after a crash, a lost answer or
-//! a restart. It never asks to undo a decision. A panic in `prepare` is a no vote. After a panic in `commit`
-//! or `abort` the hook is called again.
+//! In a healthy system, each hook runs once for a branch, however many copies of the service run. A hook may run again after
+//! an error, a crash, a lost answer or a restart. The SDK never asks to undo a decision. A panic in `prepare` is a no vote.
+//! After a panic in `commit` or `abort` the hook is called again.
+//!
+//! One process calls one hook at a time for each branch. But `commit` or `abort` can run in two processes at once: if the
+//! first has taken more than 10 s or has lost its coordinator, and after an error or a crash. Nobody can tell a slow process
+//! from one that hangs. So the store must check and end a branch in one atomic step.
 //!
 //! A hook may wait as long as it needs, but it must not block its thread: that delays other hooks. Run
 //! blocking or long computations in `tokio::task::spawn_blocking`.

@@ -25,6 +25,7 @@ pub(crate) mod erased;
 pub(crate) mod examine;
 pub(crate) mod hooks;
 mod inquiries;
+pub(crate) mod leaving;
 pub(crate) mod members;
 mod operators;
 mod owners;
@@ -41,7 +42,7 @@ pub(crate) mod turns;
 pub(crate) mod waits;
 pub(crate) mod wire;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -58,6 +59,7 @@ use self::batch::Outgoing;
 pub(crate) use self::calls::CallContexts;
 pub(crate) use self::checks::check;
 use self::enlists::Reply;
+use self::leaving::{Leaving, Origin};
 use self::reported::Reported;
 use self::resource::Registration;
 use self::status::{Quarantined, SessionStatus};
@@ -86,6 +88,8 @@ pub(crate) enum Input {
     HooksEnded(Vec<Event>),
     /// A scan found branches.
     Found(Vec<Event>),
+    /// A scan has ended, and these are all the branches that it found.
+    Listed { resource: ResourceName, keys: BTreeSet<BranchKey> },
     /// A resource has lost a branch whose commit was acknowledged.
     Lost { id: TransactionId, branch: Branch, outcome: HeuristicOutcome },
     /// The branches that wait for locks at a resource now.
@@ -93,10 +97,19 @@ pub(crate) enum Input {
     /// The answer to an operator's question.
     Answered { to: SessionId, message: v1::ParticipantMessage },
     /// A request to enlist local work.
-    Enlist { id: TransactionId, resource: ResourceName, branch: BranchId, deadline: Instant, reply: Reply },
+    Enlist {
+        id: TransactionId,
+        resource: ResourceName,
+        branch: BranchId,
+        deadline: Instant,
+        origin: Origin,
+        reply: Reply,
+    },
     /// A branch of this process's own transaction, which does its work at its vote. The coordinator learns of it by the
     /// commit.
-    Declare { id: TransactionId, branch: Branch, deadline: Instant },
+    Declare { id: TransactionId, branch: Branch, deadline: Instant, origin: Origin },
+    /// Take no new work, and let the branches of this process come to their end.
+    Leave(Leaving),
     /// Take no new work, end open branches, and report when no hook is running.
     Stop { idle: oneshot::Sender<()> },
 }

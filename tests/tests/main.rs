@@ -9,6 +9,7 @@ mod closures;
 mod conformance;
 mod console;
 mod coordinator_stop;
+mod copies;
 mod crash_points;
 mod deadlocks;
 mod effects_gauntlet;

@@ -40,7 +40,7 @@ use crate::service::snapshots::Readers;
 use crate::service::transactions::Transactions;
 use crate::service::{STREAM_BYTES_MAX, http};
 use crate::shard::history::STEPS_MAX;
-use crate::shard::{Admission, Backlog, Gauge, Owners, Shard, Shards, TransactionProgress};
+use crate::shard::{Admission, Backlog, Gauge, Holders, Owners, Shard, Shards, TransactionProgress};
 use crate::stalls::Stalls;
 use crate::tasks::Tasks;
 use crate::wire;
@@ -103,6 +103,7 @@ pub(super) fn start_shards(
             waiting: HashMap::default(),
             own: None,
             backlog: Backlog::new(config.outbox_messages_max),
+            holders: Holders::default(),
             recovered: HashSet::new(),
             turn: 0,
             new_gids: lifecycle.new_gids(),

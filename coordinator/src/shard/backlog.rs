@@ -40,6 +40,8 @@ pub(super) struct Order {
     /// The execution to commit; `None` to abort.
     pub(super) commit: Option<Evidence>,
     pub(super) attempt: u32,
+    /// The instance that gets it if it is attached, whoever's turn it is.
+    pub(super) to: Option<InstanceId>,
 }
 
 impl Order {
@@ -54,14 +56,18 @@ impl Order {
         }
     }
 
-    /// The session that gets the order. The second attempt goes to the same one as the first, since it may just be
-    /// slow.
-    fn target<'a>(&self, sessions: &'a Sessions) -> Option<&'a Session> {
-        let turn = usize::try_from(self.attempt.saturating_sub(2)).unwrap_or(0);
-        match self.commit {
-            Some(_) => sessions.for_commit(&self.branch, turn),
-            None => sessions.for_abort(&self.branch, turn),
-        }
+    /// Counts through the instances. The first two attempts are for the one that has enlisted the branch.
+    pub(super) fn turn(&self) -> usize {
+        usize::try_from(self.attempt.saturating_sub(2)).unwrap_or(0)
+    }
+
+    /// The session that gets the order.
+    pub(super) fn target<'a>(&self, sessions: &'a Sessions) -> Option<&'a Session> {
+        let chosen = self.to.and_then(|instance| sessions.of_instance(instance, &self.branch.resource));
+        chosen.filter(|session| !session.outbox.is_closed()).or_else(|| match self.commit {
+            Some(_) => sessions.for_commit(&self.branch, self.turn()),
+            None => sessions.for_abort(&self.branch, self.turn()),
+        })
     }
 
     /// Sends the order, unless `below` or more messages wait in the outbox.
@@ -69,7 +75,7 @@ impl Order {
         self.target(sessions).map_or(Sent::No, |session| session.send_below(self.message(), below))
     }
 
-    fn key(&self) -> (Gid, BranchId) {
+    pub(super) fn key(&self) -> (Gid, BranchId) {
         (self.id.gid, self.branch.id)
     }
 }
@@ -237,7 +243,7 @@ mod tests {
     fn order(attempt: u32) -> Order {
         let id = TransactionId { incarnation: Incarnation::NIL, gid: Gid::from_uuid(Uuid::from_u128(1)) };
         let branch = Branch { id: BranchId::new(1), resource: bank(), instance: instance(1), marker: false };
-        Order { id, branch, commit: Some(Evidence::new("1", "here")), attempt }
+        Order { id, branch, commit: Some(Evidence::new("1", "here")), attempt, to: None }
     }
 
     #[tokio::test]

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use pactum_core::coordinator::{Event, SubmittedBranch};
+use pactum_core::coordinator::{Answer, Event, InquiryAnswer, SubmittedBranch};
 use pactum_core::id::{BranchId, Gid, InstanceId};
 use pactum_core::time::Timestamp;
 
 use super::{Request, Shard};
 use crate::error::ServiceError;
 use crate::metrics::Shed;
-use crate::reply::Waiting;
+use crate::reply::{ReplyTo, Waiting};
 use crate::wire::{self, Registration};
 
 impl Shard {
@@ -19,6 +19,12 @@ impl Shard {
         if let Err(error) = self.may_be_named(&event).and_then(|()| self.admits(&event, gid, starts, by, now))
         {
             to.send(Err(error));
+            return;
+        }
+        if let ReplyTo::Inquiry { id, branch, is_only_found: true, .. } = to
+            && self.holders.is_held(gid, branch, &self.registry.sessions(), now)
+        {
+            to.send(Ok(Answer::Inquiry(InquiryAnswer::Wait { owner: id.incarnation })));
             return;
         }
         if let Event::SubmitRequested { branches, details, .. } = &mut event {
@@ -38,6 +44,17 @@ impl Shard {
         if !was_open && self.core.is_open(gid) {
             self.owners.opened(gid, by);
         }
+    }
+
+    /// Lets an inquirer wait while another coordinator sees to the commit of its branch.
+    pub(super) fn unless_held_elsewhere(&mut self, to: &ReplyTo, answer: Answer) -> Answer {
+        if let ReplyTo::Inquiry { id, branch, is_only_found: true, .. } = *to
+            && matches!(answer, Answer::Inquiry(InquiryAnswer::Commit(_)))
+            && self.holders.is_held_elsewhere(id, branch, &self.lifecycle, self.now())
+        {
+            return Answer::Inquiry(InquiryAnswer::Wait { owner: id.incarnation });
+        }
+        answer
     }
 
     /// Chooses the instance that executes each branch of a one-shot request, in turns. This is done as late as

@@ -50,6 +50,16 @@ timers! {
     /// decisions twice. If it is longer, a branch waits longer when a participant has dropped its decision.
     IN_HAND_MAX = Duration::from_secs(30);
 
+    /// How long an attached participant may work on a decision before another one gets it too. If this is shorter, slow hooks
+    /// overlap. If it is longer, the branches of a process that hangs keep their locks longer.
+    LEFT_TO_HOLDER = Duration::from_secs(10);
+
+    /// How long a commit is left to an owner whose heartbeat has not moved since we started. It moves every second.
+    LEFT_TO_STILL_OWNER = Duration::from_millis(1900);
+
+    /// For how long after the end of a branch an inquiry is taken to come from an older list of prepared branches.
+    STALE_LIST = Duration::from_secs(2);
+
     /// How long peers may take to read their last answers when the coordinator stops.
     LAST_ANSWERS = Duration::from_secs(1);
 

@@ -89,6 +89,9 @@ timers! {
     /// How often a branch in quarantine asks whether it was released.
     QUARANTINE_INTERVAL = Duration::from_secs(10);
 
+    /// How long one-shot operations may still arrive after a participant has told its coordinators that it leaves.
+    LEAVING_HEARD = Duration::from_millis(500);
+
     /// How long a participant's tasks may take to end after they were asked to.
     STOP_WAIT = Duration::from_secs(3);
 

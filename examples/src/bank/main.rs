@@ -13,6 +13,7 @@ use axum::{Extension, Router};
 use pactum::{BoxError, ContextLayer, Pactum, PostgresResource};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -36,7 +37,13 @@ async fn main() -> anyhow::Result<()> {
         .layer(Extension(pactum.clone()))
         .layer(Extension(bank))
         .layer(ContextLayer::server()); // finds out in which transaction a request is
-    axum::serve(TcpListener::bind(format!("127.0.0.1:{port}")).await?, service).await?;
+
+    // On SIGTERM the server answers its requests, and then Pactum waits for their transactions.
+    let mut terminate = signal(SignalKind::terminate())?;
+    let stop = async move { terminate.recv().await.unwrap_or_default() };
+    axum::serve(TcpListener::bind(format!("127.0.0.1:{port}")).await?, service)
+        .with_graceful_shutdown(stop)
+        .await?;
     pactum.shutdown().await;
     Ok(())
 }

@@ -24,7 +24,8 @@ pub(crate) async fn run() -> anyhow::Result<()> {
     let pool = PgPool::connect(&setting("DATABASE_URL")?).await?;
     let pactum = service::connect().await?;
     let database = pactum.postgres("inventory", pool).await?;
-    service::serve(Routes::new(InventoryServiceServer::new(Inventory { pactum, database }))).await
+    service::serve(pactum.clone(), Routes::new(InventoryServiceServer::new(Inventory { pactum, database })))
+        .await
 }
 
 struct Inventory {

@@ -31,7 +31,11 @@ pub(crate) async fn run() -> anyhow::Result<()> {
     let pactum = service::connect().await?;
     let database = pactum.postgres("ledger", pool).await?;
     pactum.attach(invoices.clone()).await?;
-    service::serve(Routes::new(LedgerServiceServer::new(Ledger { pactum, database, invoices }))).await
+    service::serve(
+        pactum.clone(),
+        Routes::new(LedgerServiceServer::new(Ledger { pactum, database, invoices })),
+    )
+    .await
 }
 
 struct Ledger {

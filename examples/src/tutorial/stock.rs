@@ -9,6 +9,7 @@ use pactum::observe::{Observer, Step};
 use pactum::{BoxError, ContextLayer, Pactum, PostgresResource};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
@@ -23,7 +24,13 @@ async fn main() -> Result<(), BoxError> {
         .route("/take/{item}", post(take))
         .with_state((pactum.clone(), stock))
         .layer(ContextLayer::server());
-    axum::serve(TcpListener::bind(var("STOCK_SERVICE")?).await?, service).await?;
+
+    // On SIGTERM the server answers its requests, and then Pactum waits for their transactions.
+    let mut terminate = signal(SignalKind::terminate())?;
+    let stop = async move { terminate.recv().await.unwrap_or_default() };
+    axum::serve(TcpListener::bind(var("STOCK_SERVICE")?).await?, service)
+        .with_graceful_shutdown(stop)
+        .await?;
     pactum.shutdown().await;
     Ok(())
 }

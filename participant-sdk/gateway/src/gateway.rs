@@ -273,7 +273,7 @@ impl Gateway {
             tracing::warn!(%error, "branches may keep their locks until another gateway finishes them");
         }
         shared.pactum.clone().shutdown().await;
-        join_all(participants.into_iter().map(Participant::shutdown)).await;
+        join_all(participants.into_iter().map(Participant::stop)).await;
     }
 }
 

@@ -18,6 +18,7 @@ use crate::members::Dialer;
 use crate::observe::Observer;
 use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
 use crate::resource::{PostgresResource, Resource};
+use crate::session::leaving::{Gate, all_done};
 use crate::transport::here::Connection;
 
 type Attaching<'a> = BoxFuture<'a, Result<(), StartError>>;
@@ -204,8 +205,9 @@ impl Pactum {
     }
 
     /// Stops what runs in this process for `self`: its [resources](Self::attach), and its coordinator if that is
-    /// embedded. New transactions of `self` are refused. For up to ten seconds, those that have begun may end first, and
-    /// so may branches that a crash has left. Without this call, other processes or the next start finish what is left.
+    /// embedded. New transactions of `self` are refused, and so is new work for other services. For up to ten seconds, what has
+    /// begun may end first: transactions, calls, the branches of calls that were answered already, and branches that a crash has
+    /// left. Without this call, open branches abort, and other processes or the next start finish the prepared ones.
     pub async fn shutdown(self) {
         self.stopping().await;
     }
@@ -215,13 +217,23 @@ impl Pactum {
             // Another clone may be shutting down. Return only when that is done.
             let _turn = self.shared.shutdown.lock().await;
             self.shared.running.close();
+            let leaving: Vec<_> =
+                self.shared.local().participants.iter().map(|it| it.leave(Gate::Application)).collect();
+            let working = async {
+                let participants = join_all(leaving).await;
+                self.shared.running.wait().await;
+                all_done(participants).await;
+            };
+
             // Without a coordinator nothing can be recovered.
             let recovering = async {
                 if self.cluster().is_some() { self.recovered(SHUTDOWN_WAIT.get()).await } else { Ok(()) }
             };
-            if let (_, Err(error)) =
-                tokio::join!(timeout(SHUTDOWN_WAIT.get(), self.shared.running.wait()), recovering)
-            {
+            let (worked, recovered) = tokio::join!(timeout(SHUTDOWN_WAIT.get(), working), recovering);
+            if worked.is_err() {
+                tracing::warn!("some work did not end in time: its open branches abort");
+            }
+            if let Err(error) = recovered {
                 tracing::warn!(%error, "branches may keep their locks until another process finishes them");
             }
             let (coordinator, participants) = {
@@ -232,7 +244,7 @@ impl Pactum {
             if let Some(stop) = coordinator {
                 stop.await;
             }
-            join_all(participants.into_iter().map(Participant::shutdown)).await;
+            join_all(participants.into_iter().map(Participant::stop)).await;
             if self.shared.local().dialer.here.is_none() {
                 // Other clones can still commit the work of other services.
                 self.shared.running.reopen();

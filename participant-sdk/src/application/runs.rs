@@ -377,6 +377,8 @@ pub(super) struct Joined<'a> {
     shared: &'a Shared,
     pub(super) context: Context,
     has_succeeded: bool,
+    /// A shutdown waits for the closures that began before it.
+    _running: Option<TaskTrackerToken>,
 }
 
 impl<'a> Joined<'a> {
@@ -389,7 +391,8 @@ impl<'a> Joined<'a> {
             context.make_strict();
         }
         context.begin_joined();
-        Ok(Some(Self { shared, context, has_succeeded: false }))
+        let running = (!shared.running.is_closed()).then(|| shared.running.token());
+        Ok(Some(Self { shared, context, has_succeeded: false, _running: running }))
     }
 
     pub(super) fn succeeded(mut self) {

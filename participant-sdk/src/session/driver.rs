@@ -5,6 +5,7 @@
 //! other tasks. Messages go into the session's outbox, and a session with a full outbox is ended. The core
 //! makes all choices about votes and decisions. This file handles inputs, and `driver/orders.rs` the orders.
 
+mod found;
 mod orders;
 mod second_branch;
 
@@ -13,19 +14,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_core::id::{Branch, Cluster, Incarnation, ResourceName};
+use pactum_core::id::{Branch, Cluster, Incarnation, ResourceName, TransactionId};
 use pactum_core::outcome::{BranchOutcome, Decision};
 use pactum_core::participant::{BranchKey, Event, Participant, SessionId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
+use self::found::Found;
 use self::second_branch::FirstBranches;
 use super::enlister::EnlistError;
 use super::enlists::Enlists;
 use super::erased::DynResource;
 use super::hooks::{Due, Runner};
 use super::inquiries::Inquiries;
+use super::leaving::{Leaving, Origin};
 use super::operators::Operators;
 use super::owners::Owners;
 use super::peers::{Peer, Peers};
@@ -58,6 +61,7 @@ pub(crate) struct Driver {
     peers: Peers,
     owners: Owners,
     inquiries: Inquiries,
+    found: Found,
     enlists: Enlists,
     operators: Operators,
     first_branches: FirstBranches,
@@ -69,6 +73,9 @@ pub(crate) struct Driver {
     refused: Vec<Event>,
     /// Hooks that are running.
     running: usize,
+    /// Whether a one-shot operation has ever come, so that more may be on their way.
+    has_operations: bool,
+    leaving: Option<Leaving>,
     /// Set while stopping. Notified when no hook is running.
     idle: Option<oneshot::Sender<()>>,
     stopping: bool,
@@ -109,6 +116,9 @@ impl Driver {
             traceparents: BTreeMap::new(),
             refused: Vec::new(),
             running: 0,
+            found: Found::default(),
+            has_operations: false,
+            leaving: None,
             idle: None,
             stopping: false,
         }
@@ -149,6 +159,10 @@ impl Driver {
             self.carry_out();
             // Trace ids are left over if a Prepare ran no hook.
             self.traceparents.clear();
+            self.found.fresh.clear();
+            if let Some(leaving) = &self.leaving {
+                leaving.report(self.may_leave());
+            }
             if self.running == 0
                 && let Some(idle) = self.idle.take()
             {
@@ -161,7 +175,27 @@ impl Driver {
 
     fn next_due(&self) -> Option<Instant> {
         let core = self.core.poll_timeout().map(|at| self.clock.instant(at));
-        [core, self.enlists.next_due(), self.owners.next_due()].into_iter().flatten().min()
+        [core, self.enlists.next_due(), self.owners.next_due(), self.operations_until()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Until when a participant that leaves must expect one-shot operations.
+    fn operations_until(&self) -> Option<Instant> {
+        self.leaving.as_ref().map(Leaving::heard_at).filter(|at| self.has_operations && self.now < *at)
+    }
+
+    /// Whether the branches of this process have ended, or no coordinator is left that could end them.
+    fn may_leave(&self) -> bool {
+        let is_alone = self.peers.sessions().is_empty() && self.owners.next_due().is_none();
+        is_alone || !self.core.has_work_of(self.shared.instance) && self.operations_until().is_none()
+    }
+
+    /// Whether a shutdown keeps this work from adding a branch.
+    fn is_too_late(&self, id: TransactionId, origin: Origin) -> bool {
+        self.stopping
+            || self.leaving.as_ref().is_some_and(|it| !it.admits(origin) && !self.core.takes_part_in(id))
     }
 
     /// Handles what is due.
@@ -193,7 +227,7 @@ impl Driver {
                     session,
                     Peer { place, incarnation, knows_lock_waits, knows_oldest_first, outbox },
                 );
-                if self.shared.is_draining() {
+                if self.shared.is_draining() || self.leaving.is_some() {
                     self.send(session, wire::operators::draining(true));
                 }
                 self.welcomed(place, &welcome);
@@ -214,9 +248,10 @@ impl Driver {
             }
             Input::Found(events) => {
                 for event in events {
-                    self.tell(event);
+                    self.found(event);
                 }
             }
+            Input::Listed { resource, keys } => self.listed(&resource, &keys),
             Input::OwnerGone(gone) => self.owner_gone(gone),
             Input::Lost { id, branch, outcome } => {
                 if let Some(to) =
@@ -232,13 +267,13 @@ impl Driver {
                 }
             }
             Input::Answered { to, message } => self.send(to, message),
-            Input::Enlist { id, resource, branch, deadline, reply } => {
+            Input::Enlist { id, resource, branch, deadline, origin, reply } => {
                 let key = BranchKey { id, branch };
                 let Some(marker) = self.shared.has_marker(&resource) else {
                     reply.send(Err(EnlistError::UnknownResource { resource })).ok();
                     return;
                 };
-                if self.stopping {
+                if self.is_too_late(id, origin) {
                     reply.send(Err(EnlistError::Stopping)).ok();
                     return;
                 }
@@ -253,14 +288,19 @@ impl Driver {
                     self.send_enlist(key);
                 }
             }
-            Input::Declare { id, branch, deadline } => {
+            Input::Declare { id, branch, deadline, origin } => {
+                let is_too_late = self.is_too_late(id, origin);
                 let key = BranchKey { id, branch: branch.id };
                 self.tell(Event::Enlisted { branch, id, deadline: self.clock.at(deadline) });
-                if self.stopping {
+                if is_too_late {
                     self.tell(Event::EnlistRefused { key });
                 } else {
                     self.open.insert(key);
                 }
+            }
+            Input::Leave(leaving) => {
+                self.leaving = Some(leaving);
+                self.tell_draining(true);
             }
             Input::Stop { idle } => {
                 self.stopping = true;
@@ -324,7 +364,7 @@ impl Driver {
                 let before = self.shared.is_draining();
                 self.shared.set_draining(draining);
                 if before == draining {
-                    self.send(session, wire::operators::draining(draining));
+                    self.send(session, wire::operators::draining(draining || self.leaving.is_some()));
                 }
             }
         }
@@ -337,6 +377,7 @@ impl Driver {
 
     /// Reports on every stream whether new branches are taken.
     fn tell_draining(&mut self, draining: bool) {
+        let draining = draining || self.leaving.is_some();
         info!(draining, "draining was switched on or off");
         for session in self.peers.sessions() {
             self.send(session, wire::operators::draining(draining));

@@ -9,6 +9,7 @@ use pactum_guards::last_branch::LastBranches;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::leaving::Origin;
 use super::status::SessionStatus;
 use super::turns::LocalOwners;
 use super::{Input, Shared};
@@ -121,7 +122,14 @@ impl Enlister {
         }
         let (reply, answer) = oneshot::channel();
         let deadline = Instant::from_std(deadline);
-        let enlist = Input::Enlist { id: context.id(), resource: resource.clone(), branch, deadline, reply };
+        let enlist = Input::Enlist {
+            id: context.id(),
+            resource: resource.clone(),
+            branch,
+            deadline,
+            origin: Origin::of(context),
+            reply,
+        };
         let Ok(room) = self.shared.inputs.reserve().await else { return Err(EnlistError::Stopping) };
         self.shared.calls.add(context, branch);
         room.send(enlist);
@@ -156,7 +164,12 @@ impl Enlister {
         let instance = self.shared.instance;
         let branch = Branch { id: branch, resource: resource.clone(), instance, marker };
         let deadline = Instant::from_std(context.deadline());
-        let declare = Input::Declare { id: context.id(), branch: branch.clone(), deadline };
+        let declare = Input::Declare {
+            id: context.id(),
+            branch: branch.clone(),
+            deadline,
+            origin: Origin::of(context),
+        };
         if self.shared.inputs.send(declare).await.is_err() {
             return Err(EnlistError::Stopping);
         }

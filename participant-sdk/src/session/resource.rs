@@ -53,7 +53,7 @@ pub trait Resource: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Prepared, AbortReason>> + Send;
 
     /// Commits the execution `decided`, which this or another instance prepared. The effect is durable on
-    /// return.
+    /// return. After a failure, this hook and `abort` can [overlap](crate::resource) with the same call in another process.
     ///
     /// `prepared` is the execution that this process prepared, or `None` if it does not remember the branch.
     /// Then check what is prepared under that name. A missing branch is not a success (law 8): find out

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::{Branch, Cluster, InstanceId};
-use pactum_core::participant::Event;
+use pactum_core::participant::{BranchKey, Event};
 use pactum_timers::sdk::{SCAN_TIMEOUT, TOLD_WITHIN};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -44,14 +44,12 @@ pub(crate) async fn run(
             }
         }
         attached.borrow_and_update();
-        let events = tokio::select! {
+        let inputs = tokio::select! {
             () = shared.stop.cancelled() => return,
-            events = scan(&*resource, &shared, &observer) => events,
+            inputs = scan(&*resource, &shared, &observer) => inputs,
         };
-        let mut events = events.into_iter().peekable();
-        while events.peek().is_some() {
-            let some = events.by_ref().take(FOUND_MAX).collect();
-            if shared.inputs.send(Input::Found(some)).await.is_err() {
+        for input in inputs {
+            if shared.inputs.send(input).await.is_err() {
                 return;
             }
         }
@@ -77,7 +75,7 @@ pub(crate) async fn list(
     }
 }
 
-async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) -> Vec<Event> {
+async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) -> Vec<Input> {
     let name = resource.name();
     let Some(cluster) = shared.cluster() else { return Vec::new() };
     let found = match list(resource, &cluster).await {
@@ -88,6 +86,7 @@ async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) 
         }
     };
     let marker = shared.has_marker(name).unwrap_or(false);
+    let keys = found.iter().map(|found| BranchKey { id: found.name.id, branch: found.name.branch }).collect();
     let events: Vec<Event> = found
         .into_iter()
         .map(|found| Event::FoundPrepared {
@@ -105,7 +104,9 @@ async fn scan(resource: &dyn DynResource, shared: &Shared, observer: &Observer) 
     if observer.looks() {
         observer.see(&Step::RecoveryScanned { resource: name.clone(), found: events.len() });
     }
-    events
+
+    let found = events.chunks(FOUND_MAX).map(|some| Input::Found(some.to_vec()));
+    found.chain([Input::Listed { resource: name.clone(), keys }]).collect()
 }
 
 #[cfg(test)]
@@ -159,10 +160,10 @@ mod tests {
         }
     }
 
-    fn shared() -> Arc<Shared> {
+    fn shared(inputs: mpsc::Sender<Input>) -> Arc<Shared> {
         Arc::new(Shared {
             instance: InstanceId::NIL,
-            inputs: mpsc::channel(1).0,
+            inputs,
             cluster: watch::Sender::new(Some(Cluster::new("c").unwrap())),
             attached: watch::Sender::new(0),
             violations: AtomicU64::new(0),
@@ -187,7 +188,8 @@ mod tests {
 
     /// The times of its scans after the start, with attaches after one and after ten seconds.
     async fn scans(interval: Duration, until: Duration) -> Vec<Duration> {
-        let (shared, began) = (shared(), Instant::now());
+        let (inputs, _unread) = mpsc::channel(100);
+        let (shared, began) = (shared(inputs), Instant::now());
         let seen = Arc::new(Mutex::new(Vec::new()));
         let at = Arc::clone(&seen);
         let observer = Observer::new(move |_| at.lock().unwrap().push(began.elapsed()));

@@ -133,6 +133,21 @@ async fn what_is_prepared_is_asked_about_on_a_period() {
     }
 }
 
+/// An answer about a branch that a neighbour has ended meanwhile would run its hook again.
+#[tokio::test(start_paused = true)]
+async fn a_found_branch_that_is_gone_is_not_asked_about_again() {
+    let mut world = World::start(|builder| builder).await;
+    let gone = world.found(3);
+    let inquiry = world.owner.inquiry().await;
+    world.owner.answer(inquiry, Answer::Wait(true)).await;
+    // The resource lists it no longer.
+    world.bank.open(gone);
+    sleep(Duration::from_secs(10)).await;
+
+    let next = world.found(4);
+    assert_eq!(world.owner.inquiry().await.branch.unwrap().id, next.number());
+}
+
 /// A10: if the owner hangs with its stream open, others are asked as well.
 #[tokio::test(start_paused = true)]
 async fn an_owner_that_hangs_is_passed_over() {

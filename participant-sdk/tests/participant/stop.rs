@@ -10,9 +10,35 @@ use crate::participant::coordinator::{Coordinator, commit, prepare};
 use crate::participant::memory::{Held, Memory};
 use crate::participant::{OWNER, World, context};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn shutting_down_lets_begun_work_commit_and_refuses_new_work() {
+    let mut world = World::simulated().await;
+    let answered = world.enlisted().await;
+    let in_progress = context(OWNER);
+    let World { participant, mut stream, bank, coordinator: _coordinator } = world;
+    let stopping = tokio::spawn(participant.shutdown());
+    assert!(stream.draining().await);
+    tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+
+    let (enlister, name, number) = (bank.enlister(), bank.resource_name(), BranchId::new(1));
+    assert_eq!(enlister.enlist(&context(OWNER), name, number).await, Err(EnlistError::Stopping));
+    bank.open(number);
+    let (added, seen) = tokio::join!(enlister.enlist(&in_progress, name, number), stream.accept_enlist());
+    added.unwrap();
+
+    for ((id, branch), execution) in [(answered, "x1"), ((seen.id.unwrap(), seen.branch.unwrap()), "x2")] {
+        stream.send([prepare(&id, &branch)]).await;
+        stream.vote().await;
+        stream.send([commit(&id, &branch, execution)]).await;
+        stream.finished().await;
+        assert_eq!(bank.held(BranchId::new(branch.id)), Some(Held::Committed(execution.into())));
+    }
+    stopping.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn shutting_down_ends_what_is_open_and_leaves_what_is_prepared() {
-    let mut world = World::start().await;
+    let mut world = World::simulated().await;
     let (id, prepared) = world.enlisted().await;
     world.stream.send([prepare(&id, &prepared)]).await;
     world.stream.vote().await;
@@ -26,19 +52,20 @@ async fn shutting_down_ends_what_is_open_and_leaves_what_is_prepared() {
     assert_eq!(late, Err(EnlistError::Stopping));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shutting_down_waits_for_running_hooks_and_sends_what_they_came_to() {
-    let mut world = World::start().await;
+    let mut world = World::simulated().await;
     let (id, branch) = world.enlisted().await;
     world.bank.gate(false);
     world.stream.send([prepare(&id, &branch)]).await;
     world.bank.until(|calls| calls == ["prepare"]).await;
     let bank = world.bank.clone();
     let opening = async move {
-        tokio::task::yield_now().await;
+        tokio::time::sleep(std::time::Duration::from_secs(11)).await;
         bank.gate(true);
     };
     tokio::join!(world.participant.shutdown(), opening);
+    assert!(world.stream.draining().await);
     world.stream.vote().await;
 }
 

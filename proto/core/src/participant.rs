@@ -39,6 +39,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub use config::{Config, Mutant};
 pub use event::{BranchKey, Command, Event, SessionId};
 
+use crate::id::{InstanceId, TransactionId};
 use crate::time::Timestamp;
 use branch::{HeldBranch, Step};
 use memory::Memory;
@@ -193,6 +194,30 @@ impl Participant {
     /// Whether every branch has ended.
     pub fn is_empty(&self) -> bool {
         self.branches.is_empty()
+    }
+
+    /// Whether a branch of this transaction has not ended.
+    pub fn takes_part_in(&self, id: TransactionId) -> bool {
+        self.branches.keys().any(|key| key.id == id)
+    }
+
+    /// Whether a branch that this instance has begun is still to end. One that waits for an operator does not count.
+    pub fn has_work_of(&self, instance: InstanceId) -> bool {
+        self.branches.values().any(|held| held.is_work_of(instance))
+    }
+
+    /// Whether a scan is all that this process knows of the branch. Another process may be working on it.
+    pub fn is_only_found(&self, key: BranchKey) -> bool {
+        self.branches.get(&key).is_some_and(|held| held.is_only_found())
+    }
+
+    /// Forgets a branch that was [only found](Self::is_only_found), as a restart would. Returns whether it was such a branch.
+    pub fn forget_found(&mut self, key: BranchKey) -> bool {
+        let is_only_found = self.is_only_found(key);
+        if is_only_found && let Some(held) = self.branches.remove(&key) {
+            self.set_deadline(key, held.deadline(), None);
+        }
+        is_only_found
     }
 
     /// Lets a branch take one step, and stores it. A branch that is not remembered is created from

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::{Branch, PreparedName, TransactionId};
 use pactum_core::participant::{BranchKey, Command, Event, SessionId};
-use pactum_core::vote::{AbortKind, AbortReason, Vote};
+use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
 use tokio::time::Instant;
 use tracing::field::Empty;
 use tracing::{Span, debug, error, error_span, warn};
@@ -79,15 +79,7 @@ impl Driver {
                 self.send(to, wire::register_answer(id, branch, answer));
             }
             Command::SendInquiry { id, branch, evidence } => {
-                let key = BranchKey { id, branch: branch.id };
-                let owner = self.peers.owner(id.incarnation);
-                let to_owner = self.inquiries.ask(key, &branch, &evidence, owner.is_some());
-                let other = if to_owner { None } else { self.peers.other_than(id.incarnation) };
-                // If no coordinator is attached, the core asks again later.
-                if let Some(to) = other.or(owner) {
-                    debug!(gid = %id.gid, branch = %branch.id, session = to.0, "asking for the decision");
-                    self.send(to, wire::inquiry(id, branch, evidence));
-                }
+                self.inquire(BranchKey { id, branch: branch.id }, branch, evidence);
             }
             Command::Forget { branch, id } => {
                 self.inquiries.ended(&BranchKey { id, branch: branch.id });
@@ -98,6 +90,18 @@ impl Driver {
                 self.shared.violations.fetch_add(1, Ordering::Relaxed);
                 error!(gid = %key.id.gid, branch = %key.branch, what, "a message broke the protocol");
             }
+        }
+    }
+
+    pub(super) fn send_inquiry(&mut self, key: BranchKey, branch: Branch, evidence: Evidence) {
+        let id = key.id;
+        let owner = self.peers.owner(id.incarnation);
+        let to_owner = self.inquiries.ask(key, &branch, &evidence, owner.is_some());
+        let other = if to_owner { None } else { self.peers.other_than(id.incarnation) };
+        // If no coordinator is attached, the core asks again later.
+        if let Some(to) = other.or(owner) {
+            debug!(gid = %id.gid, branch = %branch.id, session = to.0, "asking for the decision");
+            self.send(to, wire::inquiry(id, branch, evidence));
         }
     }
 
@@ -132,17 +136,18 @@ impl Driver {
         self.running += 1;
         let key = BranchKey { id, branch: branch.id };
         let foreign = !branch.instance.is_nil() && branch.instance != self.shared.instance;
-        let refusal = if self.stopping && matches!(hook, Hook::Prepare { .. }) {
+        let is_operation = matches!(hook, Hook::Prepare { operation: Some(_) });
+        self.has_operations |= is_operation;
+        let has_left = self.leaving.as_ref().is_some_and(|leaving| leaving.heard_at() <= self.now);
+        let refusal = if self.stopping && matches!(hook, Hook::Prepare { .. }) || is_operation && has_left {
             Some("the participant is shutting down")
-        } else if matches!(hook, Hook::Prepare { operation: Some(_) }) && self.shared.is_draining() {
+        } else if is_operation && self.shared.is_draining() {
             // Work that has begun continues. This has not.
             Some("the participant is draining and takes no new branches")
         } else if foreign && matches!(hook, Hook::Prepare { .. } | Hook::OnePhase { .. }) {
             // If the operation also ran here, it could be committed twice.
             Some("the branch belongs to another instance of the resource")
-        } else if matches!(hook, Hook::Prepare { operation: Some(_) })
-            && self.refuses_second(id, branch, deadline.unwrap_or(self.now))
-        {
+        } else if is_operation && self.refuses_second(id, branch, deadline.unwrap_or(self.now)) {
             Some(second_branch::PROBLEM)
         } else {
             None

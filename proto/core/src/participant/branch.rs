@@ -14,7 +14,7 @@ use super::IllegalEvent;
 use super::config::{Config, Mutant};
 use super::event::{BranchKey, Command, SessionId};
 use crate::coordinator::{Operation, RegisterAnswer};
-use crate::id::{Branch, TransactionId};
+use crate::id::{Branch, InstanceId, TransactionId};
 use crate::outcome::BranchOutcome;
 use crate::time::Timestamp;
 use crate::vote::{AbortKind, AbortReason, Evidence, Vote};
@@ -133,6 +133,17 @@ impl HeldBranch {
     /// Whether nothing is known of it, so that it need not be stored.
     pub(super) fn is_blank(&self) -> bool {
         self.state == State::Unknown && self.decided.is_none()
+    }
+
+    pub(super) fn is_work_of(&self, instance: InstanceId) -> bool {
+        self.branch.instance == instance
+            && !matches!(self.state, State::Unknown | State::Prepared { quarantined: true, .. })
+    }
+
+    pub(super) fn is_only_found(&self) -> bool {
+        self.branch.instance.is_nil()
+            && self.decided.is_none()
+            && matches!(self.state, State::Prepared { refusal: Some(_), quarantined: false, .. })
     }
 
     /// When to roll back open work, to run the abort hook again, or to inquire.
