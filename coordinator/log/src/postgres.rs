@@ -10,13 +10,14 @@
 //! * Forced and lazy statements use separate connections. Heartbeats, finish marks and prepare records run with
 //!   `synchronous_commit = off`, so they cost no flush and delay no decision.
 //! * An idle coordinator holds two connections: a lazy one for heartbeats, and a forced one that its periodic work and its
-//!   writers share (`connections/control.rs`, `resting.rs`).
+//!   writers share (`connections/control.rs`, `borrowing.rs`).
 //! * To raise the floor or end an incarnation, the table is first locked in EXCLUSIVE mode. Last branches rely on that. It also
 //!   queues, and so waits only for the batches that are already running. Their row locks could block an UPDATE for ever.
 //!   It never queues behind maintenance (`connections/locks.rs`).
 //!
 //! The log does not know votes, sessions or participants.
 
+mod borrowing;
 pub(crate) mod connections;
 mod heartbeat;
 pub(crate) mod history;
@@ -27,7 +28,6 @@ mod migration;
 mod operators;
 pub(crate) mod options;
 mod reading;
-mod resting;
 mod rows;
 mod sql;
 mod writer;
@@ -47,6 +47,7 @@ use pactum_guards::last_branch::LastBranches;
 use sqlx::postgres::PgConnectOptions;
 use uuid::Uuid;
 
+use self::borrowing::BorrowingWriter;
 pub use self::connections::address::{AddressError, connect_options};
 use self::connections::answer::{SessionError, watch};
 use self::connections::control::Control;
@@ -59,8 +60,6 @@ use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
 pub use self::options::PostgresLogOptions;
-use self::resting::RestingWriter;
-use self::writer::PostgresWriter;
 pub use super::schema::Migrated;
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
@@ -236,8 +235,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
-        let writer = PostgresWriter::open(Arc::clone(&self.server)).await?;
-        Ok(Box::new(RestingWriter::new(writer, &self.forced)))
+        Ok(Box::new(BorrowingWriter::open(&self.server, &self.forced).await?))
     }
 
     fn use_last_branches(&self, branches: LastBranches) {

@@ -63,7 +63,10 @@ async fn a_writer_shares_the_last_connection_while_the_server_accepts_no_other()
     writer.check().await.unwrap();
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     server.psql("postgres", "ALTER DATABASE log ALLOW_CONNECTIONS false").unwrap();
-    log.look_up(&[gid(1)]).await.unwrap_err();
+    let asked = [gid(1)];
+    for found in futures::future::join_all((0..4).map(|_| log.look_up(&asked))).await {
+        found.unwrap();
+    }
     for number in 2..4 {
         let proposal = commit(own, gid(number), number);
         assert_eq!(writer.write(own, std::slice::from_ref(&proposal)).await, [ProposalResult::Won]);
@@ -87,13 +90,13 @@ async fn one_force_serves_a_batch_and_an_abort_costs_one_only_if_it_is_written()
         let mut writer = fixture.log.open_writer().await.unwrap();
         let results = writer.write(own, &batch).await;
         drop(writer);
-        fixture.until_gone().await;
+        fixture.end_writing_sessions().await;
         // Opening a writer makes one forced write.
         (results, syncs(&fixture.url).await - before - 1)
     };
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     drop(writer);
-    fixture.until_gone().await;
+    fixture.end_writing_sessions().await;
     let (won, forces) = forces_of(vec![commit(own, gid(2), 2)]).await;
     assert_eq!(won, [ProposalResult::Won]);
     assert!(
@@ -157,9 +160,9 @@ async fn heartbeats_do_not_wait_for_listings() {
 }
 
 impl Fixture {
-    /// Waits until no writer's session exists.
-    async fn until_gone(&self) {
-        let sql = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pactum log' \
+    /// Ends the sessions on which decisions were written, and waits until they are gone.
+    async fn end_writing_sessions(&self) {
+        let sql = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'pactum log' \
                    AND query LIKE '%INSERT INTO pactum.decisions%'";
         let mut watcher = self.connection().await;
         let gone = async {

@@ -26,6 +26,9 @@ timers! {
     /// connect each time.
     UNUSED_MAX = Duration::from_secs(10);
 
+    /// After the server has refused a connection, or has let it wait this long, the open ones are shared for this time.
+    CONNECT_AGAIN = Duration::from_secs(1);
+
     /// How long periodic work waits for its turn. After that it uses another connection, so that one slow statement stops
     /// nothing else.
     TURN_WAIT_MAX = Duration::from_millis(100);

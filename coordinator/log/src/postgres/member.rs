@@ -34,7 +34,7 @@ pub(crate) fn is_full(error: &DecisionLogError) -> bool {
     has_code(error, "53100")
 }
 
-fn has_code(error: &DecisionLogError, code: &str) -> bool {
+pub(super) fn has_code(error: &DecisionLogError, code: &str) -> bool {
     let DecisionLogError::Database(error) = error else { return false };
     let Some(SessionError::Database(error)) = error.downcast_ref() else { return false };
     error.as_database_error().and_then(sqlx::error::DatabaseError::code).is_some_and(|found| found == code)

@@ -114,17 +114,17 @@ pub(crate) struct PostgresWriter {
     written: Instant,
 }
 
-/// What a writer keeps while it has no connection (`resting.rs`).
+/// What a writer keeps while it has no connection (`borrowing.rs`).
 #[derive(Debug)]
-pub(super) struct Rested {
+pub(super) struct Detached {
     server: Arc<Server>,
     era: Era,
     written: Instant,
 }
 
-impl Rested {
+impl Detached {
     /// Goes on with a forced connection. After a new era has begun, a new writer must be opened.
-    pub(super) fn resume(self, session: Session) -> Result<PostgresWriter, DecisionLogError> {
+    pub(super) fn attach(self, session: Session) -> Result<PostgresWriter, DecisionLogError> {
         let Self { server, era, written } = self;
         if session.era != Some(era) {
             return Err(SessionError::Outdated.into());
@@ -153,7 +153,12 @@ struct Found {
 impl PostgresWriter {
     /// Opens a connection and tries a write on it.
     pub(super) async fn open(server: Arc<Server>) -> Result<Self, DecisionLogError> {
-        let mut session = server.session(Commits::Forced).await?;
+        let session = server.session(Commits::Forced).await?;
+        Self::on(server, session).await
+    }
+
+    /// Tries a write on a forced connection.
+    pub(super) async fn on(server: Arc<Server>, mut session: Session) -> Result<Self, DecisionLogError> {
         server.is_pooled.store(false, Ordering::Relaxed);
         server.check_standbys(&session)?;
         server.is_short.store(false, Ordering::Relaxed);
@@ -167,8 +172,8 @@ impl PostgresWriter {
     }
 
     /// Gives up the connection of a writer that is not spent.
-    pub(super) fn rest(self) -> (Rested, Session) {
-        (Rested { server: self.server, era: self.era, written: self.written }, self.session)
+    pub(super) fn detach(self) -> (Detached, Session) {
+        (Detached { server: self.server, era: self.era, written: self.written }, self.session)
     }
 
     /// Fails if a newer era has begun, since the answers on this connection then count as lost.

@@ -1,4 +1,4 @@
-//! Connections for everything that is not on the critical path.
+//! The pools of connections to the log's server.
 //!
 //! Each piece of work runs to its end in its own task, even if the caller is cancelled. Otherwise the next caller could
 //! get a connection with an open transaction, in which its acknowledged writes would be lost. A connection is reused
@@ -8,16 +8,17 @@
 //!
 //! Connections are opened when all others are in use, and closed when they are not needed for a while. Periodic work takes
 //! [turns](Control::turn), since it would otherwise keep several open by coming at the same moment. Other work does not.
+//!
+//! While the server gives no new connection, callers queue for the open ones. So a full server stops no commit.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use futures::future::BoxFuture;
-use pactum_timers::log::{IDLE_ANSWER, TRUSTED_IDLE_MAX, TURN_WAIT_MAX, UNUSED_MAX};
+use pactum_timers::log::{CONNECT_AGAIN, IDLE_ANSWER, TRUSTED_IDLE_MAX, TURN_WAIT_MAX, UNUSED_MAX};
 use sqlx::Connection as _;
-use tokio::sync::{MutexGuard, Semaphore};
-use tokio::time::timeout;
+use tokio::sync::{MutexGuard, Notify, Semaphore, watch};
+use tokio::time::{sleep, timeout};
 
 use super::answer::SessionError;
 use super::session::{Commits, Server, Session};
@@ -37,7 +38,13 @@ pub(crate) struct Control {
     idle: Mutex<Vec<(Session, Instant)>>,
     permits: Semaphore,
     turn: tokio::sync::Mutex<()>,
-    is_starved: AtomicBool,
+    /// Each open connection has a receiver, also while it is in use.
+    open: watch::Sender<()>,
+    /// When the server last gave no new connection.
+    refused: Mutex<Option<Instant>>,
+    /// Serves the callers that wait for a connection in order, so that a busy lane starves no other work.
+    queue: tokio::sync::Mutex<()>,
+    returned: Notify,
 }
 
 impl Control {
@@ -49,7 +56,10 @@ impl Control {
             idle: Mutex::default(),
             permits,
             turn: tokio::sync::Mutex::default(),
-            is_starved: AtomicBool::new(false),
+            open: watch::Sender::default(),
+            refused: Mutex::default(),
+            queue: tokio::sync::Mutex::default(),
+            returned: Notify::new(),
         })
     }
 
@@ -75,8 +85,7 @@ impl Control {
         match &result {
             Ok(_) => self.keep(session),
             Err(error) if error.is_blocked() => self.keep(session),
-            // The idle connections are probably broken too, for example after a restart of the server.
-            Err(_) => self.idle().clear(),
+            Err(_) => self.close_idle(),
         }
         result
     }
@@ -86,24 +95,71 @@ impl Control {
         timeout(TURN_WAIT_MAX.get(), self.turn.lock()).await.ok()
     }
 
-    /// An idle connection, or a new one.
+    /// An idle connection, a new one, or else the next one that is returned.
     pub(crate) async fn take(&self) -> Result<Session, DecisionLogError> {
-        if let Some(session) = self.reusable().await {
-            return Ok(session);
+        let began = Instant::now();
+        loop {
+            let must_share = self.refused().is_some_and(|at| at.elapsed() < CONNECT_AGAIN.get());
+            let idle = if must_share {
+                timeout(CONNECT_AGAIN.get(), self.next_returned()).await.ok().flatten()
+            } else {
+                self.idle().pop()
+            };
+            if let Some(session) = self.tested(idle).await {
+                return Ok(session);
+            }
+
+            // A pooler in front of a full server lets a new connection wait.
+            let overtaking = async {
+                sleep(CONNECT_AGAIN.get()).await;
+                self.next_returned().await
+            };
+            let returned = tokio::select! {
+                    biased;
+                    made = self.connect() => match made {
+                        Err(_) if !self.open.is_closed() && began.elapsed() < self.server.limit => None,
+                        made => return made,
+                    },
+                    Some(returned) = overtaking => Some(returned),
+            };
+
+            *self.refused() = Some(Instant::now());
+            if let Some(session) = self.tested(returned).await {
+                return Ok(session);
+            }
         }
-        let made = self.server.session(self.commits).await;
-        self.is_starved.store(made.is_err(), Ordering::Relaxed);
-        made
     }
 
-    /// Whether the last attempt to connect has failed.
-    pub(crate) fn is_starved(&self) -> bool {
-        self.is_starved.load(Ordering::Relaxed)
+    /// A new connection of this pool.
+    pub(crate) async fn connect(&self) -> Result<Session, DecisionLogError> {
+        let mut session = Box::pin(self.server.session(self.commits)).await?;
+        session.counted = Some(self.open.subscribe());
+        Ok(session)
+    }
+
+    /// Waits for an idle connection. `None` if no connection is open.
+    async fn next_returned(&self) -> Option<(Session, Instant)> {
+        let _first_in_queue = self.queue.lock().await;
+        loop {
+            if let Some(idle) = self.idle().pop() {
+                return Some(idle);
+            }
+            tokio::select! {
+                () = self.returned.notified() => {}
+                () = self.open.closed() => return None,
+            }
+        }
+    }
+
+    /// Call this after a connection has failed. The idle ones are probably broken too, as after a restart of the server.
+    pub(crate) fn close_idle(&self) {
+        self.idle().clear();
     }
 
     /// Keeps a connection whose last statement has succeeded, and which has no open transaction.
     pub(crate) fn keep(&self, session: Session) {
         self.idle().push((session, Instant::now()));
+        self.returned.notify_one();
     }
 
     /// Closes the connections that were not used for [`UNUSED_MAX`], except for the `kept` most recent ones.
@@ -116,9 +172,8 @@ impl Control {
         }
     }
 
-    /// An idle connection that still works.
-    async fn reusable(&self) -> Option<Session> {
-        let idle = self.idle().pop();
+    /// The idle connection, if it still works.
+    async fn tested(&self, idle: Option<(Session, Instant)>) -> Option<Session> {
         let (mut session, used_at) = idle.filter(|(session, _)| self.is_current(session))?;
         if used_at.elapsed() > TRUSTED_IDLE_MAX.get() {
             let answered = timeout(IDLE_ANSWER.get(), session.connection.ping()).await;
@@ -133,6 +188,10 @@ impl Control {
 
     pub(crate) fn is_current(&self, session: &Session) -> bool {
         session.era.is_some_and(|era| self.server.ledger.is_current(era))
+    }
+
+    fn refused(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
+        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn idle(&self) -> std::sync::MutexGuard<'_, Vec<(Session, Instant)>> {

@@ -69,6 +69,8 @@ pub(crate) struct Session {
     pub(crate) is_member: bool,
     /// `None` until the log's history was checked. Until then only migrations may use the session.
     pub(crate) era: Option<Era>,
+    /// Tells its pool that the session still exists (`control.rs`).
+    pub(super) counted: Option<tokio::sync::watch::Receiver<()>>,
 }
 
 /// Leaves out the options, which have the password.
@@ -178,6 +180,7 @@ impl Session {
             reads_only: commits == Commits::Never,
             is_member: false,
             era: None,
+            counted: None,
         };
         session.check_server().await?;
         session.set_up(commits).await?;

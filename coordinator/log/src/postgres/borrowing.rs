@@ -1,0 +1,96 @@
+//! The writer of a log on one server. It borrows a forced connection (`connections/control.rs`) for each batch and each check.
+//!
+//! So an idle coordinator needs only one forced connection. At a full server, the lanes and recovery take turns on it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use async_trait::async_trait;
+use pactum_core::id::Incarnation;
+use pactum_core::outcome::ProposalResult;
+
+use super::connections::control::Control;
+use super::connections::session::Server;
+use super::member::has_code;
+use super::writer::{Detached, PostgresWriter};
+use crate::causes::chain;
+use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};
+
+const TOO_MANY_CONNECTIONS: &str = "53300";
+
+/// The writer of one lane.
+#[derive(Debug)]
+pub(super) struct BorrowingWriter {
+    forced: Arc<Control>,
+    /// `None` once the writer is spent.
+    detached: Option<Detached>,
+    problem: Option<WriterProblem>,
+}
+
+impl BorrowingWriter {
+    /// Tries a write. It uses a new connection if the server has room, since only that checks the server's settings again.
+    pub(super) async fn open(server: &Arc<Server>, forced: &Arc<Control>) -> Result<Self, DecisionLogError> {
+        let needs_check =
+            || server.is_short.load(Ordering::Relaxed) || server.is_pooled.load(Ordering::Relaxed);
+        let session = match forced.connect().await {
+            Err(error) if has_code(&error, TOO_MANY_CONNECTIONS) && !needs_check() => forced.take().await?,
+            made => made?,
+        };
+
+        let mut writer = Self { forced: Arc::clone(forced), detached: None, problem: None };
+        writer.give_back(PostgresWriter::on(Arc::clone(server), session).await?);
+        Ok(writer)
+    }
+
+    async fn borrow(&mut self) -> Result<PostgresWriter, DecisionLogError> {
+        let spent = || DecisionLogError::Database("the writer has lost its connection".into());
+        let detached = self.detached.take().ok_or_else(spent)?;
+
+        let attached = self.forced.take().await.and_then(|session| detached.attach(session));
+        attached.inspect_err(|error| {
+            self.problem = Some(WriterProblem { text: chain(error), refuses_writes: false })
+        })
+    }
+
+    fn give_back(&mut self, writer: PostgresWriter) {
+        self.problem = writer.problem();
+        if writer.is_spent() {
+            return self.forced.close_idle();
+        }
+
+        let (detached, session) = writer.detach();
+        self.forced.keep(session);
+        self.detached = Some(detached);
+    }
+}
+
+#[async_trait]
+impl DecisionWriter for BorrowingWriter {
+    async fn write(&mut self, incarnation: Incarnation, proposals: &[Proposal]) -> Vec<ProposalResult> {
+        match self.borrow().await {
+            Ok(mut writer) => {
+                let results = writer.write(incarnation, proposals).await;
+                self.give_back(writer);
+                results
+            }
+            Err(error) => {
+                tracing::warn!(error = chain(&error), "the decision log cannot be reached");
+                vec![ProposalResult::Unknown; proposals.len()]
+            }
+        }
+    }
+
+    async fn check(&mut self) -> Result<(), DecisionLogError> {
+        let forced = Arc::clone(&self.forced);
+        let _turn = forced.turn().await;
+
+        let mut writer = self.borrow().await?;
+        let checked = writer.check().await;
+        self.give_back(writer);
+        checked
+    }
+
+    fn problem(&self) -> Option<WriterProblem> {
+        self.problem.clone()
+    }
+}
