@@ -38,7 +38,7 @@ pub fn postgres_session<'a>(
     })
 }
 
-/// Whether such a pooler was found. `false` also if the server takes no connection in time, or no second one.
+/// Whether such a pooler was found. `false` also if the server refuses a second connection.
 ///
 /// # Errors
 /// The first connection or a statement failed, or there was [no answer in time](is_unanswered).
@@ -46,10 +46,19 @@ pub async fn shares_sessions<C: Connection>(
     options: &C::Options,
     ask: AskSession<C>,
 ) -> Result<bool, sqlx::Error> {
+    shares_sessions_in(*ROUNDS.end(), options, ask).await
+}
+
+/// The same with at most this many rounds.
+pub(crate) async fn shares_sessions_in<C: Connection>(
+    rounds: usize,
+    options: &C::Options,
+    ask: AskSession<C>,
+) -> Result<bool, sqlx::Error> {
     let options = options.clone().disable_statement_logging();
     // They hold nothing, so errors while closing do not matter.
     let close = |connection: C| connection.close().map(drop);
-    shares_sessions_of(|| options.connect(), ask, close).await
+    in_time(Box::pin(compare(rounds, || options.connect(), ask, close))).await
 }
 
 /// The same for connections that are made and closed by these functions.
@@ -65,11 +74,13 @@ pub async fn shares_sessions_of<
     ask: AskSession<C>,
     close: impl Fn(C) -> Closed,
 ) -> Result<bool, sqlx::Error> {
-    let late =
-        || std::io::Error::new(std::io::ErrorKind::TimedOut, "the check for a pooler got no answer in time");
-    timeout(POOLER_CHECK.get(), Box::pin(compare(connect, ask, close)))
-        .await
-        .unwrap_or_else(|_| Err(late().into()))
+    in_time(Box::pin(compare(*ROUNDS.end(), connect, ask, close))).await
+}
+
+async fn in_time(check: impl Future<Output = Result<bool, sqlx::Error>>) -> Result<bool, sqlx::Error> {
+    let late = "the server did not answer in time, during the check for a pooler";
+    let checked = timeout(POOLER_CHECK.get(), check).await;
+    checked.unwrap_or_else(|_| Err(std::io::Error::new(std::io::ErrorKind::TimedOut, late).into()))
 }
 
 /// Whether the check has failed as it does behind a pooler whose sessions are all busy.
@@ -78,17 +89,21 @@ pub fn is_unanswered(error: &sqlx::Error) -> bool {
 }
 
 async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Future<Output = ()>>(
+    rounds: usize,
     connect: impl Fn() -> Made,
     ask: AskSession<C>,
     close: impl Fn(C) -> Closed,
 ) -> Result<bool, sqlx::Error> {
-    // A pooler answers a login by itself, however busy its sessions are.
-    let Ok(one) = timeout(POOLER_CONNECT.get(), connect()).await else { return Ok(false) };
-    let mut one = one?;
+    // A slow login says nothing about a pooler, so both logins may take the whole time of the check.
+    let mut one = connect().await?;
     let session = ask(&mut one, "").await?;
+    // The server may have no connection left. A later connection will report that.
+    let Ok(mut other) = connect().await else {
+        close(one).await;
+        return Ok(false);
+    };
+
     let mut second = pin!(async {
-        // The server may have no connection left. A later connection will report that.
-        let Ok(mut other) = connect().await else { return Ok(None) };
         // Without a transaction first, since a pooler in statement mode refuses them.
         ask(&mut other, "").await.map(|found| Some((other, found == session)))
     });
@@ -100,7 +115,7 @@ async fn compare<C, Made: Future<Output = Result<C, sqlx::Error>>, Closed: Futur
     };
     let Some((mut other, mut shares)) = second else { return Ok(false) };
     let began = Instant::now();
-    for round in 0..*ROUNDS.end() {
+    for round in 0..rounds {
         if shares || round >= *ROUNDS.start() && began.elapsed() > POOLER_ROUNDS.get() {
             break;
         }

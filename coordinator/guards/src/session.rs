@@ -5,15 +5,17 @@
 //! role, the database and the server are lifted: they are meant for the application, and would end a backup or a wait for a
 //! standby. A caller that wants a limit sets its own afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use futures::future::BoxFuture;
+use pactum_timers::guards::POOLER_TRUSTED;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, PgPool};
 
 use crate::address::Address;
-use crate::pooler::{postgres_session, shares_sessions};
+use crate::pooler::{postgres_session, shares_sessions, shares_sessions_in};
 
 /// The settings by which a server ends a statement or a session, as an array in SQL. The last came with version 17.
 #[macro_export]
@@ -140,30 +142,52 @@ async fn takes_options(options: &PgConnectOptions) -> sqlx::Result<bool> {
     }
 }
 
-/// Looks for a pooler, unless this process has found none there before: a look takes two connections and many round trips.
+/// Looks for a pooler, unless this process has found none there lately: a look takes two connections and many round trips.
 ///
 /// # Errors
 /// As [`open`].
 pub async fn refuse_pooler(options: &PgConnectOptions) -> sqlx::Result<()> {
-    let has_passed = passed().contains(&Place::of(options));
-    if !has_passed && has_pooler(options).await? {
+    let passed_at = passed().get(&Place::of(options)).copied();
+    let shares = match passed_at {
+        None => has_pooler(options).await?,
+        Some(at) if at.elapsed() < POOLER_TRUSTED.get() => false,
+        Some(at) => has_pooler_since(options, at).await?,
+    };
+
+    if shares {
         return Err(sqlx::Error::Configuration(SharedSessions.into()));
     }
     Ok(())
 }
 
-/// Looks for a pooler now. The answer holds for later sessions.
+/// Repeats a look that has expired. A commit may be waiting, so this has one round, and other callers go on meanwhile.
+async fn has_pooler_since(options: &PgConnectOptions, passed_at: Instant) -> sqlx::Result<bool> {
+    passed().insert(Place::of(options), Instant::now());
+    let shares = shares_sessions_in(1, options, postgres_session).await;
+
+    match shares {
+        Ok(shares) => remember(options, shares),
+        Err(_) => {
+            passed().entry(Place::of(options)).and_modify(|at| *at = passed_at);
+        }
+    }
+    shares
+}
+
+/// Looks for a pooler now. The answer holds for the sessions of the next seconds.
 ///
 /// # Errors
 /// As [`shares_sessions`].
 pub async fn has_pooler(options: &PgConnectOptions) -> sqlx::Result<bool> {
-    let shares = shares_sessions(options, postgres_session).await?;
+    shares_sessions(options, postgres_session).await.inspect(|shares| remember(options, *shares))
+}
+
+fn remember(options: &PgConnectOptions, shares: bool) {
     if shares {
         passed().remove(&Place::of(options));
     } else {
-        passed().insert(Place::of(options));
+        passed().insert(Place::of(options), Instant::now());
     }
-    Ok(shares)
 }
 
 /// A pooler can have another mode for each database and each user.
@@ -188,7 +212,7 @@ impl Place {
     }
 }
 
-fn passed() -> MutexGuard<'static, BTreeSet<Place>> {
-    static PASSED: Mutex<BTreeSet<Place>> = Mutex::new(BTreeSet::new());
+fn passed() -> MutexGuard<'static, BTreeMap<Place, Instant>> {
+    static PASSED: Mutex<BTreeMap<Place, Instant>> = Mutex::new(BTreeMap::new());
     PASSED.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,8 +7,8 @@ timers! {
     /// be noticed.
     HOST_HEAD_START = Duration::from_millis(200);
 
-    /// How long a connection may wait before the check for a pooler goes on without it. A pooler in session mode may let
-    /// the second one wait, which is no reason to refuse it.
+    /// How long the second connection may wait for a session before the check for a pooler goes on without it. A pooler in
+    /// session mode may let it wait, which is no reason to refuse the pooler.
     POOLER_CONNECT = Duration::from_secs(3);
 
     /// The time limit of the whole check for a pooler.
@@ -16,6 +16,9 @@ timers! {
 
     /// After this time, the check for a pooler ends as soon as it has made its least number of rounds.
     POOLER_ROUNDS = Duration::from_secs(2);
+
+    /// How long a passed check for a pooler holds for new connections. A reload can change a pooler's mode.
+    POOLER_TRUSTED = Duration::from_secs(10);
 
     /// A connection to the former host that was being made during a move can join the pool after it. For this long, each
     /// connection that returns to the pool is asked where it leads.
