@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -103,6 +104,29 @@ def test_a_pooler_is_found_if_another_client_frees_a_session_during_the_check(or
             return psycopg.connect(url, autocommit=True)
 
         assert _shares_sessions(connect)
+
+
+def test_a_slow_login_does_not_pass_the_check_for_a_pooler(orders: Database) -> None:
+    connections = [psycopg.connect(orders.at(TRANSACTION_POOLER), autocommit=True)]
+
+    def connect() -> psycopg.Connection[Any]:
+        if not connections:
+            raise psycopg.errors.ConnectionTimeout
+        return connections.pop()
+
+    with pytest.raises(psycopg.errors.ConnectionTimeout):
+        _shares_sessions(connect)
+
+
+def test_a_passed_check_for_a_pooler_expires(orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pactum._control._POOLER_TRUSTED", 0.0)
+    urls = [orders.url]
+    database = pactum.Postgres("orders", lambda: urls[-1])
+    database.check()
+
+    urls.append(orders.at(TRANSACTION_POOLER))
+    with pytest.raises(pactum.Refused, match="session mode"):
+        database.check()
 
 
 def test_a_pooler_must_run_in_session_mode(coordinator: Coordinator, orders: Database) -> None:
@@ -287,6 +311,17 @@ def logins(orders: Database) -> Iterator[list[str]]:
         orders.run(f"create role {name} login password 'old'; grant all on accounts, ledger to {name}")
     yield names
     orders.clear().run(f"drop owned by {', '.join(names)}; drop role {', '.join(names)}")
+
+
+def test_commits_need_no_new_connection(
+    logins: list[str], coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pactum._control._LIFETIME", 0.0)
+    url, keys = make_conninfo(orders.url, user=logins[0], password="old"), list("abcd")
+    with pooled(coordinator, url, url, size=len(keys)) as database, ThreadPoolExecutor(len(keys)) as threads:
+        orders.run(f"alter role {logins[0]} connection limit 0")
+        list(threads.map(lambda key: commit(database, key), keys))
+        agree(orders, orders, keys)
 
 
 def test_the_pool_has_another_login(logins: list[str], coordinator: Coordinator, orders: Database) -> None:

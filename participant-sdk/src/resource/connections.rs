@@ -11,8 +11,8 @@
 //!    before use. If one fails, all are closed.
 //! 4. Each connection is set up by statements, since poolers refuse startup parameters.
 //! 5. Those that a burst has left are closed soon. The one that was used last stays, so that a branch can be ended while
-//!    the server accepts no more connections.
-//! 6. Whoever waits long for a new connection takes one that another has returned meanwhile.
+//!    the server accepts no more connections. At the end of its lifetime, it is closed only after its successor is open.
+//! 6. A caller whose new connection is slow or refused takes one that another caller has returned meanwhile.
 //! 7. The databases of one server may share a [`Budget`].
 
 mod budget;
@@ -23,6 +23,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use pactum_timers::sdk::{
     ACQUIRE_TIME_MAX, ASK_WHY_AFTER, CONNECT_USUAL_MAX, IDLE_ANSWER_TIME_MAX, SURPLUS_IDLE_MAX,
     TIDY_PERIOD_MAX, TRUSTED_IDLE_MAX,
@@ -38,9 +39,6 @@ use super::ending::Failed;
 use super::errors::unsettled;
 use super::pool::{Source, again_if_moved};
 use crate::session::resource::HookError;
-
-/// How long the most recent connection may be idle if the service's pool has no limit.
-const IDLE_TIME_DEFAULT: Duration = Duration::from_mins(10);
 
 /// Fewest and most connections for ending branches, by default. Ending a branch is one forced write, and the
 /// server groups writes, so that more connections gain little.
@@ -110,7 +108,7 @@ pub(super) trait Purpose: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// How long connections may be idle, if that does not depend on the service's pool.
+    /// How long the last connection may be idle. `None` if commits need it, so that it stays.
     fn idle_max(&self) -> Option<Duration> {
         None
     }
@@ -132,7 +130,6 @@ struct Shared<P: Purpose> {
     maker: Pool<P::Database>,
     room: Arc<Semaphore>,
     connections_max: usize,
-    idle_max: Duration,
     lifetime_max: Duration,
     idle: Mutex<IdleOnes<P>>,
     returned: Notify,
@@ -175,8 +172,6 @@ impl<P: Purpose> Connections<P> {
     /// At most `connections_max` connections with the current options of the service's pool. Does not connect yet.
     pub(super) fn like(pool: &Pool<P::Database>, connections_max: u32, purpose: P) -> Self {
         let options: PoolOptions<P::Database> = pool.options().clone();
-        let of_pool = || options.get_idle_timeout().unwrap_or(IDLE_TIME_DEFAULT);
-        let idle_max = purpose.idle_max().unwrap_or_else(of_pool);
         let lifetime_max = options.get_max_lifetime().unwrap_or(Duration::MAX);
         let connections_max = connections_max.max(1);
         let maker = options
@@ -194,7 +189,6 @@ impl<P: Purpose> Connections<P> {
                 maker,
                 room: Arc::new(Semaphore::new(connections_max)),
                 connections_max,
-                idle_max,
                 lifetime_max,
                 idle: Mutex::new(IdleOnes { all: Vec::new(), tidied: false }),
                 returned: Notify::new(),
@@ -208,6 +202,12 @@ impl<P: Purpose> Connections<P> {
 
     pub(super) fn purpose(&self) -> &P {
         &self.shared.purpose
+    }
+
+    /// Chooses the connections for a short query that a commit needs. If none of these is idle, the `kept` ones save a login,
+    /// which a full server would refuse. They are passed over if they are all in use, as in a wait for a standby.
+    pub(super) fn or<'a>(&'a self, kept: &'a Self) -> &'a Self {
+        if self.has_idle() || kept.shared.room.available_permits() == 0 { self } else { kept }
     }
 
     /// Takes a connection.
@@ -311,6 +311,7 @@ impl<P: Purpose> Connections<P> {
             budget.make_room().await;
         }
         let home = self.clone();
+        let began = Instant::now();
         let mut connecting = Box::pin(async move { home.connect().await });
         let returned = async {
             sleep(CONNECT_USUAL_MAX.get()).await;
@@ -319,7 +320,10 @@ impl<P: Purpose> Connections<P> {
         };
         let idle = tokio::select! {
             biased;
-            made = &mut connecting => return made.map(|session| Idle { session, since: Instant::now(), suspect: false }),
+            made = &mut connecting => return match made {
+                Ok(session) => Ok(Idle { session, since: Instant::now(), suspect: false }),
+                Err(error) => self.returned_by(began + IDLE_ANSWER_TIME_MAX.get()).await.ok_or(error),
+            },
             idle = returned => idle,
         };
         if let [Ok(growing), Ok(room)] =
@@ -331,6 +335,16 @@ impl<P: Purpose> Connections<P> {
             });
         }
         Ok(idle)
+    }
+
+    /// Waits only while a connection exists that could be returned.
+    async fn returned_by(&self, deadline: Instant) -> Option<Idle<P>> {
+        while self.shared.count() > 0 && Instant::now() < deadline {
+            if let Ok(idle) = timeout(CONNECT_USUAL_MAX.get(), self.returned()).await {
+                return Some(idle);
+            }
+        }
+        None
     }
 
     async fn returned(&self) -> Idle<P> {
@@ -393,13 +407,9 @@ impl<P: Purpose> Connections<P> {
     fn keep(&self, session: Session<P>) {
         // Without a runtime, as at the end of the process, no connection can be reused.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let is_old = session.made.elapsed() >= self.shared.lifetime_max;
-        if (is_old && self.shared.need_of_last() == Need::None) || P::is_used_up(&session.known) {
-            runtime.spawn(close(session));
-            return;
-        }
         let mut idle = self.shared.lock();
-        if idle.all.len() >= self.shared.connections_max {
+        let is_replaced = self.shared.is_old(&session) && !idle.all.is_empty();
+        if is_replaced || P::is_used_up(&session.known) || idle.all.len() >= self.shared.connections_max {
             drop(idle);
             runtime.spawn(close(session));
             return;
@@ -408,7 +418,19 @@ impl<P: Purpose> Connections<P> {
         self.shared.returned.notify_one();
         if !idle.tidied {
             idle.tidied = true;
-            runtime.spawn(tidy(Arc::downgrade(&self.shared), self.shared.idle_max));
+            runtime.spawn(tidy(Arc::downgrade(&self.shared)));
+        }
+    }
+
+    /// Rule 5: replaces the connection that is used next, if it is too old and the server gives a new one.
+    async fn replace_old(&self) {
+        let shared = &self.shared;
+        let is_due = shared.lock().all.last().is_some_and(|idle| shared.is_old(&idle.session));
+        if is_due && let Ok(successor) = self.connect().await {
+            for old in shared.lock().all.extract_if(.., |idle| shared.is_old(&idle.session)) {
+                tokio::spawn(close(old.session));
+            }
+            self.keep(successor);
         }
     }
 
@@ -421,6 +443,10 @@ impl<P: Purpose> Connections<P> {
 }
 
 impl<P: Purpose> Shared<P> {
+    fn is_old(&self, session: &Session<P>) -> bool {
+        session.made.elapsed() >= self.lifetime_max
+    }
+
     fn lock(&self) -> MutexGuard<'_, IdleOnes<P>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -434,31 +460,31 @@ async fn close<P: Purpose>(session: Session<P>) {
 }
 
 /// Closes connections that were idle for too long, until none is left or the resource is gone.
-async fn tidy<P: Purpose>(shared: Weak<Shared<P>>, idle_max: Duration) {
-    loop {
-        sleep(idle_max.min(TIDY_PERIOD_MAX.get())).await;
-        let Some(shared) = shared.upgrade() else { return };
-        if shared.need_of_last() != Need::None {
-            continue;
+fn tidy<P: Purpose>(shared: Weak<Shared<P>>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            sleep(TIDY_PERIOD_MAX.get()).await;
+            let Some(shared) = shared.upgrade() else { return };
+            let (old, done) = {
+                let mut idle = shared.lock();
+                // Those that were idle longest come first.
+                let idle_for = |time| idle.all.partition_point(|one| one.since.elapsed() >= time);
+                let surplus = idle_for(SURPLUS_IDLE_MAX.get()).min(idle.all.len().saturating_sub(1));
+                let count = shared.purpose.idle_max().map_or(0, idle_for).max(surplus);
+                let old: Vec<Idle<P>> = idle.all.drain(..count).collect();
+                idle.tidied = !idle.all.is_empty();
+                (old, !idle.tidied)
+            };
+
+            for idle in old {
+                close(idle.session).await;
+            }
+            if done {
+                return;
+            }
+            Connections { shared }.replace_old().await;
         }
-        let (old, done) = {
-            let mut idle = shared.lock();
-            // Those that were idle longest come first.
-            let idle_for = |time| idle.all.partition_point(|one| one.since.elapsed() >= time);
-            let surplus = idle_for(SURPLUS_IDLE_MAX.get()).min(idle.all.len().saturating_sub(1));
-            let count = idle_for(idle_max).max(surplus);
-            let old: Vec<Idle<P>> = idle.all.drain(..count).collect();
-            idle.tidied = !idle.all.is_empty();
-            (old, !idle.tidied)
-        };
-        drop(shared);
-        for idle in old {
-            close(idle.session).await;
-        }
-        if done {
-            return;
-        }
-    }
+    })
 }
 
 /// A connection in use. It is kept for reuse only if its last statement was answered.

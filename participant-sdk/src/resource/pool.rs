@@ -36,6 +36,11 @@ impl PoolStatus {
     pub fn new(idle: usize, open: usize, max: usize) -> Self {
         Self { idle, open, max: u32::try_from(max).unwrap_or(u32::MAX), tests: false }
     }
+
+    /// Whether the next caller must wait until a connection is returned.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.idle == 0 && self.open >= self.max as usize
+    }
 }
 
 /// A service's pool.

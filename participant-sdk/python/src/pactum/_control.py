@@ -1,7 +1,10 @@
 """A database's own connections, on which branches are ended. Those of a pool may all be waiting for such an end.
 
 A connection can be useless without an error: a firewall has dropped it, or its server is no longer the primary. So one
-that was idle is tested first, none is kept for long, and after any failure all idle ones are closed.
+that was idle is tested first, each is replaced soon, and after any failure all idle ones are closed.
+
+A commit must not need a new connection, since other programs may have filled the server. So the last connection is
+closed only after its successor is open. While the server gives no new connection, callers queue for the open ones.
 """
 
 from __future__ import annotations
@@ -36,6 +39,10 @@ if TYPE_CHECKING:
 _TRUSTED = 1.0
 #: After this time a connection is replaced, since its address may lead to another server now.
 _LIFETIME = 15.0
+#: After the server has refused a connection, the open ones are shared for this long.
+_CONNECT_AGAIN = 1.0
+#: How long a passed check for a pooler holds. A reload can change a pooler's mode.
+_POOLER_TRUSTED = 60.0
 #: How long to wait for the answer to a test, and to other statements. All of them can be repeated.
 _TEST_WAIT, ANSWER_WAIT = 2.0, 5.0
 
@@ -168,17 +175,23 @@ def _shares_sessions(connect: Callable[[], psycopg.Connection[Any]]) -> bool:
                     # PgBouncer hands out the session that was used last, which is now the other connection's.
                     if shares or process(one) != first:
                         return True
+        except psycopg.errors.ConnectionTimeout:
+            raise  # A slow login says nothing about a pooler.
         except psycopg.Error as error:
-            # A pooler in session mode may let the second connection wait.
-            log.debug("could not find out whether a pooler shares sessions: %s", error)
+            # A pooler in session mode may let the second connection wait. The first one still has its session then.
+            log.debug("the check for a pooler has no second session: %s", error)
+            return process(one) != first
     return False
 
 
-@dataclass
+@dataclass(eq=False)
 class _Idle:
     connection: psycopg.Connection[Any]
     made: float
     used: float = 0.0
+
+    def is_old(self) -> bool:
+        return time.monotonic() - self.made >= _LIFETIME
 
 
 class OwnConnections:
@@ -187,16 +200,21 @@ class OwnConnections:
     def __init__(self, name: str, conninfo: str | Callable[[], str], role: sql.Composable) -> None:
         self._name, self._role = name, role
         self._given = conninfo if callable(conninfo) else _parse(name, conninfo)
-        self._lock = threading.Lock()
+        #: Notified when a connection is no longer in use.
+        self._lock = threading.Condition()
         self._idle: list[_Idle] = []
+        #: How many callers have a connection.
+        self._in_use = 0
+        #: Until then callers share the open connections, since the server has refused a new one.
+        self._shares_until = 0.0
         #: Whether connections are kept for later.
         self.keeps = False
         #: The `PLACE` of the newest connection.
         self.place = ""
         #: The `PLACE` of each.
         self.places: WeakKeyDictionary[psycopg.Connection[Any], str] = WeakKeyDictionary()
-        #: The addresses that were checked for a pooler.
-        self._checked: set[str] = set()
+        #: For the own address and that of the pool, when the next check for a pooler is due.
+        self._check_due: dict[str, float] = {}
         #: The password of the pool's connections for each login, if it is not that of `conninfo`.
         self._passwords: dict[str, str] = {}
         #: The host that worked last.
@@ -253,13 +271,27 @@ class OwnConnections:
         answer = psycopg.pq.PGconn.ping(self.conninfo().encode())
         return answer in (psycopg.pq.Ping.NO_RESPONSE, psycopg.pq.Ping.REJECT)
 
+    def _needs_check(self, which: str) -> bool:
+        return time.monotonic() >= self._check_due.get(which, 0.0)
+
+    def _trust(self, which: str) -> None:
+        self._check_due[which] = time.monotonic() + _POOLER_TRUSTED
+
     def _refuse_pooler(self, which: str, connect: Callable[[], psycopg.Connection[Any]]) -> None:
-        if _shares_sessions(connect):
-            raise Refused(
-                f"database {self._name} cannot take part: two connections of its {which} share one session of the "
-                "server. A pooler must run in session mode (PgBouncer: pool_mode = session), or connect to the server"
-            )
-        self._checked.add(which)
+        if which in self._check_due:
+            self._trust(which)  # Other callers go on while a check is repeated.
+
+        try:
+            if _shares_sessions(connect):
+                raise Refused(
+                    f"database {self._name} cannot take part: two connections of its {which} share one session of "
+                    "the server. A pooler must run in session mode (PgBouncer: pool_mode = session), or connect to "
+                    "the server"
+                )
+        except BaseException:
+            self._check_due.pop(which, None)
+            raise
+        self._trust(which)
 
     def note_pool(self, connection: Connection) -> dict[str, Any] | None:
         """Looks at a connection of the service's pool, which has an address and a password of its own.
@@ -269,19 +301,22 @@ class OwnConnections:
         info = connection.info
         if not callable(self._given) and (password := info.password) != self._given.get("password", ""):
             self._passwords[info.user] = password
-        return None if "pool" in self._checked else _KEEPALIVE | info.get_parameters() | {"password": info.password}
+        return _KEEPALIVE | info.get_parameters() | {"password": info.password} if self._needs_check("pool") else None
 
     def check_pool(self, parameters: dict[str, Any]) -> None:
         """Raises if the connections of the service's pool share sessions."""
         try:
             self._refuse_pooler("pool", partial(_connect, parameters))
+        except psycopg.errors.ConnectionTimeout as error:
+            raise Refused(f"the pool of database {self._name} could not be checked for a pooler: {error}") from error
         except psycopg.Error as error:
+            # The server is full, or the pool has all sessions of a pooler. That must not stop a commit.
             log.debug("could not find out whether a pooler shares sessions: %s", error)
-            self._checked.add("pool")
+            self._trust("pool")
 
     def _open(self) -> _Idle:
         parameters = self._parameters()
-        if "address" not in self._checked:
+        if self._needs_check("address"):
             # Before anything is set, because that would reach other clients.
             self._refuse_pooler("address", partial(self._connect, parameters))
         try:
@@ -313,40 +348,78 @@ class OwnConnections:
         self.place = self.places[connection] = row[2]
         return _Idle(connection, time.monotonic())
 
-    def _take(self) -> _Idle | None:
-        with self._lock:
-            idle = self._idle.pop() if self._idle else None
-        if idle is None:
-            return None
+    def _works(self, idle: _Idle) -> bool:
         with contextlib.suppress(psycopg.Error, Refused):
             self.survey.refuse_former(self.places[idle.connection])
-            if time.monotonic() - idle.used < _TRUSTED:
-                return idle
-            is_young = time.monotonic() - idle.made < _LIFETIME
-            if is_young and ask(idle.connection, "SELECT pg_is_in_recovery()", wait=_TEST_WAIT) == [(False,)]:
-                return idle
-        idle.connection.close()
-        self.close_idle()
+            is_recent = time.monotonic() - idle.used < _TRUSTED
+            return is_recent or ask(idle.connection, "SELECT pg_is_in_recovery()", wait=_TEST_WAIT) == [(False,)]
+        return False
+
+    def _reuse(self, *, shares: bool, leave: int = 0) -> _Idle | None:
+        """An idle connection that works. With `shares`, it waits for one that is in use, and accepts an old one."""
+        with self._lock:
+            if shares:
+                self._lock.wait_for(lambda: self._idle or not self._in_use, ANSWER_WAIT)
+            if len(self._idle) <= leave or (self._idle[-1].is_old() and not shares):
+                return None
+            idle = self._idle.pop()
+            self._in_use += 1
+
+        if self._works(idle):
+            return idle
+        self._discard(idle)
         return None
 
+    def _take(self, *, new: bool, for_long: bool) -> _Idle:
+        shares = not for_long and time.monotonic() < self._shares_until
+        if not new and (idle := self._reuse(shares=shares, leave=1 if for_long else 0)):
+            return idle
+
+        try:
+            idle = self._open()
+        except psycopg.OperationalError:
+            if for_long or not (idle := self._reuse(shares=True)):
+                raise
+            self._shares_until = time.monotonic() + _CONNECT_AGAIN
+            return idle
+
+        with self._lock:
+            self._in_use += 1
+        return idle
+
+    def _discard(self, failed: _Idle) -> None:
+        failed.connection.close()
+        self.close_idle()
+        with self._lock:
+            self._in_use -= 1
+            self._lock.notify_all()
+
+    def _give_back(self, idle: _Idle) -> None:
+        """Keeps the young connections, or else this one."""
+        idle.used = time.monotonic()
+        with self._lock:
+            every = [*self._idle, idle]
+            self._idle = ([one for one in every if not one.is_old()] or [idle]) if self.keeps else []
+            closing = [one for one in every if one not in self._idle]
+            self._in_use -= 1
+            self._lock.notify_all()
+
+        for one in closing:
+            one.connection.close()
+
     @contextlib.contextmanager
-    def use(self, *, new: bool = False) -> Iterator[psycopg.Connection[Any]]:
-        """A connection to the primary, in autocommit mode."""
-        idle = (None if new else self._take()) or self._open()
+    def use(self, *, new: bool = False, for_long: bool = False) -> Iterator[psycopg.Connection[Any]]:
+        """A connection to the primary, in autocommit mode.
+
+        `new` prefers a new connection. A caller that holds it `for_long` never gets the last one, which commits need.
+        """
+        idle = self._take(new=new, for_long=for_long)
         try:
             yield idle.connection
         except BaseException:
-            idle.connection.close()
-            self.close_idle()
+            self._discard(idle)
             raise
-        idle.used = time.monotonic()
-        with self._lock:
-            if self.keeps and idle.used - idle.made < _LIFETIME:
-                self._idle.append(idle)
-                if idle.used - self._idle[0].made < _LIFETIME:
-                    return
-                idle = self._idle.pop(0)  # Left from a time with more load.
-        idle.connection.close()
+        self._give_back(idle)
 
     def close_idle(self) -> None:
         """Closes the idle connections."""
@@ -357,5 +430,5 @@ class OwnConnections:
 
     def forget(self) -> None:
         """Leaves the connections to the parent process, after a fork."""
-        self._idle, self._lock = [], threading.Lock()
+        self._idle, self._in_use, self._lock = [], 0, threading.Condition()
         self.survey.forget()

@@ -75,7 +75,7 @@ def _serve(own: OwnConnections) -> None:
                 del _wanted[own]
                 return
         try:
-            with own.use() as connection:
+            with own.use(for_long=True) as connection:
                 _hold(own, connection)
         except Exception as error:
             log.warning("other processes cannot see which idempotency keys are in use: %s", error)

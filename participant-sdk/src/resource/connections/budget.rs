@@ -117,13 +117,8 @@ impl<P: Purpose> Shared<P> {
         self.need.get().map_or(Need::None, |need| need())
     }
 
-    fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         Arc::strong_count(&self.sessions) - 1
-    }
-
-    /// The need of a session, if there is no other.
-    pub(super) fn need_of_last(&self) -> Need {
-        if self.count() == 1 { self.need() } else { Need::None }
     }
 }
 

@@ -28,7 +28,7 @@ impl Listing for MysqlResource {
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
         Box::pin(async {
             let server = self.inner.server().await?;
-            let mut control = self.inner.looking().acquire().await?;
+            let mut control = self.inner.looking().or(self.inner.ending()).acquire().await?;
             let found = prompt(sessions::prepared(control.session(), &server)).await;
             Ok(control.conclude(found, "listing the prepared branches")?)
         })

@@ -27,7 +27,7 @@ type Listed<'a> = BoxFuture<'a, Result<Vec<PreparedName>, HookError>>;
 
 fn prepared(inner: &Inner) -> Listed<'_> {
     Box::pin(async {
-        let mut control = inner.looking().acquire().await?;
+        let mut control = inner.looking().or(&inner.ending().connections).acquire().await?;
         let found = prompt(sqlx::query_scalar(PREPARED).fetch_all(control.session())).await;
         Ok(of_pactum(control.conclude(found, "listing the prepared branches")?))
     })
@@ -35,7 +35,7 @@ fn prepared(inner: &Inner) -> Listed<'_> {
 
 fn hidden(inner: &Inner) -> Listed<'_> {
     Box::pin(async {
-        let mut control = inner.looking().acquire_unless_down().await?;
+        let mut control = inner.looking().or(&inner.ending().connections).acquire_unless_down().await?;
         let found = prompt(async {
             let rows = sqlx::query(HIDDEN).fetch_all(control.session()).await?;
             still_prepared(control.session(), &rows).await

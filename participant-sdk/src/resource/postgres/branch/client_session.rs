@@ -176,6 +176,12 @@ pub struct Returned {
 }
 
 impl LentBranch {
+    /// The server process that has the branch. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn server_process(&self) -> i32 {
+        self.admitted.backend.pid
+    }
+
     /// How the transaction's commit must name it.
     pub fn enlisted(&self) -> &Branch {
         &self.enlisted

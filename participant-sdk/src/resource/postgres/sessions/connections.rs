@@ -216,7 +216,9 @@ impl connections::Purpose for Purpose {
     }
 
     fn idle_max(&self) -> Option<Duration> {
-        matches!(self.task, Task::Looking).then_some(LOOKING_IDLE_MAX.get())
+        // A gateway lets no transaction join while it cannot look at the database.
+        let is_needed = !matches!(self.task, Task::Looking) || self.is_of_gateway.load(Ordering::Relaxed);
+        (!is_needed).then_some(LOOKING_IDLE_MAX.get())
     }
 }
 

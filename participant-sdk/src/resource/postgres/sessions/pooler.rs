@@ -2,8 +2,10 @@
 
 use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
-use pactum_guards::pooler::shares_sessions_of;
+use pactum_guards::pooler::{is_unanswered, shares_sessions_of};
+use pactum_timers::guards::POOLER_CONNECT;
 use sqlx::PgConnection;
+use tokio::time::timeout;
 
 use super::sql::{Sql, one_row, run};
 use crate::resource::errors::unsettled;
@@ -17,7 +19,7 @@ use crate::session::resource::HookError;
 
 impl Served for PgConnection {
     const CURE: &'static str = "a pooler between here and the database runs in transaction mode, but session mode is \
-         required (PgBouncer: pool_mode = session for this database or user, or connect to the server itself)";
+         required (PgBouncer: pool_mode = session for all logins that take part, or connect to the server itself)";
 
     async fn has_pooler(options: &Self::Options) -> Result<bool, sqlx::Error> {
         pactum_guards::session::has_pooler(options).await
@@ -50,9 +52,23 @@ pub(crate) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
              pool's login in the URL, or run GRANT {owner} TO {login}"
         )));
     }
+
+    if inner.pool.status().max == 1 {
+        return Ok(());
+    }
+
+    // The check waits for a slow login, but not for the connections that the service is using.
+    let take_free = || async {
+        if !inner.pool.status().is_exhausted() {
+            return take().await;
+        }
+        timeout(POOLER_CONNECT.get(), take()).await.unwrap_or(Err(sqlx::Error::PoolTimedOut))
+    };
     let close = |taken| async { drop(taken) };
-    let is_shared = inner.pool.status().max > 1
-        && shares_sessions_of(take, session, close).await.is_ok_and(|shares| shares);
+    let is_shared = match shares_sessions_of(take_free, session, close).await {
+        Err(error) if is_unanswered(&error) => return Err(unsettled("checking its pool", &error)),
+        found => found.unwrap_or(false),
+    };
     if is_shared {
         return Err(HookError::new(format!(
             "two connections of its pool share one session: {}",
