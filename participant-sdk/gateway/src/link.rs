@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::poll_read_buf;
 
 use crate::protocol::message::Field;
+use crate::protocol::wire::Reader;
 use crate::protocol::{BUFFER_MAX, Event, Fault, Proxy, Reply, Report};
 
 /// A connection by TCP, TLS or a Unix socket.
@@ -89,23 +90,37 @@ pub(crate) struct Link {
     pub(crate) error: Option<Report>,
     /// Returns when the database is down. An idle session does not look at it, and may outlast the outage.
     outage: MaybeDone<BoxFuture<'static, Arc<str>>>,
+    /// The server process that the login has named. A pooler makes this number up.
+    announced_process: Option<i32>,
+    /// The server process that had the session's first branch.
+    first_process: Option<i32>,
 }
 
 impl Link {
-    pub(crate) fn new(
-        client: Box<dyn Socket>,
-        server: Box<dyn Socket>,
-        outage: BoxFuture<'static, Arc<str>>,
-    ) -> Self {
+    /// `key` is what the server gave the session for cancelling its statements.
+    pub(crate) fn new(client: Box<dyn Socket>, server: Box<dyn Socket>, key: &[u8], outage: BoxFuture<'static, Arc<str>>) -> Self {
+        let mut proxy = Proxy::default();
+        proxy.may_be_shared = true;
+
         let side = |socket| Side { socket, has_ended: false, needs_flush: false };
         Self {
-            proxy: Proxy::default(),
+            proxy,
             client: side(client),
             server: side(server),
             is_lost: false,
             error: None,
+            announced_process: Reader(key).number(),
+            first_process: None,
             outage: maybe_done(outage),
         }
+    }
+
+    /// Notes the server process of a new branch. Returns `false` if a pooler has moved the connection to another process.
+    ///
+    /// A pooler can have another mode for each login, and the gateway cannot use a client's login for a check of its own.
+    pub(crate) fn stays_on(&mut self, process: i32) -> bool {
+        self.proxy.may_be_shared = self.announced_process != Some(process);
+        *self.first_process.get_or_insert(process) == process
     }
 
     /// Forwards up to the next event. With `until_idle` it returns `None` once the session is idle. The future may be dropped.

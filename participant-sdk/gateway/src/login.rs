@@ -165,7 +165,7 @@ pub(crate) async fn serve(
             let (cancel, _counted) =
                 (Cancel::new(&chosen.database, host.clone(), &key), chosen.metrics.connected());
             shared.keys().insert(key.clone(), cancel.clone());
-            let mut link = Link::new(client.socket, server, chosen.database.resource().outage());
+            let mut link = Link::new(client.socket, server, &key, chosen.database.resource().outage());
             link.proxy.is_strict = is_strict;
             // Whatever the session does: at a former primary, a PREPARE can wait for a standby without end.
             tokio::select! {
@@ -181,7 +181,7 @@ pub(crate) async fn serve(
             let mut message = BytesMut::new();
             if let Failed::Refused(error) = failed {
                 shared.metrics.refused();
-                tracing::info!(error = error.field(Field::Message), "a connection is refused");
+                log_refusal(&error);
                 error.fatal().put(&mut message);
             }
             let ending = async {
@@ -191,6 +191,16 @@ pub(crate) async fn serve(
             };
             timeout(START_WITHIN.get(), ending).await.ok();
         }
+    }
+}
+
+/// Health checks such as `pg_isready` give any database and login, and may lack TLS. So only the client is told of such a refusal.
+fn log_refusal(refusal: &Report) {
+    let error = refusal.field(Field::Message);
+    if matches!(refusal.field(Field::Sqlstate).as_deref(), Some("3D000" | "28000")) {
+        tracing::debug!(error, "a connection is refused");
+    } else {
+        tracing::info!(error, "a connection is refused");
     }
 }
 

@@ -88,11 +88,14 @@ impl Shared {
             sleep(FIRST_CHECK_USUAL.get()).await;
             Box::pin(database.why_down()).await
         };
+        let began = Instant::now();
         let problem = tokio::select! {
             biased;
             started = Box::pin(self.start(database, None)) => match started {
                 Err(StartError::Check { resource, problem }) => {
-                    if !database.is_optional && Box::pin(database.why_down()).await.is_none() {
+                    // A slow database counts as down, even if it answers the next login in time.
+                    let is_slow = began.elapsed() >= FIRST_ANSWER_WITHIN.get();
+                    if !database.is_optional && !is_slow && Box::pin(database.why_down()).await.is_none() {
                         return Err(StartError::Check { resource, problem });
                     }
                     problem

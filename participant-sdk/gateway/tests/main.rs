@@ -19,6 +19,7 @@ mod several;
 mod stand;
 mod stopping;
 mod strict;
+mod surroundings;
 
 /// As many as this scale has, from `PACTUM_SEED_BASE` on.
 fn seeds(ordinary: u64, full: u64) -> std::ops::Range<u64> {

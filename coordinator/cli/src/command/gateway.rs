@@ -123,7 +123,6 @@ impl GatewayCommand {
         let sources = self.sources();
         let credentials = sources.log_credentials();
         let (mut config, settings) = sources.read_all()?;
-        databases::wait_for_writer(&settings).await;
         let databases = Databases::read(&settings)?;
         let named = databases.named();
         check_coordinator(&config, &settings)?;

@@ -98,18 +98,11 @@ pub(crate) fn shown(databases: &[Named]) -> String {
 
 /// Reads a file with a line `NAME=URL` for each database. A `#` at the start of a line or after a blank begins a comment.
 pub(crate) fn read_databases(path: &Path) -> Result<Vec<Named>, Failure> {
-    read_lines(path)?.all.into_iter().collect()
-}
-
-#[derive(Default)]
-pub(crate) struct Lines {
-    pub(crate) all: Vec<Result<Named, Failure>>,
-    /// The last database, if neither a line end nor a comment shows that its URL is whole.
-    pub(crate) unended: Option<Named>,
+    read_lines(path)?.into_iter().collect()
 }
 
 /// Like [`read_databases`], with a result for each line.
-pub(crate) fn read_lines(path: &Path) -> Result<Lines, Failure> {
+pub(crate) fn read_lines(path: &Path) -> Result<Vec<Result<Named, Failure>>, Failure> {
     let text = read_text(path).map_err(|error| {
         Failure::usage(format!("the file {} with the databases cannot be read", path.display()))
             .because(&error)
@@ -118,10 +111,7 @@ pub(crate) fn read_lines(path: &Path) -> Result<Lines, Failure> {
     let lines =
         text.split(['\n', '\r']).map(|line| line.split_once(" #").map_or(line, |(line, _)| line).trim());
     let lines = (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let all =
-        lines.map(|(number, line)| named(line, &format!("{}, line {number}", path.display()))).collect();
-    let last = text.rsplit(['\n', '\r']).next().filter(|line| !line.contains(" #"));
-    Ok(Lines { all, unended: last.and_then(|line| named(line.trim(), "").ok()) })
+    Ok(lines.map(|(number, line)| named(line, &format!("{}, line {number}", path.display()))).collect())
 }
 
 pub(crate) fn named(text: &str, place: &str) -> Result<Named, Failure> {

@@ -102,3 +102,21 @@ async fn a_task_that_nobody_awaits_ends_the_command_if_it_panics() {
         ended = until_panic(command) => assert!(ended.unwrap_err().contains("a defect")),
     }
 }
+
+#[test]
+fn health_checks_leave_no_line() {
+    let shop = Shop::open();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let mut gateway = Gateway::start(shop.command(shop.0.port()).stderr(log.reopen().unwrap()));
+
+    drop(std::net::TcpStream::connect(("127.0.0.1", gateway.port())).unwrap());
+    for database in ["postgres", "orders"] {
+        let mut ask = Command::new(shop.0.bin().join("pg_isready"));
+        assert_exit(&ask.args(["-t", "0", "-d", &url(gateway.port(), database)]).output().unwrap(), 0);
+    }
+
+    send(&gateway.child, Signal::TERM);
+    wait(&mut gateway.child);
+    let log = std::fs::read_to_string(log).unwrap();
+    assert!(!log.contains("a connection"), "{log}");
+}

@@ -145,14 +145,14 @@ async fn a_database_that_is_removed_or_moved_first_ends_its_branches() {
 }
 
 #[test]
-fn a_line_that_was_cut_leads_to_no_other_database() {
-    let mut tenants = Tenants::start(11, |_| String::new());
-    tenants.edit("/t10\n", "/t1");
-    tenants.until_health_says("t10 has no end");
-    assert_exit(&tenants.order("t10"), 0);
+fn a_last_line_needs_no_newline() {
+    let mut tenants = Tenants::start(1, |_| String::new());
+    let first = line(&tenants.shop, "t0");
+    tenants.edit(&first, &format!("{first}orders_eu={}", tenants.shop.url("orders")));
+    until("it is served", || tenants.order("orders_eu").status.success().then_some(()));
+
     tenants.restart();
-    assert!(stderr(&tenants.order("t10")).contains("has no database"));
-    assert_eq!(["t1", "t10"].map(|name| tenants.count(name, "orders")), [0, 1]);
+    until("it is served again", || tenants.order("orders_eu").status.success().then_some(()));
 }
 
 #[test]

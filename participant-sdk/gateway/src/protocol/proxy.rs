@@ -136,6 +136,8 @@ pub struct Proxy {
     pub is_strict: bool,
     /// Whether it should end at a good moment.
     pub is_leaving: bool,
+    /// Whether a pooler may give the server's session to other clients. No statement of the gateway stays prepared then.
+    pub(crate) may_be_shared: bool,
     /// Whether the next message of the client is a long call that has arrived in part.
     awaits_long_call: bool,
     up: Rest,

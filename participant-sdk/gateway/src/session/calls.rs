@@ -9,6 +9,7 @@ use pactum::context::{ENLISTED_HEADER, TIME_LEFT_MAX};
 use pactum::resource::BranchError;
 use pactum::resource::postgres::{JoinError, LentBranch};
 use pactum::{Context, Transaction};
+use pactum_guards::session::POOLER_CURE;
 use pactum_proto::headers;
 
 use super::{Open, Session, Step, origin};
@@ -165,7 +166,16 @@ impl Session {
     }
 
     async fn lend(&mut self, context: &Context) -> Result<LentBranch, JoinError> {
-        self.served.database.resource().join(context, &mut self.link).await
+        let branch = self.served.database.resource().join(context, &mut self.link).await?;
+        if self.link.stays_on(branch.server_process()) {
+            return Ok(branch);
+        }
+
+        let (database, login) = (self.served.name(), &self.login);
+        let problem =
+            format!("a pooler in front of {database} shares the sessions of login {login}: {POOLER_CURE}");
+        tracing::warn!(problem, "a transaction cannot join");
+        Err(JoinError::Elsewhere(problem))
     }
 
     fn opened(&mut self, branch: LentBranch, context: Context, root: Option<Transaction>) {

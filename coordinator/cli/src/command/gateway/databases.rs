@@ -2,8 +2,6 @@
 //!
 //! A mistake in the file must not end the service of any database. So nothing is removed while a line cannot be read, since
 //! it may be the line of any of them.
-//!
-//! A URL that was cut may name the database of another tenant. So after the start, a line without an end can only change a login.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -15,7 +13,7 @@ use pactum_gateway::{Database, DatabaseError, Gateway};
 use pactum_timers::command::LOGINS_PERIOD;
 use tokio::time::sleep;
 
-use crate::config::gateway::{Lines, Named, Settings, read_lines};
+use crate::config::gateway::{Named, Settings, read_lines};
 use crate::failure::Failure;
 
 /// What the settings and the file ask for.
@@ -23,8 +21,6 @@ use crate::failure::Failure;
 struct Wanted {
     urls: BTreeMap<String, LogUrl>,
     faults: BTreeSet<String>,
-    /// The name in a last line without an end.
-    unended: Option<String>,
 }
 
 /// Those that the gateway has.
@@ -39,11 +35,7 @@ impl<'a> Databases<'a> {
     /// A fault in the file is an error only if it leaves no database.
     pub(super) fn read(settings: &'a Settings) -> Result<Self, Failure> {
         let lines = settings.database_file.as_deref().map(read_lines).transpose()?.unwrap_or_default();
-        let (mut named, mut faults) = sort_out(settings, lines.all);
-        if let Some((name, _)) = lines.unended.filter(|last| looks_cut(last, &named)) {
-            named.remove(&name);
-            faults.push(unended(&name));
-        }
+        let (named, mut faults) = sort_out(settings, lines);
         let mut served = BTreeMap::new();
         for (name, url) in &settings.databases {
             if served.insert(name.clone(), (url.clone(), database(name, url, settings)?)).is_some() {
@@ -91,17 +83,13 @@ impl<'a> Databases<'a> {
     }
 
     fn wanted(&self, file: &Path) -> Wanted {
-        let lines = read_lines(file).unwrap_or_else(|fault| Lines { all: vec![Err(fault)], unended: None });
-        let (mut urls, mut faults) = sort_out(self.settings, lines.all);
+        let lines = read_lines(file).unwrap_or_else(|fault| vec![Err(fault)]);
+        let (mut urls, mut faults) = sort_out(self.settings, lines);
         urls.extend(self.settings.databases.iter().cloned());
         if urls.is_empty() && faults.is_empty() {
             faults.push(Failure::usage(format!("{} has no database", file.display())));
         }
-        Wanted {
-            urls,
-            faults: faults.iter().map(Failure::line).collect(),
-            unended: lines.unended.map(|(name, _)| name),
-        }
+        Wanted { urls, faults: faults.iter().map(Failure::line).collect() }
     }
 
     /// Returns all faults. The file may be half written, so a database comes or goes only if two readings agree on that.
@@ -123,11 +111,7 @@ impl<'a> Databases<'a> {
                 },
             }
         }
-        if let Some(last) = &wanted.unended {
-            if !leaving.is_empty() || !self.served.contains_key(last) {
-                faults.insert(unended(last).line());
-            }
-        } else if wanted == before {
+        if wanted == before {
             let gone = join_all(leaving.iter().map(|name| gateway.retire(name))).await;
             for (name, _) in leaving.iter().zip(gone).filter(|(_, is_gone)| *is_gone) {
                 tracing::info!(database = name, "a database is no longer served");
@@ -135,8 +119,7 @@ impl<'a> Databases<'a> {
             }
         }
         for (name, url) in &wanted.urls {
-            let is_whole = wanted.unended.as_ref() != Some(name) && before.urls.get(name) == Some(url);
-            if is_whole
+            if before.urls.get(name) == Some(url)
                 && !self.served.contains_key(name)
                 && let Err(fault) = self.add(gateway, name, url).await
             {
@@ -160,34 +143,6 @@ impl<'a> Databases<'a> {
         }
         self.told = faults;
     }
-}
-
-/// Waits while the file has a line without an end, and has just changed.
-pub(super) async fn wait_for_writer(settings: &Settings) {
-    let Some(file) = settings.database_file.as_deref().filter(|file| file.is_file()) else { return };
-    let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
-    while read_lines(file).is_ok_and(|lines| lines.unended.is_some())
-        && age().is_some_and(|age| age < LOGINS_PERIOD.get())
-    {
-        sleep(LOGINS_PERIOD.get() / 10).await;
-    }
-}
-
-/// Many whole files lack their last line end, and must start. Such a line looks cut if its address is the beginning of another
-/// line's, or its database the beginning of its own name.
-fn looks_cut((name, url): &Named, all: &BTreeMap<String, LogUrl>) -> bool {
-    let address = |url: &LogUrl| url.reveal().rsplit('@').next().unwrap_or_default().to_owned();
-    let own = address(url);
-    let database = own.rsplit('/').next().unwrap_or_default();
-    let mut others = all.iter().filter(|(other, _)| *other != name);
-    database != name
-        && others.any(|(_, other)| address(other).starts_with(&own) || name.starts_with(database))
-}
-
-fn unended(name: &str) -> Failure {
-    Failure::usage(format!(
-        "the line of {name} has no end, so the file may be half written; if it is whole, add a newline"
-    ))
 }
 
 /// Separates the usable lines from the faults. Of a name that the file has with two URLs, neither is taken.
@@ -227,21 +182,4 @@ fn database(name: &str, url: &LogUrl, settings: &Settings) -> Result<Database, F
     let database = if is_of_file { database.optional() } else { database };
     let database = settings.replaces.iter().copied().fold(database, Database::replaces);
     Ok(settings.branch_owner.iter().fold(database, |database, role| database.branch_owner(role)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn at_the_start_a_line_without_an_end_is_taken_unless_it_looks_cut() {
-        let url = |rest: &str| LogUrl::new(format!("postgres://me@127.0.0.1:15{rest}").as_str());
-        let all = BTreeMap::from([(String::from("t41"), url("/t41"))]);
-        for (name, rest) in [("t40", ""), ("t40", "/"), ("t40", "/t4"), ("acme", "/t41"), ("t50", "/t5")] {
-            assert!(looks_cut(&(name.to_owned(), url(rest)), &all), "{name} {rest}");
-        }
-        for (name, rest) in [("t40", "/t40"), ("t4", "/t4"), ("orders", "/shop")] {
-            assert!(!looks_cut(&(name.to_owned(), url(rest)), &all), "{name} {rest}");
-        }
-    }
 }

@@ -72,7 +72,7 @@ impl Prepared {
 
     /// The number of the list that belongs to this query.
     fn list_of(&mut self, query: &str) -> usize {
-        let known = self.0.iter().position(|list| list.first().is_some_and(|first| first == query));
+        let known = self.0.iter().position(|list| list.first().is_none_or(|first| first == query));
         known.unwrap_or_else(|| {
             self.0.push(Vec::new());
             self.0.len() - 1
@@ -101,7 +101,7 @@ impl Proxy {
             return self.send(Frontend::Query, &[text.as_bytes(), &[0]], &Owner::Gateway);
         }
         for command in commands {
-            self.run_once(command, &Owner::Gateway);
+            self.run_once(command, &[], &Owner::Gateway);
         }
         self.send(Frontend::Sync, &[], &Owner::Gateway);
     }
@@ -128,6 +128,10 @@ impl Proxy {
     }
 
     fn run_prepared(&mut self, list: usize, position: usize, text: &str, values: &[Option<&str>]) {
+        if self.may_be_shared {
+            return self.run_once(text, values, &Owner::Gateway);
+        }
+
         let name = format!("{PREFIX}{list}_{position}\0");
         if self.prepared.replace(list, position, text) {
             self.parse(name.as_bytes(), text, &Owner::Gateway);
@@ -136,9 +140,12 @@ impl Proxy {
     }
 
     /// Sends a command without a Sync. It works whatever statements the session has lost.
-    pub(super) fn run_once(&mut self, command: &str, owner: &Owner) {
+    pub(super) fn run_once(&mut self, command: &str, values: &[Option<&str>], owner: &Owner) {
         self.parse(NAME, command, owner);
-        self.execute(NAME, &[], owner);
+        self.execute(NAME, values, owner);
+        if self.may_be_shared {
+            self.close(Object::Statement, NAME, owner);
+        }
     }
 
     fn parse(&mut self, name: &[u8], text: &str, owner: &Owner) {

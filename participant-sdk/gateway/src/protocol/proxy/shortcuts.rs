@@ -57,7 +57,7 @@ impl Proxy {
             return;
         }
         self.begin = Begin::MayBeDelayed;
-        self.run_once("BEGIN", &Owner::Begin);
+        self.run_once("BEGIN", &[], &Owner::Begin);
         // As a Query, it would have ended the unnamed statement.
         self.close(Object::Statement, b"\0", &Owner::Begin);
         self.statements.set(b"", None);

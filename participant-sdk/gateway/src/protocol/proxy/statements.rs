@@ -88,7 +88,7 @@ impl Proxy {
                 return Taken::Waits;
             }
             if self.block.status == Status::Open {
-                self.run_once(ALLOW_WRITES, &Owner::Nobody);
+                self.run_once(ALLOW_WRITES, &[], &Owner::Nobody);
             }
         }
         let runs = match kind {
