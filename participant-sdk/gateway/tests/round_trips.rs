@@ -155,16 +155,18 @@ async fn a_transfer_takes_these_round_trips_and_statements() {
     let (stand, wire, _forwarder) = watched().await;
     let (mut a, mut b) = stand.both().await;
     let take_counts = || std::mem::take(&mut wire.lock().unwrap().counts);
-    // The first one prepares the statements, and asks which server each session has.
-    Protocol::Simple.transfer(&mut a, &mut b, 1).await;
-    stand.items().await;
+    // The first transfer asks which server each session has, and finds no pooler. After the second, all statements are prepared.
+    for id in 1..=2 {
+        Protocol::Simple.transfer(&mut a, &mut b, id).await;
+        stand.items().await;
+    }
     take_counts();
     let cases = [
         (Protocol::Simple, Counts { round_trips: 8, statements: 24, parsed: 8 }),
         (Protocol::LikeSqlx, Counts { round_trips: 9, statements: 24, parsed: 11 }),
         (Protocol::Extended, Counts { round_trips: 11, statements: 24, parsed: 13 }),
     ];
-    for (id, (protocol, expected)) in (2..).zip(cases) {
+    for (id, (protocol, expected)) in (3..).zip(cases) {
         protocol.transfer(&mut a, &mut b, id).await;
         assert_eq!(stand.items().await.map(|items| items.len()), [id; 2]);
         assert_eq!(take_counts(), expected);
