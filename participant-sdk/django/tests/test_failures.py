@@ -142,7 +142,7 @@ def test_a_commit_that_did_not_arrive_is_an_abort():
 
 
 def test_an_unknown_outcome_is_not_repeated_and_has_a_receipt(monkeypatch):
-    monkeypatch.setitem(gateway.outcome.__kwdefaults__, "wait", 0.1)
+    monkeypatch.setattr(gateway, "OUTCOME_WAIT", 0.1)
     with commit_is_cut(arrives=True, stays_down=True), pytest.raises(OutcomeUnknown) as raised:
         atomic(retries=3)(write)("one")
     assert outcome(raised.value.receipt, wait=60) == "committed" and rows() == {"one"}
@@ -157,6 +157,28 @@ def test_an_outcome_that_stays_unclear_repeats_neither_question_nor_work(answer,
     with commit_is_cut(arrives=True), pytest.raises(OutcomeUnknown, match=advice) as raised:
         atomic(retries=3)(write)("one")
     assert "Ask again" not in str(raised.value) and rows() == {"one"}
+
+
+def outage(code):
+    sql("default", f"DO $$BEGIN RAISE SQLSTATE '{code}' USING MESSAGE = 'stock is down: it does not answer'; END$$")
+
+
+def test_work_is_not_repeated_in_an_outage():
+    codes = ["57P03"]
+    with pytest.raises(OperationalError, match="stock is down"):
+        atomic(retries=3)(lambda: outage(codes.pop()))()
+
+
+def test_a_stalled_commit_names_the_part_and_asks_no_more(monkeypatch):
+    def stalled():
+        with connections["default"].wrap_database_errors:
+            raise connections["default"].Database.OperationalError("the decision log is down: it does not answer")
+
+    with monkeypatch.context() as patch, pytest.raises(OutcomeUnknown, match="log is down") as raised:
+        patch.setattr(connections["default"], "commit", stalled)
+        patch.delattr(gateway, "ask_patiently")
+        atomic()(write)("one")
+    assert outcome(raised.value.receipt, wait=60) == "aborted"
 
 
 def test_a_silent_gateway_does_not_prolong_the_wait_for_an_outcome(monkeypatch):

@@ -12,7 +12,7 @@ from django.db import Error, NotSupportedError
 from . import gateway, statements, testing
 from .backend import PactumMixin
 from .config import job_queue
-from .errors import Aborted, OutcomeUnknown, sqlstate
+from .errors import Aborted, OutcomeUnknown, is_outage, sqlstate
 from .gateway import Status
 from .hooks import when_committed, when_visible
 from .waiting import program
@@ -268,14 +268,15 @@ class Branches:
             member.close()
             outcome = "unknown"
             with suppress(Error):
-                outcome = gateway.outcome(receipt, using=member.alias) if receipt else outcome
+                outcome = gateway.lost_outcome(receipt, member.alias, error) if receipt else outcome
             if outcome == "aborted":
                 self.may_have_committed = False
                 raise Aborted("The answer to the COMMIT was lost, and the transaction has aborted.") from error
             if outcome != "committed":
                 advice = _ADVICE.get(outcome, _ASK_AGAIN).format(receipt)
                 ask = f" Its outcome is {outcome!r}. {advice}" if receipt else ""
-                raise OutcomeUnknown(f"The transaction may have committed.{ask}", receipt) from error
+                cause = f"\n{error}" if is_outage(error) else ""
+                raise OutcomeUnknown(f"The transaction may have committed.{ask}{cause}", receipt) from error
 
     def close(self) -> None:
         """Rolls back what is open, and returns to autocommit."""

@@ -48,8 +48,18 @@ def sqlstate(error: BaseException) -> str:
     return getattr(getattr(error.__cause__, "diag", None), "sqlstate", None) or ""
 
 
+def is_outage(error: BaseException | None) -> bool:
+    """Whether the gateway names a part for which it has waited already. The words decide only how long to go on trying.
+
+    They are needed because the drivers report no code for a failed login.
+    """
+    return isinstance(error, OperationalError) and " is down: " in str(error)
+
+
 def may_pass(error: BaseException | None) -> bool:
     """Whether the same work may succeed in a new transaction."""
+    if is_outage(error):
+        return False
     if isinstance(error, AbortedByService):
         return error.is_conflict
     if isinstance(error, OperationalError | InterfaceError) and not isinstance(error, Aborted):

@@ -9,10 +9,12 @@ from django.db import DEFAULT_DB_ALIAS, OperationalError, ProgrammingError, conn
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from . import origin
-from .errors import as_database_errors, sqlstate
+from .errors import as_database_errors, is_outage, sqlstate
 
 #: The longest timeout of a transaction, in seconds.
 TIMEOUT_MAX = 3600
+#: How long to ask for an outcome, in seconds.
+OUTCOME_WAIT = 10
 #: How many branches every gateway takes in one statement.
 _INCLUDE_MAX = 64
 
@@ -128,7 +130,7 @@ def _limit_connecting(database: BaseDatabaseWrapper, seconds: float) -> None:
         settings["OPTIONS"]["connect_timeout"] = settings.setdefault("GATEWAY", {})["connect_timeout"] = timeout
 
 
-def outcome(receipt: str, *, using: str = DEFAULT_DB_ALIAS, wait: float = 10) -> str:
+def outcome(receipt: str, *, using: str = DEFAULT_DB_ALIAS, wait: float = OUTCOME_WAIT) -> str:
     """Asks how a transaction has ended: "committed", "aborted", or another outcome of the gateway's manual.
 
     It asks again for `wait` seconds, while the transaction is undecided or no gateway answers.
@@ -137,7 +139,14 @@ def outcome(receipt: str, *, using: str = DEFAULT_DB_ALIAS, wait: float = 10) ->
     return ask_patiently("outcome", receipt, using, wait)
 
 
-def ask_patiently(function: str, receipt: str, using: str, wait: float) -> str:
+def lost_outcome(receipt: str, using: str, error: BaseException) -> str:
+    """The outcome after this error of a COMMIT. A worker waits for it, and so does not wait through an outage."""
+    if is_outage(error):
+        return "unknown"
+    return ask_patiently("outcome", receipt, using, OUTCOME_WAIT, through_outages=False)
+
+
+def ask_patiently(function: str, receipt: str, using: str, wait: float, through_outages: bool = True) -> str:
     until, pause = time.monotonic() + wait, 0.01
     with closing(connections[using].copy()) as database:
         # The transaction may need all connections of the pool before it can end.
@@ -147,7 +156,9 @@ def ask_patiently(function: str, receipt: str, using: str, wait: float) -> str:
             try:
                 database.ensure_connection()
                 answer = call(database, function, receipt)
-            except OperationalError:
+            except OperationalError as error:
+                if is_outage(error) and not through_outages:
+                    return "unknown"
                 answer = "unknown"
                 database.close()
             if answer not in ("pending", "unknown") or time.monotonic() >= until:
