@@ -30,6 +30,7 @@ def test_the_pauses(opens: bool, lasts: float, expected: list[float], monkeypatc
 
     participant = MagicMock(stopping=SimpleNamespace(wait=pauses.append, is_set=lambda: len(pauses) == len(expected)))
     stream = Stream(participant, MagicMock(attach=attach), learned=False)
+    monkeypatch.setattr(stream.wanted, "wait", lambda rest: pauses.append(pauses.pop() + rest))
     monkeypatch.setattr(stream, "_hello", p.Hello)
     monkeypatch.setattr("pactum._stream.jitter", lambda pause: pause)
     monkeypatch.setattr("pactum._stream.time", SimpleNamespace(monotonic=lambda: sum(passed + pauses)))

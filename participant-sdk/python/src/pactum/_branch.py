@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import psycopg
 
+from ._borrow import borrow
 from ._context import Context
 from ._session import LoopSession, ThreadSession
 from ._threads import complete, result_of
@@ -54,6 +55,7 @@ class BranchWork:
         try:
             for come in self._waiting(turn):
                 wait([come], self._patience())
+            complete(self.database._availability.check(in_loop=False))
             self._enlist()
             for patience in self._attempts():
                 connection, pool = complete(self._connect(in_loop=False))
@@ -87,6 +89,7 @@ class BranchWork:
             for come in self._waiting(turn):
                 # Not in a thread: the block that has the turn needs one to end.
                 await asyncio.wait([asyncio.wrap_future(come)], timeout=self._patience())
+            await self.database._availability.check(in_loop=True)
             if not self._enlist(may_block=False):
                 await self._in_thread(self._enlist)
             for patience in self._attempts():
@@ -175,9 +178,7 @@ class BranchWork:
     async def _connect(self, *, in_loop: bool) -> tuple[Any, Any]:
         """Returns a connection, and its pool if it has one. For threads it blocks."""
         pool = self.database._pool
-        kind = psycopg.AsyncConnection if in_loop else psycopg.Connection
-        coming: Any = pool.getconn() if pool else kind.connect(self.database.own.conninfo())
-        return await coming if in_loop else coming, pool
+        return await borrow(self.database, pool, in_loop=in_loop), pool
 
     def _connection(self) -> object:
         work = self._work
@@ -204,6 +205,7 @@ class BranchWork:
         if self.failure is not None:
             return
         self.failure = error
+        self._work.name_outage(error)
         self._work.fail(error)
         failure = self._work.failure
         assert failure is not None

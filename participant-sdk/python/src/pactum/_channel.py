@@ -22,7 +22,12 @@ from .v1.types_pb2 import CAPABILITY_COMMIT_ORDER
 #: How long a coordinator may take to show its age.
 _AGE_WAIT = 2.0
 
+#: The shortest time for which an interruption is bridged.
+PATIENCE_MIN = 2.0
+
 _OPTIONS = [
+    # Otherwise a new channel shares the pause of an earlier one, and fails although the coordinator is back.
+    ("grpc.use_local_subchannel_pool", 1),
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
     # Without these, an answer may take 1 min, and the pings on a quiet connection end after two.
@@ -47,6 +52,17 @@ class CallFailed(Exception):
     def __init__(self, problem: str, *, final: bool = False) -> None:
         super().__init__(problem)
         self.final = final
+
+
+class LogDown(CallFailed):
+    """The decision log has been away for the patience, so the caller should not wait. The call had no effect."""
+
+
+def _is_log_down(error: grpc.RpcError) -> bool:
+    """Whether its details have the reason LOG_UNAVAILABLE, as the first field of an ErrorInfo, and no RetryInfo."""
+    trailers: Any = error.trailing_metadata() or ()
+    details = dict(trailers).get("grpc-status-details-bin", b"")
+    return b"\n\x0fLOG_UNAVAILABLE" in details and b"/google.rpc.RetryInfo" not in details
 
 
 def describe(error: grpc.RpcError) -> str:
@@ -127,6 +143,8 @@ class Target:
         self._open: tuple[grpc.Channel, dict[str, Any]] | None = None
         #: The run of the coordinator whose age is known.
         self._examined = b""
+        #: For how many seconds an interruption is bridged. 0 until it is told, which an old coordinator never does.
+        self.patience = 0.0
         # gRPC would ask the proxy for this machine, too.
         proxy = parts.hostname not in ("localhost", "127.0.0.1", "::1")
         self._options = [*_OPTIONS, ("grpc.enable_http_proxy", int(proxy))]
@@ -164,14 +182,25 @@ class Target:
             if rpc not in methods:
                 path, read = f"/pactum.v1.{service}/{rpc}", cast(Any, answer).FromString
                 methods[rpc] = channel.unary_unary(path, type(request).SerializeToString, read)
+            if rpc == "Pipeline":
+                response, call = methods[rpc].with_call(request, timeout=timeout, metadata=self._metadata())
+                self._learn_patience(call)
+                return cast(A, response)
             return cast(A, methods[rpc](request, timeout=timeout, metadata=self._metadata()))
         except grpc.RpcError as error:
             raise self.failure(error) from None
         except ValueError as error:  # Another thread has closed the channel.
             raise CallFailed(f"{self.address}: {type(error).__name__}: the call was not sent") from None
 
+    def _learn_patience(self, call: Any) -> None:
+        if (told := dict(call.initial_metadata() or ()).get("pactum-patience", "")).isdecimal():
+            self.patience = max(PATIENCE_MIN, int(told) / 1000)
+
     def failure(self, error: grpc.RpcError) -> CallFailed:
         """Notes the error of a call, and returns what to raise."""
+        if _is_log_down(error):
+            return LogDown(f"{self.address}: {error.details()}")
+
         code = error.code()
         if code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED):
             # The next call connects anew, with the files as they are then.
@@ -216,4 +245,6 @@ class Target:
             lambda request: request.SerializeToString(),
             cast(Any, answer).FromString,
         )
-        return cast(Iterator[A], method(requests, metadata=self._metadata()))
+        call = method(requests, metadata=self._metadata())
+        self._learn_patience(call)
+        return cast(Iterator[A], call)

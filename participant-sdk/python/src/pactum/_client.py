@@ -14,8 +14,11 @@ from types import TracebackType
 from typing import Literal, get_args
 from weakref import WeakSet
 
+import psycopg
+
 from . import _exit
-from ._channel import CallFailed, Target, Tls, jitter, short
+from ._availability import name_outage
+from ._channel import CallFailed, LogDown, Target, Tls, jitter, short
 from ._context import BRANCHES_MAX, Context, active
 from ._coordinators import Coordinators
 from ._failure import Failure
@@ -25,7 +28,8 @@ from ._participant import Participant
 from ._postgres import Postgres
 from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
 from ._snapshot import Snapshot
-from ._spelling import ORDER_LABEL, is_about_labels, is_lone_commit
+from ._spelling import ORDER_LABEL, is_about_labels, is_lone_commit, is_outage
+from ._stalls import stalled_by
 from ._threads import Threads, result_of
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
@@ -274,7 +278,7 @@ class Transaction:
         if self._pactum._closed:
             raise Refused("the connection to the coordinators was closed")
         use_grpc(self._pactum)
-        self._owner, id = self._pactum._coordinators.begin(self._request, min(self._timeout, _ANSWER_WAIT))
+        self._owner, id = self._pactum._coordinators.begin(self._request, self._timeout)
         context = Context(id, self._timeout)
         context._is_origin, context._since = True, since
         if participant := self._pactum._participant:
@@ -336,10 +340,10 @@ class Transaction:
                 outcome = _commit_at(target, request)
             except CallFailed as error:
                 problem = str(error)
-                if error.final and turn == 0:
+                if (error.final or isinstance(error, LogDown)) and turn == 0:
                     self._abort(context, error)
                     raise Refused(f"the commit was refused: {problem}") from None
-                if error.final:
+                if error.final or isinstance(error, LogDown):
                     refusing.add(target)
             else:
                 if settle(outcome):
@@ -354,6 +358,8 @@ class Transaction:
                         "key, run it again. Otherwise look at its rows"
                     )
                     break
+                if branches and (outage := stalled_by([target], context._id.gid)):
+                    raise OutcomeUnknown(context.id, outage)
             if not branches:
                 # Only its owner knows whether a branch is missing. Without one named, nothing is ever prepared.
                 raise Aborted(f"the transaction's coordinator was lost: {problem}", can_retry=True)
@@ -381,6 +387,9 @@ class Transaction:
             outcome = self._owner.call("Abort", request, t.AbortResponse, timeout=_ABORT_WAIT).outcome
         except CallFailed as failed:
             log.warning("transaction %s aborts only at its deadline: %s", context.id, failed)
+        if is_outage(outcome.reason) and isinstance(error, psycopg.errors.QueryCanceled | Aborted):
+            # The coordinator has aborted first, and the work has only seen that it was stopped.
+            name_outage(error, outcome.reason.message)
         for participant in {work.database._participant for work in list(context._work)}:
             if participant is not None:
                 participant.abandon(context._id, branches)

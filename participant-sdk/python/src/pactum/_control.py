@@ -271,6 +271,22 @@ class OwnConnections:
         answer = psycopg.pq.PGconn.ping(self.conninfo().encode())
         return answer in (psycopg.pq.Ping.NO_RESPONSE, psycopg.pq.Ping.REJECT)
 
+    def ping(self) -> bool:
+        """Whether an idle connection answers. It runs no statement, and opens no connection."""
+        with self._lock:
+            if not self._idle:
+                return False
+            idle = self._idle.pop(0)
+            self._in_use += 1
+
+        try:
+            exchange(idle.connection, "", ANSWER_WAIT)
+        except psycopg.Error:
+            self._discard(idle)
+            return False
+        self._give_back(idle)
+        return True
+
     def _needs_check(self, which: str) -> bool:
         return time.monotonic() >= self._check_due.get(which, 0.0)
 
@@ -396,7 +412,6 @@ class OwnConnections:
 
     def _give_back(self, idle: _Idle) -> None:
         """Keeps the young connections, or else this one."""
-        idle.used = time.monotonic()
         with self._lock:
             every = [*self._idle, idle]
             self._idle = ([one for one in every if not one.is_old()] or [idle]) if self.keeps else []
@@ -419,6 +434,7 @@ class OwnConnections:
         except BaseException:
             self._discard(idle)
             raise
+        idle.used = time.monotonic()
         self._give_back(idle)
 
     def close_idle(self) -> None:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import secrets
+import threading
 import time
 from collections.abc import Callable, Sequence
 
-from ._channel import CallFailed, Target, jitter
+from ._channel import CallFailed, LogDown, Target, jitter
 from .errors import Refused
 from .v1 import transactions_pb2 as t
 from .v1.types_pb2 import TransactionId
@@ -16,6 +17,9 @@ from .v1.types_pb2 import TransactionId
 _FIRST_WAIT, _LONGEST_WAIT = 0.5, 5.0
 #: How often a process without databases asks which coordinators there are.
 _LEARN_INTERVAL = 10.0
+#: The patience, unless a coordinator has told it. Failures that are further apart belong to different outages.
+_UNTOLD_PATIENCE = 15.0
+_PAUSE_MAX = 0.2
 
 
 class Coordinators:
@@ -27,6 +31,11 @@ class Coordinators:
         self._learn_at = 0.0
         #: The one that answered last.
         self._last = given[0]
+        #: Since when no coordinator has begun a transaction, when one has failed last, and why.
+        self._away_since: float | None = None
+        self._failed_at, self._problem = 0.0, ""
+        #: Whether that attempt has hung. In such an outage, only the request with this lock tries again.
+        self._is_silent, self._trying = False, threading.Lock()
 
     def all(self) -> list[Target]:
         """In the order in which to ask them: the one that answered last, the given ones, and those that they named."""
@@ -40,24 +49,58 @@ class Coordinators:
     def begin(self, request: t.BeginRequest, seconds: float) -> tuple[Target, TransactionId]:
         """Begins at the first coordinator that answers. A begin without an answer does no harm."""
         request.request_id = secrets.token_hex(16)
-        until, wait, pause, problem = time.monotonic() + seconds, _FIRST_WAIT, 0.05, ""
-        while True:
-            targets = self.all()
-            for target in targets:
-                try:
-                    begun = target.call("Begin", request, t.BeginResponse, wait if targets[1:] else _LONGEST_WAIT)
-                except CallFailed as error:
-                    problem = str(error)
-                    if error.final:
-                        raise Refused(problem) from None
-                    continue
-                self._last = target
+        if time.monotonic() - self._failed_at > _UNTOLD_PATIENCE:
+            self._away_since = None
+
+        begun = None
+        if not (self._is_silent and self._are_down()):
+            begun = self._ask_patiently(request, time.monotonic() + seconds)
+        elif self._trying.acquire(blocking=False):
+            try:
+                begun = self._ask_each(request, _LONGEST_WAIT)
+            finally:
+                self._trying.release()
+
+        if begun is None:
+            raise Refused(f"no coordinator began the transaction: {self._problem}")
+        return begun
+
+    def _patience(self) -> float:
+        return max(target.patience for target in self.all()) or _UNTOLD_PATIENCE
+
+    def _are_down(self) -> bool:
+        """The patience counts from the first failure, and not from each request."""
+        since = self._away_since
+        return since is not None and time.monotonic() - since >= self._patience()
+
+    def _ask_patiently(self, request: t.BeginRequest, until: float) -> tuple[Target, TransactionId] | None:
+        wait, pause = _FIRST_WAIT if self.all()[1:] else _LONGEST_WAIT, 0.05
+        while not (begun := self._ask_each(request, wait)) and not self._are_down() and time.monotonic() < until:
+            time.sleep(jitter(pause))
+            wait, pause = min(_LONGEST_WAIT, wait * 2), min(_PAUSE_MAX, pause * 2)
+        return begun
+
+    def _ask_each(self, request: t.BeginRequest, wait: float) -> tuple[Target, TransactionId] | None:
+        began, outage = time.monotonic(), ""
+        for target in self.all():
+            try:
+                begun = target.call("Begin", request, t.BeginResponse, wait)
+            except LogDown as error:
+                outage = str(error)  # Another coordinator may still reach the log.
+            except CallFailed as error:
+                if error.final:
+                    raise Refused(str(error)) from None
+                self._problem = str(error)
+            else:
+                self._last, self._away_since = target, None
                 self._learn(target)
                 return target, begun.id
-            if time.monotonic() > until:
-                raise Refused(f"no coordinator began the transaction: {problem}")
-            time.sleep(jitter(pause))
-            wait, pause = min(_LONGEST_WAIT, wait * 2), min(1.0, pause * 2)
+
+        self._away_since, self._failed_at = self._away_since or began, time.monotonic()
+        self._is_silent = not outage and self._failed_at - began >= _FIRST_WAIT
+        if outage:
+            raise Refused(outage)
+        return None
 
     def _learn(self, target: Target) -> None:
         """A pipeline without calls gets a Welcome, and ends."""

@@ -101,6 +101,7 @@ class Guard:
         """Surrounds a statement of the service."""
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self._work.name_outage(error)
         if not isinstance(error, psycopg.errors.InFailedSqlTransaction | GeneratorExit):
             self.error = error if isinstance(error, psycopg.Error) else None
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:

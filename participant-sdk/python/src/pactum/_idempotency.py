@@ -23,6 +23,7 @@ from ._key_locks import KeyLock, lock_name
 from ._key_rows import RUNS, KeyWork, Trial, Values
 from ._lines import line_for
 from ._postgres import Postgres, branch_of
+from ._stalls import stalled_by
 from ._threads import complete, is_done_within, result_of
 from .errors import Aborted, KeyCommitted, KeyInUse, KeyReused, PactumError, Refused
 from .v1.relays_pb2 import GetUnfinishedRequest, GetUnfinishedResponse
@@ -79,6 +80,7 @@ class _Call:
             await self._pause(began, context._deadline)
 
     async def _try_lock(self, name: str, context: Context) -> bool:
+        await self._database._availability.check(in_loop=self._in_loop)
         lock = KeyLock(self._database.own, name, context._deadline)
         with ExitStack() as attempt:
             attempt.callback(lock.free)
@@ -122,7 +124,12 @@ def _ask_if_finished(branch: str) -> bool:
     for target in _connected().targets():
         with suppress(CallFailed):
             answer = target.call("GetUnfinished", request, GetUnfinishedResponse, _ANSWER_WAIT, service="RelaysService")
-            return not answer.ids
+            if not answer.ids:
+                return True
+            break
+
+    if outage := stalled_by(_connected().targets(), request.ids[0].gid):
+        raise KeyInUse(f"{RUNS}, and {outage}")
     return False
 
 

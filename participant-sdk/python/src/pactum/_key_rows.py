@@ -37,7 +37,7 @@ _POOL_WAIT = 0.1
 _HAS_TURN = "set_config('pactum.has_turn', 'on', true)"
 _CLAIM = "pactum_participant.claim_key(%(scope)s::text, %(key)s::text, %(request)s, %(keep)s)"
 _TRIAL = f"""
-SELECT pg_is_in_recovery(), {PLACE}, {_HAS_TURN}, set_config('lock_timeout', '{{}}', true),
+SELECT pg_is_in_recovery(), {PLACE}, pg_backend_pid(), {_HAS_TURN}, set_config('lock_timeout', '{{}}', true),
        set_config('idle_in_transaction_session_timeout', '{{}}', true)"""
 _STORE = f"""
 SELECT set_config('pactum.result_follows', 'on', true), {_HAS_TURN}, {_CLAIM},
@@ -84,7 +84,7 @@ class Trial(View):
             if not await self.open(self._seconds):
                 raise Aborted(f"the pool of database {self.database.name} has no free connection", can_retry=True)
             assert self._connection is not None
-            with limited(self._connection, self._seconds + ANSWER_WAIT):
+            with self._naming_outage(), limited(self._connection, self._seconds + ANSWER_WAIT):
                 result = await _text(self._connection, "SELECT " + _CLAIM, values)
                 return result, None if result is None else await _text(self._connection, _READ_NOTE, values)
         finally:
@@ -93,17 +93,22 @@ class Trial(View):
     @contextlib.contextmanager
     def _named_errors(self) -> Iterator[None]:
         """The caller gets the errors of psycopg, as from `begin`."""
-        yield
+        with self._naming_outage():
+            yield
 
     async def _begin(self, connection: Connection, seconds: float) -> None:
         # A pool may have begun the transaction, to set a role.
         is_idle = connection.pgconn.transaction_status == TransactionStatus.IDLE
         begin = "BEGIN ISOLATION LEVEL READ COMMITTED; " if is_idle else ""
         limits = [max(1, round(limit * 1000)) for limit in (self._seconds * 0.9, self._seconds + ANSWER_WAIT)]
-        is_standby, place, *_ = row_of((await self._run(begin + _TRIAL.format(*limits), seconds))[-1])
+        is_standby, place, process, *_ = row_of((await self._run(begin + _TRIAL.format(*limits), seconds))[-1])
         if is_standby == "t" or self.database.own.survey.is_former(place):
             raise psycopg.OperationalError(f"the connection to {self.database.name} does not lead to the primary")
         self._is_reusable = True
+
+        assert self._use is not None
+        request = connection.pgconn.get_cancel()
+        self._use.waiter = int(process), lambda _: request.cancel()
 
 
 class KeyWork(BranchWork):

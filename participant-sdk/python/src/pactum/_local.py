@@ -15,6 +15,7 @@ from weakref import ref
 import psycopg
 from psycopg.pq import TransactionStatus
 
+from ._availability import name_outage
 from ._context import Context
 from ._exchange import row_of
 from ._failure import Failure, is_conflict
@@ -137,6 +138,7 @@ class LocalWork:
         """Begins the local transaction. With `patience`, a connection that is dead or not at the primary is closed."""
         try:
             self.ensure_open()
+            use = session.use = self.database._availability.use(session.connection)
             if session.pooled:
                 await session.refuse_stray_work(patience or self.answer_wait)
                 own = self.database.own
@@ -159,6 +161,7 @@ class LocalWork:
             # In a transaction that the pool has begun, the look at the session takes the snapshot.
             has_snapshot = session.connection.pgconn.transaction_status != TransactionStatus.IDLE
             found = await self._begin_with(session, settings, has_snapshot, patience or self.answer_wait)
+            use.waiter = found.process, self.stop
             survey = self.database.own.survey
             if patience and (not found.takes_writes or survey.is_former(found.place)):
                 return session.release(close=True)
@@ -170,6 +173,8 @@ class LocalWork:
                 await session.send(shorten, self.answer_wait)
         except BaseException as error:
             session.release(close=True)
+            if session.use is not None and isinstance(error, psycopg.Error):
+                session.use.explain(error)
             if patience and isinstance(error, psycopg.OperationalError):
                 return
             raise
@@ -256,6 +261,13 @@ class LocalWork:
         if not self._inside:
             self._threads.submit(self._release)
 
+    def name_outage(self, error: BaseException | None) -> None:
+        """psycopg only says that the connection was closed, or that the statement was cancelled."""
+        if isinstance(error, psycopg.errors.QueryCanceled) and self._cancelled and self.failure is not None:
+            name_outage(error, self.failure.problem)
+        elif isinstance(error, psycopg.OperationalError) and (session := self.session) and session.use:
+            session.use.explain(error)
+
     def _explain(self, error: BaseException) -> Failure:
         """If the service has caught the error of a statement, that is the real cause."""
         session = self.session
@@ -298,6 +310,8 @@ class LocalWork:
             self._rolling_back.release()
 
     def _cancel(self, session: Session) -> None:
+        if self.database._availability.outage:
+            return  # The request to cancel would hang too.
         try:
             session.cancel()
         except psycopg.Error as error:

@@ -19,7 +19,7 @@ from weakref import WeakValueDictionary
 
 import psycopg
 
-from ._channel import Target, short
+from ._channel import PATIENCE_MIN, Target, short
 from ._context import Context, active
 from ._control import HookError
 from ._examine import examine
@@ -27,9 +27,11 @@ from ._exit import has_request_from_before
 from ._failure import Failure, is_conflict
 from ._local import LocalWork
 from ._log import log
+from ._pings import Pinger
 from ._postgres import Postgres, branch_name, branch_of
 from ._process import ensure_real_threads
 from ._spelling import BranchKind
+from ._stalls import StalledLocks
 from ._stream import ENLIST_WAIT, Stream
 from ._threads import Threads, keep_running
 from .errors import Aborted, PactumError, Refused
@@ -42,6 +44,8 @@ Key = tuple[bytes, int, str]
 
 #: How many ended branches are remembered, to answer repeated messages.
 REMEMBERED_MAX = 10_000
+#: How many coordinators are remembered as missing.
+MISSING_MAX = 256
 #: How long a branch waits for its decision before it asks, and how often prepared branches are listed.
 SCAN_INTERVAL = 5.0
 #: The same while one of them waits for its decision.
@@ -137,9 +141,14 @@ class Participant:
         self._lock = threading.RLock()
         self.changed = threading.Condition(self._lock)
         self.streams: list[Stream] = []
+        #: For each coordinator's run that is not attached, until when enlistments wait for it.
+        self._missing: dict[bytes, float] = {}
+        self._last_loss = time.monotonic()
         for database in databases:
             database._participant = self
             keep_running("pactum-scan", partial(self._scan, database))
+            keep_running("pactum-pings", Pinger(self, database).run)
+            keep_running("pactum-stalls", StalledLocks(self, database).run)
         for target in targets:
             self.follow(target, learned=False)
 
@@ -269,6 +278,9 @@ class Participant:
             self.cluster = welcome.cluster
             stream.incarnation = welcome.incarnation
             known = {stream.incarnation for stream in self.streams}
+            self._missing.pop(welcome.incarnation, None)
+            if any(other.incarnation not in known for other in welcome.coordinators):
+                self._attach_soon()
             known_addresses = {stream.target.host for stream in self.streams}
             self.changed.notify_all()
         self.threads.submit(stream.target.warn_if_old, welcome)
@@ -286,6 +298,35 @@ class Participant:
         with self._lock:
             return [stream.target for stream in self.streams]
 
+    def attached_targets(self) -> list[Target]:
+        """The coordinators to which a stream is open."""
+        return [stream.target for stream in self._attached(b"")]
+
+    def patience(self) -> float:
+        """For how many seconds an interruption is bridged."""
+        return max([PATIENCE_MIN, *(target.patience for target in self.targets())])
+
+    def is_cut_off(self) -> bool:
+        """Whether all coordinators have been away for the patience."""
+        return not self._attached(b"") and time.monotonic() - self._last_loss >= self.patience()
+
+    def note_loss(self, incarnation: bytes) -> None:
+        """The stream to this coordinator has ended. The caller has the lock."""
+        self._last_loss = time.monotonic()
+        self._missing.pop(incarnation, None)
+        self._awaited_until(incarnation, self.patience())
+
+    def _awaited_until(self, incarnation: bytes, seconds: float) -> float:
+        """The time counts from when the coordinator was first missed, and not from each request."""
+        if len(self._missing) > MISSING_MAX:
+            del self._missing[next(iter(self._missing))]
+        return self._missing.setdefault(incarnation, time.monotonic() + seconds)
+
+    def _attach_soon(self) -> None:
+        for stream in self.streams:
+            if not stream.incarnation:
+                stream.wanted.set()
+
     def _attached(self, incarnation: bytes) -> list[Stream]:
         """The open streams, the one to this coordinator first."""
         with self._lock:
@@ -302,7 +343,7 @@ class Participant:
 
     def enlist(self, work: LocalWork, context: Context, *, may_block: bool) -> bool:
         """Adds a branch to the transaction. The first one gives the work its name. False if it would have to block."""
-        id, until = context._id, time.monotonic() + min(ENLIST_WAIT, context.time_left)
+        id, until = context._id, time.monotonic() + context.time_left
         if not context.time_left:
             raise Aborted("the work cannot join the transaction: its deadline has passed")
 
@@ -313,6 +354,8 @@ class Participant:
             if not may_block and not (context._is_origin and owner()):
                 return False
             while (stream := owner()) is None:
+                self._attach_soon()
+                until = min(until, self._awaited_until(id.incarnation, ENLIST_WAIT))
                 if self.stopping.is_set() or not self.changed.wait(until - time.monotonic()):
                     why = next((f": {stream.problem}" for stream in self.streams if stream.problem), "")
                     raise Aborted(f"the transaction's coordinator is not connected{why}", can_retry=True)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import psycopg
 from psycopg import sql
 
+from ._availability import Availability
 from ._branch import BranchWork
 from ._context import Context, current, required
 from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, ask, refuse_withheld
@@ -195,6 +196,7 @@ class Postgres:
         self._owners: set[str] = set()
         self._participant: Participant | None = None
         self._commits = Commits()
+        self._availability = Availability()
         self._is_strict = False
 
     def __repr__(self) -> str:
@@ -234,6 +236,7 @@ class Postgres:
     def forget(self) -> None:
         """Leaves everything to the parent process, after a fork."""
         self._participant, self._commits = None, Commits()
+        self._availability = Availability()
         self.own.forget()
 
     def close(self) -> None:

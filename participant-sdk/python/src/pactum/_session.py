@@ -18,6 +18,7 @@ import psycopg
 from psycopg import pq, sql
 from psycopg.pq import TransactionStatus
 
+from ._availability import Use
 from ._control import PLACE
 from ._exchange import Results, exchange, exchange_async, literal, row_of
 from ._exit import has_ended
@@ -63,7 +64,8 @@ _SETTINGS: LiteralString = (
 _LOOK: LiteralString = (
     "SELECT NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool), "
     "extract(epoch FROM current_setting('lock_timeout')::interval)::float8, "
-    "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, " + _SETTINGS + ", " + PLACE
+    "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, "
+    f"{_SETTINGS}, {PLACE}, pg_backend_pid()"
 )
 
 
@@ -92,6 +94,7 @@ class Found(NamedTuple):
     statement_timeout: float
     settings: str
     place: str
+    process: int
 
 
 class Session(ABC):
@@ -103,6 +106,7 @@ class Session(ABC):
     #: What the blocks get in its place, if that is another object.
     _stand_in: Connection | None = None
     guard: Guard | None = None
+    use: Use | None = None
     _found: Found | None = None
     #: Whether the session is as it was before its branch. `None` until that was asked.
     _unchanged: bool | None = None
@@ -143,8 +147,9 @@ class Session(ABC):
         if self.connection.pgconn.transaction_status == TransactionStatus.IDLE:
             # No query runs in the new transaction, so that the service can still choose its isolation level.
             between = "; BEGIN; COMMIT; " + _begin_statement(self.connection)
-        writes, lock, statement, settings, place = row_of((await self.send(_LOOK + between + then, seconds))[0])
-        self._found = Found(writes == "t", float(lock), float(statement), settings, place)
+        results = await self.send(_LOOK + between + then, seconds)
+        writes, lock, statement, settings, place, process = row_of(results[0])
+        self._found = Found(writes == "t", float(lock), float(statement), settings, place, int(process))
         return self._found
 
     @property
@@ -160,7 +165,7 @@ class Session(ABC):
 
     def take_over(self, other: Session) -> None:
         """Continues the work of another object for the same connection."""
-        self._found = other._found
+        self._found, self.use = other._found, other.use
 
     def leaving(self) -> str:
         """An expression to run after the transaction. Pass its value to `left`."""
@@ -183,6 +188,8 @@ class Session(ABC):
         try:
             close = close or not self._reset()
         except psycopg.Error:
+            close = True
+        if self.use is not None and not self.use.end():
             close = True
         if close or not self.pooled:
             self._close()

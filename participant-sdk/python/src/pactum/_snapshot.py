@@ -85,6 +85,9 @@ class Snapshot:
 
     async def _open(self) -> None:
         for view in self._views:
+            await view.check_available()
+
+        for view in self._views:
             if view.pool is None:
                 await view.open(None)
         pooled = [view for view in self._views if view.pool is not None]

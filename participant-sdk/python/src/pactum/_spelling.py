@@ -108,6 +108,11 @@ def read_stand_in(branch: types.Branch) -> Failure | None:
     return None if is_conflict is None else Failure("the work of a called service failed", is_conflict=is_conflict)
 
 
+def is_outage(reason: types.AbortReason) -> bool:
+    """Whether the message names a part that is down."""
+    return reason.message.startswith("outage: ")
+
+
 def is_lone_commit(reason: types.AbortReason) -> bool:
     """Whether a service has committed its work by hand, or may have."""
     if reason.exact_kind:

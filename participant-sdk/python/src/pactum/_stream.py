@@ -112,6 +112,8 @@ class Stream:
         self._later: deque[LateEnlistment] = deque()
         self._calls: dict[int, Future[None]] = {}
         self._last_call = 0
+        #: Cuts a long pause short, because the coordinator may be back.
+        self.wanted = threading.Event()
         self._lock = threading.Lock()
 
     def send(self, **message: Any) -> None:
@@ -131,6 +133,7 @@ class Stream:
     def end(self) -> None:
         """Ends the stream, so that it is opened again unless the participant is stopping."""
         self._orders.put(False)
+        self.wanted.set()
 
     def enlist(self, id: types.TransactionId, branch: types.Branch, time_left: float) -> None:
         """Adds a branch to a transaction of this coordinator."""
@@ -209,8 +212,10 @@ class Stream:
             # The pause goes on growing if streams end each other, or end as soon as they are open.
             if lost is None or (self._opened is not None and now - self._opened >= _PAUSE_MAX and not superseded):
                 pause, lost = _PAUSE_MIN, now
-            longest = _PAUSE_EARLY if now - lost < _EARLY else _PAUSE_MAX
-            stopping.wait(_PAUSE_MAX if superseded else jitter(min(pause, longest)))
+            stopping.wait(_PAUSE_MAX if superseded else jitter(min(pause, _PAUSE_EARLY)))
+            if not superseded and now - lost >= _EARLY and pause > _PAUSE_EARLY:
+                self.wanted.wait(jitter(pause - _PAUSE_EARLY))
+            self.wanted.clear()
             pause = min(_PAUSE_MAX, pause * 2)
             if superseded and incarnation:
                 self._wait_in_reserve(incarnation)
@@ -234,6 +239,8 @@ class Stream:
         """Notes that the stream has ended. Returns the incarnation that it led to, if it was open."""
         with self.participant.changed:
             incarnation, self.incarnation = self.incarnation, b""
+            if incarnation:
+                self.participant.note_loss(incarnation)
             self.participant.changed.notify_all()
         with self._lock:
             calls, self._calls = self._calls, {}
@@ -250,6 +257,8 @@ class Stream:
                 hello.committed.add(incarnation=incarnation, gid=gid)
         hello.cluster = participant.cluster
         for database in participant.databases.values():
+            if database._availability.outage and database._availability.is_silent:
+                continue  # Its check would hang, and keep the other databases from attaching.
             try:
                 identity, settings = database.check()
             except (psycopg.Error, PactumError) as error:

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import psycopg
 from psycopg.pq import PipelineStatus, TransactionStatus
 
+from ._availability import Use
+from ._borrow import borrow, is_of_psycopg
 from ._control import ANSWER_WAIT, PLACE
 from ._exchange import Results, exchange, exchange_async, row_of
 from ._guard import sure_cancellation
@@ -58,16 +60,32 @@ class View:
             raise Refused(f"the pool of database {database.name} needs `{'with' if in_loop else 'async with'}`")
         self._connection: Connection | None = None
         self._lent: Connection | None = None
+        self._use: Use | None = None
         self._mark = ""
         self._is_reusable = False
 
     @contextlib.contextmanager
     def _named_errors(self) -> Iterator[None]:
         try:
-            yield
+            with self._naming_outage():
+                yield
         except psycopg.Error as error:
             can_retry = isinstance(error, psycopg.OperationalError)
             raise NoSnapshot(f"database {self.database.name} failed: {error}", can_retry=can_retry) from error
+
+    @contextlib.contextmanager
+    def _naming_outage(self) -> Iterator[None]:
+        try:
+            yield
+        except (psycopg.OperationalError, PactumError) as error:
+            if self._use is not None:
+                self._use.explain(error)
+            raise
+
+    async def check_available(self) -> None:
+        """Raises if the database is down."""
+        with self._named_errors():
+            await self.database._availability.check(in_loop=self._in_loop)
 
     async def _run(self, query: str, seconds: float = ANSWER_WAIT) -> Results:
         assert self._connection is not None
@@ -84,6 +102,7 @@ class View:
                 if self._connection is None:
                     return False
                 try:
+                    self._use = self.database._availability.use(self._connection)
                     await self._begin(self._connection, wait)
                     return True
                 except (psycopg.OperationalError, NoSnapshot):
@@ -95,17 +114,16 @@ class View:
     async def _connect(self, seconds: float | None) -> Any:
         pool = self.pool
         if pool is None:
-            kind = psycopg.AsyncConnection if self._in_loop else psycopg.Connection
-            connection = await _finished(kind.connect(self.database.own.conninfo()))
+            connection = await borrow(self.database, None, in_loop=self._in_loop)
             self.database.own.note_host(connection)
             return connection
         if seconds is None:
-            return await _finished(pool.getconn())
-        if type(pool).__module__.startswith("psycopg_pool"):
+            return await borrow(self.database, pool, in_loop=self._in_loop)
+        if is_of_psycopg(pool):
             from psycopg_pool import PoolTimeout
 
             with contextlib.suppress(PoolTimeout):
-                return await _finished(pool.getconn(timeout=seconds))
+                return await borrow(self.database, pool, in_loop=self._in_loop, timeout=seconds)
         elif self._in_loop:
             with contextlib.suppress(asyncio.TimeoutError):
                 return await asyncio.wait_for(pool.getconn(), seconds)
@@ -152,13 +170,15 @@ class View:
 
         def wait(*args: Any, **options: Any) -> Any:
             self.check()
-            result = usual(*args, **options)
+            with self._naming_outage():
+                result = usual(*args, **options)
             self.check()
             return result
 
         async def wait_async(*args: Any, **options: Any) -> Any:
             self.check()
-            result = await usual(*args, **options)
+            with self._naming_outage():
+                result = await usual(*args, **options)
             self.check()
             return result
 
@@ -203,6 +223,8 @@ class View:
                     is_clean = not connection.lock.locked()  # An abandoned `stream` keeps it.
         finally:
             self._connection = None
+            if self._use is not None and not self._use.end():
+                is_clean = False
             if not is_clean or self.pool is None:
                 pgconn.finish()
             if self.pool is not None:

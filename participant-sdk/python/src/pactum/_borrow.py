@@ -1,0 +1,87 @@
+"""Gets a connection for a request. The wait for the pool or the login ends if the database goes down."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+from collections.abc import Callable
+from concurrent.futures import wait
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import psycopg
+
+from ._availability import PING_USUAL, Availability
+from ._threads import Threads
+
+if TYPE_CHECKING:
+    from ._postgres import Postgres
+
+_LOOK_AGAIN = 0.1
+
+#: An event loop has only weak references to its tasks.
+_returning: set[asyncio.Future[Any]] = set()
+
+
+def is_of_psycopg(pool: object) -> bool:
+    return type(pool).__module__.startswith("psycopg_pool")
+
+
+async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: float) -> Any:
+    """A connection of the pool, or a new one without a pool. `options` go to `getconn`. For threads it blocks."""
+    availability = database._availability
+    await availability.check(in_loop=in_loop)
+
+    get = _in_task if in_loop else _in_thread
+    if pool is None:
+        kind: Any = psycopg.AsyncConnection if in_loop else psycopg.Connection
+        return await get(availability, partial(kind.connect, database.own.conninfo()), kind.close)
+
+    if not is_of_psycopg(pool):
+        # Another kind of pool may depend on its caller's thread or task.
+        return await pool.getconn() if in_loop else pool.getconn()
+
+    # An idle connection comes without a wait, unless the pool tests it first.
+    if getattr(pool, "_check", None) is None and pool.get_stats().get("pool_available"):
+        from psycopg_pool import PoolTimeout
+
+        with contextlib.suppress(PoolTimeout):
+            coming = pool.getconn(timeout=min(PING_USUAL, options.get("timeout", pool.timeout)))
+            return await coming if in_loop else coming
+    return await get(availability, partial(pool.getconn, **options), pool.putconn)
+
+
+async def _in_thread(availability: Availability, get: Callable[[], Any], give_back: Callable[[Any], Any]) -> Any:
+    thread = Threads(1, "pactum-connect")
+    try:
+        coming = thread.submit(contextvars.copy_context().run, get)
+    except RuntimeError:  # The system has no thread to give, or the program exits.
+        return get()
+
+    try:
+        while not wait([coming], _LOOK_AGAIN).done:
+            await availability.check(in_loop=False)
+    except BaseException:
+        thread.submit(lambda: give_back(coming.result()))
+        raise
+    finally:
+        thread.close(0)
+    return coming.result()
+
+
+async def _in_task(availability: Availability, get: Callable[[], Any], give_back: Callable[[Any], Any]) -> Any:
+    def came_late(done: asyncio.Future[Any]) -> None:
+        if not done.cancelled() and done.exception() is None:
+            _returning.add(returning := asyncio.ensure_future(give_back(done.result())))
+            returning.add_done_callback(_returning.discard)
+
+    coming = asyncio.ensure_future(get())
+    try:
+        while not (await asyncio.wait([coming], timeout=_LOOK_AGAIN))[0]:
+            await availability.check(in_loop=True)
+    except BaseException:
+        coming.cancel()
+        coming.add_done_callback(came_late)
+        raise
+    return coming.result()

@@ -1,0 +1,92 @@
+"""No request queues behind a part that is down. Without that, these would wait for their long timeouts."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Iterator
+
+import psycopg
+import pytest
+from psycopg_pool import ConnectionPool
+from support import PATIENCE, Coordinator, Database, Relay, add, agree, eventually
+
+import pactum
+
+DOWN = "stock is down"
+
+
+@contextlib.contextmanager
+def silent(relay: Relay) -> Iterator[None]:
+    """Neither open connections nor new ones get an answer."""
+    with socket.create_server(("127.0.0.1", 0)) as nobody:
+        usual, relay.target = relay.target, nobody.getsockname()[1]
+        relay.silence()
+        try:
+            yield
+        finally:
+            relay.target = usual
+            relay.cut()
+
+
+def test_a_silent_database_fails_only_its_requests(
+    own_coordinator: Coordinator, orders: Database, stock: Database
+) -> None:
+    def wait_for_pool() -> None:
+        with pactum.transaction(join=False), away.begin():
+            pass
+
+    with Relay(stock.port) as relay, ConnectionPool(stock.at(relay.port), min_size=1, open=True) as pool:
+        well, away = pactum.Postgres("orders", orders.url), pactum.Postgres("stock", stock.at(relay.port), pool=pool)
+        with pactum.connect(own_coordinator.url, databases=[well, away]):
+            with contextlib.ExitStack() as outage:
+                with pytest.raises((psycopg.Error, pactum.Aborted)), pactum.transaction(), away.begin() as held:
+                    outage.enter_context(silent(relay))
+                    with pytest.raises(psycopg.OperationalError, match=DOWN):
+                        wait_for_pool()
+                    add(held, "lost")
+
+                with pytest.raises(pactum.NoSnapshot, match=DOWN), pactum.snapshot(well, away):
+                    pass
+                with pytest.raises(psycopg.OperationalError, match=DOWN):
+                    pactum.idempotent(away, list, scope="s", key="k", request=1)
+                with pactum.transaction(), well.begin() as connection:
+                    add(connection, "a")
+
+            eventually(lambda: not away._availability.outage)
+            with pactum.transaction(), away.begin() as connection:
+                add(connection, "a")
+    agree(orders, stock, ["a"])
+
+
+def test_a_statement_at_a_silent_database_ends(own_coordinator: Coordinator, stock: Database) -> None:
+    async def work() -> None:
+        async with pactum.transaction(timeout=PATIENCE), away.begin() as connection:
+            with silent(relay):
+                await asyncio.wait_for(connection.execute("select 1"), PATIENCE)
+
+    with Relay(stock.port) as relay:
+        away = pactum.Postgres("stock", stock.at(relay.port))
+        with pactum.connect(own_coordinator.url, databases=[away]), pytest.raises(psycopg.OperationalError, match=DOWN):
+            asyncio.run(work())
+
+
+def test_nothing_waits_for_coordinators_that_are_gone(
+    own_coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    database = pactum.Postgres("orders", orders.url)
+    with pactum.connect(own_coordinator.url, databases=[database]):
+        with pytest.raises(psycopg.errors.QueryCanceled, match="keeps a lock in orders while no coordinator"):
+            with pactum.transaction(timeout=PATIENCE), (block := database.begin()) as connection:
+                own_coordinator.stop()
+                holder = block.name[:-16] + "0" * 16
+                orders.run(f"begin; update accounts set balance = 1; prepare transaction '{holder}'")
+                add(connection, "a")
+        orders.clear()
+
+        for _ in range(2):
+            with pytest.raises(pactum.Refused, match="no coordinator"), pactum.transaction(timeout=PATIENCE):
+                pass
+            # The second request makes no pause.
+            monkeypatch.delattr("pactum._coordinators.jitter", raising=False)
