@@ -56,6 +56,9 @@ pub(crate) enum ServiceError {
     /// The log has been away for longer than the patience, so the caller should not wait. Nothing happened.
     #[error("{0}")]
     LogDown(std::sync::Arc<str>),
+    /// A branch came after an outage had aborted its transaction.
+    #[error("the transaction has ended: {0}")]
+    EndedByOutage(pactum_core::vote::AbortReason),
     /// The log could not be read for an operator. Nothing happened.
     #[error("the log could not be read: {why}")]
     LogFailed { why: String },
@@ -117,6 +120,7 @@ impl ServiceError {
             Self::TooSlow => (ErrorCode::StreamTooSlow, Some(RETRY_AFTER)),
             Self::TooManyParticipants => (ErrorCode::TooManyParticipants, Some(RETRY_AFTER)),
             Self::LogAway { .. } | Self::LogFailed { .. } => (ErrorCode::LogUnavailable, Some(RETRY_AFTER)),
+            Self::EndedByOutage(_) => refused(&Refusal::Ended),
             Self::LogDown(_) => (ErrorCode::LogUnavailable, None),
             Self::Stopped | Self::Broken { .. } => (ErrorCode::OutcomeUnknown, Some(RETRY_AFTER)),
             Self::Denied { code, .. } | Self::Act { code, .. } => (*code, None),

@@ -28,10 +28,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
-use pactum_core::coordinator::{Answer, Command, Coordinator, Event, IllegalEvent, Refusal, RequestId};
+use pactum_core::coordinator::{
+    Answer, Command, Coordinator, Event, IllegalEvent, Refusal, RequestId, TransactionOutcome,
+};
 use pactum_core::id::{Branch, Gid, Incarnation, InstanceId, TransactionId};
 use pactum_core::outage::Outages;
 use pactum_core::time::Timestamp;
+use pactum_core::vote::AbortCause;
 use pactum_guards::last_branch::LastBranches;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -500,6 +503,11 @@ impl Shard {
                     why: why.as_deref().unwrap_or("it has just come back").to_owned(),
                 },
             })
+        } else if answer == Answer::Refused(Refusal::Ended)
+            && let Some(TransactionOutcome::Aborted { reason, .. }) = self.core.ending(gid)
+            && reason.cause() == Some(AbortCause::Outage)
+        {
+            Err(ServiceError::EndedByOutage(reason))
         } else {
             Ok(answer)
         });

@@ -461,6 +461,7 @@ impl ParticipantBuilder {
             inputs,
             cluster: watch::Sender::new(None),
             attached: watch::Sender::new(0),
+            owner_wanted: tokio::sync::Notify::new(),
             violations: AtomicU64::new(0),
             registrations: Mutex::new(registrations),
             quarantined: Mutex::default(),

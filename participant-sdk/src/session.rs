@@ -13,6 +13,7 @@
 //! A session knows no database. It calls a resource through the trait in `resource.rs`, and the resource adds its branches
 //! through the `Enlister` in `enlister.rs`.
 
+mod absent;
 mod attachment;
 pub(crate) mod availability;
 mod batch;
@@ -127,6 +128,8 @@ pub(crate) struct Shared {
     pub(crate) cluster: watch::Sender<Option<Cluster>>,
     /// Incremented for each new stream, and for other reasons to scan at once.
     pub(crate) attached: watch::Sender<u64>,
+    /// An enlistment waits for a coordinator that is not attached, so attachments should try again now.
+    pub(crate) owner_wanted: tokio::sync::Notify,
     pub(crate) violations: AtomicU64,
     pub(crate) registrations: Mutex<BTreeMap<ResourceName, Registration>>,
     /// Branches whose decision cannot be known.

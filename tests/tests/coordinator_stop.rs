@@ -35,3 +35,23 @@ async fn a_coordinator_stays_for_a_transaction_that_has_not_enlisted_yet() {
         assert_eq!(bank.books.ledger().await.unwrap(), std::slice::from_ref(&entry));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_a_branch_nor_a_commit_waits_for_its_deadline_if_the_coordinator_stays_away() {
+    let cluster = Cluster::start().await;
+    let (bank, pactum) = (cluster.bank("bank-a").await, cluster.application().await);
+    let begin = async || pactum.begin().timeout(Duration::from_hours(1)).await.unwrap();
+    let (worked, idle) = (begin().await, [begin().await, begin().await]);
+    bank.apply(worked.context(), &Entry::new(&fresh_key(), "1", 5)).await.unwrap();
+    cluster.coordinator.kill();
+
+    let failing = async {
+        // The first branch meets the end of the patience, and the second comes after it.
+        for tx in &idle {
+            bank.apply(tx.context(), &Entry::new(&fresh_key(), "2", 5)).await.unwrap_err();
+        }
+        worked.commit().await.unwrap_err()
+    };
+    let error = tokio::time::timeout(SOON, Box::pin(failing)).await.unwrap();
+    assert_eq!(error.certainty(), pactum::Certainty::DidNotHappen);
+}

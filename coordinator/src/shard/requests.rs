@@ -112,12 +112,15 @@ impl Shard {
         now: Timestamp,
     ) -> Result<(), ServiceError> {
         // An SDK begins without a call, so its first message may come after we have begun to drain.
-        let has_begun = matches!(event, Event::EnlistRequested { .. } | Event::CommitRequested { .. });
+        let may_have_begun = || {
+            matches!(event, Event::EnlistRequested { .. } | Event::CommitRequested { .. })
+                && !self.lifecycle.applications.is_empty()
+        };
         let what_holds = if self.journal.looks_up_enough() {
             Some((ServiceError::shed("too many look-ups wait for the log"), Shed::Queue))
         } else if !starts {
             None
-        } else if self.lifecycle.is_draining() && !has_begun {
+        } else if self.lifecycle.is_draining() && !may_have_begun() {
             Some((ServiceError::Draining, Shed::Draining))
         } else if self.core.len() >= self.open_max {
             Some((ServiceError::shed("too many open transactions"), Shed::Transactions))

@@ -98,7 +98,12 @@ pub(crate) struct Link {
 
 impl Link {
     /// `key` is what the server gave the session for cancelling its statements.
-    pub(crate) fn new(client: Box<dyn Socket>, server: Box<dyn Socket>, key: &[u8], outage: BoxFuture<'static, Arc<str>>) -> Self {
+    pub(crate) fn new(
+        client: Box<dyn Socket>,
+        server: Box<dyn Socket>,
+        key: &[u8],
+        outage: BoxFuture<'static, Arc<str>>,
+    ) -> Self {
         let mut proxy = Proxy::default();
         proxy.may_be_shared = true;
 

@@ -127,10 +127,13 @@ impl Attachment {
             }
             self.note(SessionState::Detached { problem });
             let delay = delays.next();
+            let wanted =
+                futures::future::join(self.shared.owner_wanted.notified(), sleep(REATTACH_DELAY_EARLY));
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 // Another address of ours may have taken the coordinator. Its Welcome is still on the way.
                 () = self.holder_appears(led_to), if superseded => {}
+                ((), ()) = wanted, if !superseded => {}
                 () = sleep(if superseded { REATTACH_DELAY_MAX } else { delay }) => {}
             }
         }

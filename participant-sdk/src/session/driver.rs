@@ -23,6 +23,7 @@ use tracing::{debug, info, warn};
 
 use self::found::Found;
 use self::second_branch::FirstBranches;
+use super::absent::AbsentOwners;
 use super::enlister::EnlistError;
 use super::enlists::Enlists;
 use super::erased::DynResource;
@@ -60,6 +61,7 @@ pub(crate) struct Driver {
     observer: Observer,
     peers: Peers,
     owners: Owners,
+    absent: AbsentOwners,
     inquiries: Inquiries,
     found: Found,
     enlists: Enlists,
@@ -111,6 +113,7 @@ impl Driver {
             observer,
             peers: Peers::default(),
             owners: Owners::new(owner_grace),
+            absent: AbsentOwners::default(),
             enlists: Enlists::default(),
             open: BTreeSet::new(),
             traceparents: BTreeMap::new(),
@@ -175,10 +178,16 @@ impl Driver {
 
     fn next_due(&self) -> Option<Instant> {
         let core = self.core.poll_timeout().map(|at| self.clock.instant(at));
-        [core, self.enlists.next_due(), self.owners.next_due(), self.operations_until()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            core,
+            self.enlists.next_due(),
+            self.owners.next_due(),
+            self.absent.next_due(),
+            self.operations_until(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Until when a participant that leaves must expect one-shot operations.
@@ -206,6 +215,9 @@ impl Driver {
                 Ok(key) => self.send_enlist(key),
                 Err(key) => self.tell(Event::EnlistRefused { key }),
             }
+        }
+        while let Some(owner) = self.absent.take_due(now) {
+            self.fail_enlists(owner);
         }
         if self.owners.take_due(now) {
             // The scan finds prepared branches, and the core asks about all of them.
@@ -424,6 +436,7 @@ impl Driver {
         let mut gone = Vec::new();
         if let Some(incarnation) = welcome.incarnation {
             self.owners.attached(incarnation);
+            self.absent.attached(incarnation);
             gone.extend(self.peers.served(place, incarnation));
         }
         // Consider what all coordinators name, since one may be behind another by a heartbeat.
@@ -442,11 +455,15 @@ impl Driver {
 
     /// Ends the open branches of an incarnation that has ended, so that they release their locks.
     fn owner_gone(&mut self, gone: Incarnation) {
-        for key in self.enlists.owner_gone(gone) {
-            self.tell(Event::EnlistRefused { key });
-        }
+        self.fail_enlists(gone);
         let of_it = self.open.extract_if(.., |key| key.id.incarnation == gone);
         for key in of_it.collect::<Vec<_>>() {
+            self.tell(Event::EnlistRefused { key });
+        }
+    }
+
+    fn fail_enlists(&mut self, owner: Incarnation) {
+        for key in self.enlists.owner_gone(owner) {
             self.tell(Event::EnlistRefused { key });
         }
     }
@@ -463,11 +480,19 @@ impl Driver {
             }
         } else {
             self.owners.detached(incarnation, self.now);
+            self.absent.detached(incarnation, self.now + self.shared.availabilities.patience.get());
         }
     }
 
     fn send_enlist(&mut self, key: BranchKey) {
-        let Some(session) = self.peers.owner(key.id.incarnation) else { return };
+        let owner = key.id.incarnation;
+        let Some(session) = self.peers.owner(owner) else {
+            self.shared.owner_wanted.notify_waiters();
+            if self.absent.is_down(owner) {
+                self.fail_enlists(owner);
+            }
+            return;
+        };
         if let Some((branch, deadline)) = self.enlists.waiting(key)
             && self.refuses_second(key.id, &branch, deadline)
         {

@@ -166,6 +166,7 @@ mod tests {
             inputs,
             cluster: watch::Sender::new(Some(Cluster::new("c").unwrap())),
             attached: watch::Sender::new(0),
+            owner_wanted: tokio::sync::Notify::new(),
             violations: AtomicU64::new(0),
             registrations: Mutex::default(),
             quarantined: Mutex::default(),

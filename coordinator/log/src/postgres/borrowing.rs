@@ -48,7 +48,7 @@ impl BorrowingWriter {
 
         let attached = self.forced.take().await.and_then(|session| detached.attach(session));
         attached.inspect_err(|error| {
-            self.problem = Some(WriterProblem { text: chain(error), refuses_writes: false })
+            self.problem = Some(WriterProblem { text: chain(error), refuses_writes: false });
         })
     }
 

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use pactum_timers::sdk::{PING_AFTER_REFUSAL, PING_INTERVAL, PING_USUAL};
+use pactum_timers::sdk::{PING_AFTER_REFUSAL, PING_INTERVAL, PING_USUAL, READ_TIME_MAX};
 use sqlx::{ConnectOptions as _, Connection as _};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -85,10 +85,25 @@ impl State {
     }
 }
 
+/// A ping makes the pool neither grow nor keep a surplus connection, so it does not count as a use.
 async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
-    let Ok(mut control) = connections.acquire().await else { return false };
-    let answer = prompt(control.session().ping()).await;
-    control.conclude(answer, "pinging").is_ok()
+    if !connections.has_any() {
+        return connections.acquire().await.is_ok();
+    }
+    let shared = &connections.shared;
+    let Ok(mut idle) = timeout(READ_TIME_MAX.get(), connections.returned()).await else { return false };
+
+    // Callers wait a moment for this connection, as they do for one that is being made.
+    let _arriving = shared.growing.try_acquire();
+    if prompt(idle.session.connection.ping()).await.is_err() {
+        connections.suspect();
+        return false;
+    }
+
+    let all = &mut shared.lock().all;
+    all.insert(all.partition_point(|other| other.since <= idle.since), idle);
+    shared.returned.notify_one();
+    true
 }
 
 async fn log_in<P: Purpose>(connections: &Connections<P>) -> Result<Answer, HookError> {
@@ -122,6 +137,6 @@ impl<P: Purpose> Connections<P> {
 
     /// Whether a ping needs no login: some connection is open, idle or not.
     pub(in crate::resource) fn has_any(&self) -> bool {
-        Arc::strong_count(&self.shared.sessions) > 1
+        self.shared.count() > 0
     }
 }

@@ -180,7 +180,7 @@ impl Resource for Inner {
     async fn check_reachable(&self) -> Result<(), HookError> {
         match self.tenant.get().filter(|tenant| tenant.is_one_of_many()) {
             Some(tenant) => tenant.ping().await,
-            None => self.pings.ping(|| self.looking().clone()).await,
+            None => self.pings.ping(|| self.ending().connections.clone()).await,
         }
     }
 
