@@ -36,9 +36,9 @@ class Run:
         if self.failed_part != "log":
             return self.failed_part in kind.databases
 
-        # Reads and local transactions need no log. Neither does a write to one database in Rust, given the marker
-        # tables, or in Django, where it stays local. The Python SDK takes even a single branch through both phases.
-        return kind.mode == "atomic" and len(kind.written) >= (1 if self.site == "python" else 2)
+        # Reads and local transactions need no log. Neither does a write to one database with an SDK, given the marker
+        # tables, or in Django, where it stays local.
+        return kind.mode == "atomic" and len(kind.written) >= 2
 
     def after_patience(self) -> list[Request]:
         return [request for request in self.requests if request.arrived >= self.began + GRACE]

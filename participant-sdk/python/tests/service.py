@@ -3,7 +3,7 @@
 KIND is flask, fastapi or fastapi-with-middleware.
 
 It kills itself at TRAP: `prepared` (before the vote), `decided` (before the commit) or `committed` (before it is
-acknowledged).
+acknowledged). The last two also apply to a commit in one phase.
 """
 
 import asyncio
@@ -36,6 +36,11 @@ class Database(pactum.Postgres):
         outcome = super().commit(*arguments)
         self.step("committed")
         return outcome
+
+    def commit_in_one_phase(self, *arguments: Any) -> None:
+        self.step("decided")
+        super().commit_in_one_phase(*arguments)
+        self.step("committed")
 
     def step(self, step: str) -> None:
         if step in trap:

@@ -51,6 +51,12 @@ class Script:
         assert isinstance(vote, p.Vote)
         return vote
 
+    def commit_in_one_phase(self) -> Any:
+        return self._ask("prepare", p.Prepare(id=self._id, branch=self.branch, one_phase=True)).WhichOneof("register")
+
+    def settle(self) -> Any:
+        return self._ask("settle", p.Settle(id=self._id, branch=self.branch)).WhichOneof("register")
+
     def commit(self, evidence: types.Evidence) -> Any:
         return self._ask("commit", p.Commit(id=self._id, branch=self.branch, evidence=evidence))
 

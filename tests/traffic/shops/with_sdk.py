@@ -58,6 +58,8 @@ def application(request: dict[str, Any], start_response: Callable[..., object]) 
 
 
 if COORDINATORS:
+    for database in databases.values():
+        database.install_markers()
     connection = pactum.connect(*COORDINATORS.split(","), databases=list(databases.values()), strict=True)
     # After SIGUSR1 the program simply ends, like a worker that has reached its limit of requests.
     if serve(pactum.WsgiMiddleware(application)) == signal.SIGTERM:

@@ -96,6 +96,24 @@ class HookError(Exception):
     """A branch has not ended, or it is not known how. The coordinator asks again."""
 
 
+class Warnings(list[str]):
+    """Collects the server's warnings during a `with` block."""
+
+    def __init__(self, connection: psycopg.BaseConnection[Any]) -> None:
+        self._connection = connection
+
+    def _hear(self, notice: psycopg.errors.Diagnostic) -> None:
+        if notice.severity_nonlocalized == "WARNING":
+            self.append(notice.message_primary or "a warning")
+
+    def __enter__(self) -> list[str]:
+        self._connection.add_notice_handler(self._hear)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._connection.remove_notice_handler(self._hear)
+
+
 def ask(
     connection: psycopg.Connection[Any], query: Query, values: Sequence[object] = (), wait: float = ANSWER_WAIT
 ) -> list[Row]:

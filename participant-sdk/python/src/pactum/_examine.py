@@ -61,6 +61,8 @@ def examine(database: Postgres, prefix: str, asked: p.Examine) -> p.Examined:
             prepared = [name for name in names if name in found]
             locks = {name: rest for name, *rest in ask(connection, _LOCKS, [prepared])} if prepared else {}
             others = [] if asked.branches else ask(connection, _OTHERS, [prefix])
+        marked = [name for name, question in zip(names, asked.branches, strict=False) if question.branch.marker]
+        markers = {name: database._markers.read(name) for name in marked if database._markers.are_usable}
     except (psycopg.Error, HookError, PactumError) as error:
         answer.problem = short(error)
         return answer
@@ -68,6 +70,9 @@ def examine(database: Postgres, prefix: str, asked: p.Examine) -> p.Examined:
         id, number = branch_of(name)
         if name in locks:
             _describe(answer.findings.add(id=id, branch=number), found[name], *locks[name])
+        elif (committed := markers.get(name)) is not None:
+            presence = p.BRANCH_PRESENCE_COMMITTED if committed else p.BRANCH_PRESENCE_ABORTED
+            answer.findings.add(id=id, branch=number, presence=presence, note="its marker row says so")
         elif asked.branches:
             answer.findings.add(id=id, branch=number, presence=p.BRANCH_PRESENCE_UNKNOWN)
     for cluster, count, seconds in others:

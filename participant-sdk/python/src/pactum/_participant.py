@@ -79,6 +79,10 @@ class Branch:
     continues: bool = False
     #: The answer to Prepare.
     vote: p.Vote | None = None
+    #: The answer to Prepare in one phase and to Settle, once the marker has given it for certain.
+    register: p.RegisterAnswer | None = None
+    #: Whether its work was taken for a commit in one phase. Only the marker can then say that it has aborted.
+    may_have_committed: bool = False
     #: The execution that is, or was, prepared.
     evidence: types.Evidence | None = None
     outcome: types.BranchOutcome | None = None
@@ -155,6 +159,7 @@ class Participant:
     def _first_look(self, database: Postgres) -> set[str]:
         """Checks a database, and lists its branches. One that is down must not keep those of the others prepared."""
         database.own.keeps = True
+        database._markers.are_usable = None
         database.own.survey.start()
         try:
             database.check()
@@ -362,7 +367,8 @@ class Participant:
         if self.draining:
             raise Refused("an operator has told this service to take no new work")
         kind = BranchKind.CALL if work.name else BranchKind.PLAIN
-        wire = types.Branch(id=kind.draw(), resource=work.database.name, instance=self.instance)
+        marker = bool(work.database._markers.are_usable)
+        wire = types.Branch(id=kind.draw(), resource=work.database.name, instance=self.instance, marker=marker)
         key = (id.gid, wire.id, wire.resource)
         # Known before the coordinator hears of it, because Prepare may follow at once.
         with self._lock:
@@ -443,6 +449,64 @@ class Participant:
             branch.work = None
             session.release(close=close)
 
+    # ---- one phase -----------------------------------------------------------------------------
+
+    def _commit_in_one_phase(self, stream: Stream, asked: p.Prepare) -> None:
+        """Commits the only branch of a transaction. Unless that certainly succeeds, the marker gives the answer."""
+        branch = self._branch(asked.id, asked.branch)
+        with branch.lock:
+            failure = self._commit_work(branch, asked)
+            if failure is None:
+                branch.register = p.RegisterAnswer(committed=True)
+                self._has_ended(branch, asked.branch.id, types.BRANCH_OUTCOME_COMMITTED)
+        self._settle(stream, asked.id, asked.branch, failure)
+
+    def _commit_work(self, branch: Branch, asked: p.Prepare) -> types.AbortReason | None:
+        """Returns why the work may not have committed."""
+        work = branch.work
+        if work is None or branch.continues or asked.HasField("operation"):
+            return reason_of("the participant has no open work of this branch")
+        session = work.take()
+        if isinstance(session, Failure):
+            return reason_of(session.problem, kind_of(session.is_conflict, types.ABORT_KIND_LOCAL_FAILURE))
+
+        branch.may_have_committed, close = True, True
+        try:
+            branch.database.commit_in_one_phase(self._name(asked.id, asked.branch.id), session, work.answer_wait)
+            close = False
+            return None
+        except (psycopg.Error, HookError, PactumError) as error:
+            kind = kind_of(is_conflict(error), types.ABORT_KIND_VOTED_NO)
+            return reason_of(f"its work could not be committed: {error}", kind)
+        finally:
+            session.release(close=close)
+
+    def _settle(
+        self, stream: Stream, id: types.TransactionId, wire: types.Branch, failure: types.AbortReason | None = None
+    ) -> None:
+        """Answers with the outcome of a single branch, which aborts unless it has committed.
+
+        It does not wait for the branch's lock. The marker decides a race with the commit, as between two processes.
+        """
+        branch = self._branch(id, wire)
+        reason = failure or reason_of(
+            "it had not committed when its outcome was requested", types.ABORT_KIND_OWNER_ENDED
+        )
+        if (work := branch.work) is not None:
+            work.stop(reason.message)
+
+        is_prepared = branch.evidence is not None and branch.outcome is None
+        if branch.register is None and not is_prepared and not branch.database._availability.outage:
+            found = branch.database._markers.settle(self._name(id, wire.id), reason)
+            if not found.unknown:
+                branch.register = branch.register or found
+
+        answer = p.RegisterAnswer(id=id, branch=wire)
+        answer.MergeFrom(branch.register or p.RegisterAnswer(unknown=True))
+        stream.send(register_answer=answer)
+        if branch.outcome is None:
+            self._drop(branch, wire.id)
+
     # ---- phase 2 -------------------------------------------------------------------------------
 
     def _end(
@@ -454,6 +518,13 @@ class Participant:
             # Not behind the lock, because the work may be waiting for another branch.
             work.stop("the transaction was aborted")
         with branch.lock:
+            if branch.may_have_committed and not (branch.register and branch.register.HasField("aborted")):
+                if stream and branch.register and branch.register.committed:
+                    stream.send(finished=p.Finished(id=id, branch=wire, outcome=types.BRANCH_OUTCOME_COMMITTED))
+                elif stream:
+                    stream.send(failed=p.Failed(id=id, branch=wire, message="its own database holds the decision"))
+                return
+
             if decided is None:
                 known = branch.outcome == types.BRANCH_OUTCOME_ABORTED
             else:
@@ -627,9 +698,11 @@ class Participant:
             stream.answered(message.enlist_answer)
         elif kind == "prepare":
             prepare = message.prepare
-            self._run(
-                self._preparing, stream, prepare.id, prepare.branch, kind, partial(self._prepare, stream, prepare)
-            )
+            handle = self._commit_in_one_phase if prepare.one_phase else self._prepare
+            self._run(self._preparing, stream, prepare.id, prepare.branch, kind, partial(handle, stream, prepare))
+        elif kind == "settle":
+            id, wire = message.settle.id, message.settle.branch
+            self._run(self._ending, stream, id, wire, kind, partial(self._settle, stream, id, wire))
         elif kind == "commit":
             self._run_end(stream, message.commit.id, message.commit.branch, kind, message.commit.evidence)
         elif kind == "abort":
@@ -726,7 +799,11 @@ def kind_of(conflict: bool, otherwise: types.AbortKind) -> types.AbortKind:
 
 def no(asked: p.Prepare, problem: str, kind: types.AbortKind = types.ABORT_KIND_LOCAL_FAILURE) -> p.Vote:
     """A no. Said only in answer to Prepare."""
+    return p.Vote(id=asked.id, branch=asked.branch, abort=reason_of(problem, kind))
+
+
+def reason_of(problem: str, kind: types.AbortKind = types.ABORT_KIND_LOCAL_FAILURE) -> types.AbortReason:
+    """Why a branch aborts."""
     # The message may quote the service's own text, which must not be read as a fact.
     only_text = cast("types.AbortKind", types.ABORT_CAUSE_NONE)
-    reason = types.AbortReason(kind=kind, message=short(problem), exact_kind=only_text)
-    return p.Vote(id=asked.id, branch=asked.branch, abort=reason)
+    return types.AbortReason(kind=kind, message=short(problem), exact_kind=only_text)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,11 +18,12 @@ from psycopg import sql
 from ._availability import Availability
 from ._branch import BranchWork
 from ._context import Context, current, required
-from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, ask, refuse_withheld
+from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, Warnings, ask, refuse_withheld
 from ._exchange import exchange, literal, row_of
 from ._failure import Failure
 from ._log import log
 from ._lost import COMMITS_MAX, Commits
+from ._markers import Markers, install_sql
 from ._session import AsyncPool, Pool, Session
 from .errors import Refused
 from .v1.types_pb2 import (
@@ -58,18 +59,19 @@ _REPLACES_MAX = 16
 #: Other spellings are not ours.
 _NAME = re.compile(r"pactum:[a-z0-9._-]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}", re.ASCII)
 
-#: No setting has this name. To read it is an error, which ends the message before its PREPARE.
+#: No setting has this name. To read it is an error, which ends the message before its PREPARE or COMMIT.
 _NOT_THE_BRANCH = "pactum: this is not the branch"
 
-#: The wait of PREPARE for a synchronous standby must not be cancelled: it would then succeed with a warning.
-_PREPARE = (
+#: They precede PREPARE or COMMIT, whose wait for a standby must not be cancelled: it would succeed with a warning.
+_LAST_CHECKS = (
     # A cursor WITH HOLD could not be prepared.
-    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; {pause}SET LOCAL ROLE {role}; {pause}SELECT pg_current_xact_id(), "
+    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; {pause}SET LOCAL ROLE {role}; {pause}SELECT "
     "current_setting(CASE WHEN current_setting('pactum.branch', true) = {name} AND current_user = {owner} "
     f"THEN 'pactum.branch' ELSE '{_NOT_THE_BRANCH}' END), set_config('statement_timeout', '0', true), "
     f"set_config('client_min_messages', 'warning', true), {SYNCHRONOUS}true); "
-    "PREPARE TRANSACTION {name}; SELECT " + FLUSHED + ", {leaving}"
 )
+
+_PREPARE = "SELECT pg_current_xact_id(); PREPARE TRANSACTION {name}; SELECT " + FLUSHED + ", {leaving}"
 
 _CHECK: LiteralString = """
 SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync'),
@@ -83,24 +85,6 @@ _PREPARED: LiteralString = """
 SELECT gid, transaction::text::bigint, pg_snapshot_xmax(pg_current_snapshot())::text::bigint,
        extract(epoch FROM clock_timestamp() - prepared)::float8
   FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, %s) ORDER BY prepared"""
-
-
-class Warnings(list[str]):
-    """Collects the server's warnings during a `with` block."""
-
-    def __init__(self, connection: psycopg.BaseConnection[Any]) -> None:
-        self._connection = connection
-
-    def _hear(self, notice: psycopg.errors.Diagnostic) -> None:
-        if notice.severity_nonlocalized == "WARNING":
-            self.append(notice.message_primary or "a warning")
-
-    def __enter__(self) -> list[str]:
-        self._connection.add_notice_handler(self._hear)
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._connection.remove_notice_handler(self._hear)
 
 
 def branch_name(prefix: str, id: TransactionId, branch: int) -> str:
@@ -192,6 +176,7 @@ class Postgres:
         self._role = sql.Identifier(role) if role else sql.SQL("NONE")
         self.own = OwnConnections(name, conninfo, self._role)
         self._role_name, self._role_quoted = role, self._role.as_string()
+        self._markers = Markers(name, self.own, self._role_quoted)
         #: The roles whose branches its own connections can end.
         self._owners: set[str] = set()
         self._participant: Participant | None = None
@@ -226,6 +211,26 @@ class Postgres:
         if self._is_strict:
             context._make_strict()
         return BranchWork(self, participant, context)
+
+    def install_markers(self) -> None:
+        """Creates the marker tables if they are missing, or raises :class:`Refused`. This method blocks.
+
+        Processes that connect afterwards commit a transaction with a single branch without the decision log.
+        """
+        self._markers.install()
+
+    @staticmethod
+    def install_markers_sql() -> str:
+        """The statement of :meth:`install_markers`, for a migration of your own."""
+        return install_sql()
+
+    def forget_markers_older_than(self, seconds: float) -> int:
+        """Deletes the markers of transactions that began so long ago, and returns their number. This method blocks.
+
+        Those transactions can no longer commit in one phase, and nobody can learn their outcomes. A day is a good
+        choice. After :class:`Refused`, as when running commits were in the way, call it again.
+        """
+        return self._markers.forget_older_than(seconds)
 
     # ---- for the participant: these block ------------------------------------------------------
 
@@ -269,6 +274,8 @@ class Postgres:
                 if read_only:
                     raise HookError("default_transaction_read_only is on: turn it off for this role or database")
                 refuse_withheld(connection)
+                # Without a common role, the pool's login writes the marker. It is not known before a branch enlists.
+                self._markers.look(connection, for_any_login=self._pool is not None and not self._role_name)
                 try:
                     ((database, system, *_),) = ask(connection, "SELECT current_database()::text, " + FLUSHED)
                 except psycopg.Error as error:
@@ -286,24 +293,9 @@ class Postgres:
 
     def prepare(self, name: str, session: Session, wait: float) -> Evidence:
         """Prepares a branch. Raises if it is not certainly prepared and durable."""
-        owner = self._role_name or session.reported(b"session_authorization")
-        self._ensure_can_end(owner, session.place)
-        query = _PREPARE.format(
-            pause=self.own.statistics.pause,
-            role=self._role_quoted,
-            name=literal(name),
-            owner=literal(owner),
-            leaving=session.leaving(),
-        )
-        try:
-            with Warnings(session.connection) as warnings:
-                *_, ready, prepared, after = session.run(query, wait)
-        except psycopg.errors.UndefinedObject as error:
-            if _NOT_THE_BRANCH not in str(error):
-                raise
-            raise HookError(
-                "its local transaction was ended after the block, or got another user: do not use its connection there"
-            ) from None
+        query = _PREPARE.format(name=literal(name), leaving=session.leaving())
+        with self._last_checks(name, session) as checks, Warnings(session.connection) as warnings:
+            *_, ready, prepared, after = session.run(checks + query, wait)
         # In a failed transaction PREPARE TRANSACTION succeeds, and rolls back.
         if prepared.command_status != b"PREPARE TRANSACTION":
             raise HookError(f"PostgreSQL answered PREPARE TRANSACTION with {prepared.command_status!r}")
@@ -313,6 +305,27 @@ class Postgres:
             with self.control() as connection:
                 self._make_durable(connection)
         return Evidence(execution=row_of(ready)[0], anchor=str(Anchor.of(*anchor)))
+
+    def commit_in_one_phase(self, name: str, session: Session, wait: float) -> None:
+        """Commits the only branch of a transaction. Raises if it is not certainly committed and durable."""
+        with self._last_checks(name, session) as checks:
+            self._markers.commit(name, session, checks, wait)
+
+    @contextlib.contextmanager
+    def _last_checks(self, name: str, session: Session) -> Iterator[str]:
+        """Yields the statements that precede the end of a branch's work, and explains their error."""
+        owner = self._role_name or session.reported(b"session_authorization")
+        self._ensure_can_end(owner, session.place)
+
+        pause = self.own.statistics.pause
+        try:
+            yield _LAST_CHECKS.format(pause=pause, role=self._role_quoted, name=literal(name), owner=literal(owner))
+        except psycopg.errors.UndefinedObject as error:
+            if _NOT_THE_BRANCH not in str(error):
+                raise
+            raise HookError(
+                "its local transaction was ended after the block, or got another user: do not use its connection there"
+            ) from None
 
     def _ensure_can_end(self, owner: str, place: str) -> None:
         """The pool has its own address and login. A branch that our connections cannot end would keep its locks."""

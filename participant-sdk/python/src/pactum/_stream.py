@@ -265,7 +265,10 @@ class Stream:
                 log.warning("database %s takes no part for now: %s", database.name, error)
                 continue
             replaces = [f"postgresql:{system}/" for system in database._replaces]
-            hello.resources.add(resource=database.name, identity=identity, settings=settings, replaces=replaces)
+            marker = bool(database._markers.are_usable)
+            hello.resources.add(
+                resource=database.name, identity=identity, marker=marker, settings=settings, replaces=replaces
+            )
         if not hello.resources:
             raise Refused("no database can be reached")
         return hello
