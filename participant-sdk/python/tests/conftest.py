@@ -42,8 +42,9 @@ def stock(databases: tuple[Database, Database]) -> Database:
 class Shop:
     """This process, with both databases."""
 
-    def __init__(self, coordinator: Coordinator, orders: Database, stock: Database) -> None:
-        self.orders, self.stock = pactum.Postgres("orders", orders.url), pactum.Postgres("stock", stock.url)
+    def __init__(self, coordinator: Coordinator, orders: Database, stock: Database, one_phase: bool = False) -> None:
+        self.orders = pactum.Postgres("orders", orders.url, one_phase=one_phase)
+        self.stock = pactum.Postgres("stock", stock.url)
         self.pactum = pactum.connect(coordinator.url, databases=[self.orders, self.stock])
 
 

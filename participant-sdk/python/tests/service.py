@@ -47,7 +47,7 @@ class Database(pactum.Postgres):
             os.kill(os.getpid(), signal.SIGKILL)
 
 
-database = Database(name, url)
+database = Database(name, url, one_phase="ONE_PHASE" in os.environ)
 pactum.connect(coordinator, databases=[database])
 host, port = listen.split(":")
 

@@ -43,6 +43,13 @@ def coordinator(own_coordinator: Coordinator) -> Coordinator:
 
 
 @pytest.fixture
+def shop(coordinator: Coordinator, orders: Database, stock: Database) -> Iterator[Shop]:
+    shop = Shop(coordinator, orders, stock, one_phase=True)
+    yield shop
+    shop.pactum.close()
+
+
+@pytest.fixture
 def script(shop: Shop) -> Iterator[Script]:
     """The real coordinator aborts at the end. It must not hear of a commit that it has never asked for."""
     with contextlib.suppress(InterruptedError), pactum.transaction(timeout=600) as tx:
@@ -100,6 +107,12 @@ def test_only_a_single_branch_has_a_marker(shop: Shop, orders: Database, stock: 
         add(order, "c")
 
     assert (orders.keys(), stock.keys(), markers(orders)) == (["a", "b", "c"], ["without tables"], [True, True])
+
+
+def test_the_tables_alone_change_nothing(strict: pactum.Postgres, orders: Database) -> None:
+    with pactum.transaction(), strict.begin() as order:
+        add(order, "a")
+    assert not orders.run("select 1 from pactum_participant.marker")
 
 
 def test_work_that_cannot_commit_aborts(shop: Shop, orders: Database) -> None:
@@ -182,7 +195,7 @@ def test_a_commit_with_a_warning_is_unknown(script: Script, orders: Database) ->
 
 def test_the_answer_to_a_running_commit_is_lost(coordinator: Coordinator, orders: Database) -> None:
     with Relay(orders.port) as relay, ThreadPoolExecutor() as threads:
-        database = pactum.Postgres("orders", orders.at(relay.port))
+        database = pactum.Postgres("orders", orders.at(relay.port), one_phase=True)
         with pactum.connect(coordinator.url, databases=[database]):
             with held_commits(orders) as wait_for:
                 writing = threads.submit(write, database, "a")
@@ -203,6 +216,7 @@ def test_another_process_answers_after_a_kill(
         """Version 0.3.0 does not answer, so the coordinator must ask again."""
         monkeypatch.undo()
 
+    monkeypatch.setenv("ONE_PHASE", "1")
     monkeypatch.setattr(shop.pactum._participant, "_settle", ignore_once)
     command = [sys.executable, SERVICE, "flask", free_address(), coordinator.url, "orders", orders.url, trap]
     with Process(*command) as service, pactum.carry(requests.Session()) as client:
@@ -214,7 +228,7 @@ def test_another_process_answers_after_a_kill(
 
 def test_a_login_without_the_rights_takes_two_phases(coordinator: Coordinator, orders: Database) -> None:
     def write_with(own: str, key: str) -> None:
-        database = pactum.Postgres("orders", own, pool=pool)
+        database = pactum.Postgres("orders", own, pool=pool, one_phase=True)
         with pactum.connect(coordinator.url, databases=[database]):
             write(database, key)
 

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
@@ -90,3 +91,21 @@ def test_nothing_waits_for_coordinators_that_are_gone(
                 pass
             # The second request makes no pause.
             monkeypatch.delattr("pactum._coordinators.jitter", raising=False)
+
+
+def test_only_one_request_waits_for_a_pool_that_has_not_reconnected(coordinator: Coordinator, stock: Database) -> None:
+    def write() -> None:
+        with pactum.transaction(timeout=PATIENCE), database.begin() as connection:
+            add(connection, "a")
+
+    with ConnectionPool(stock.url, min_size=1, timeout=PATIENCE, open=True) as pool, ThreadPoolExecutor() as threads:
+        database = pactum.Postgres("stock", stock.url, pool=pool)
+        with pactum.connect(coordinator.url, databases=[database]):
+            database._availability.is_pool_away = True
+            with pool.connection():
+                first = threads.submit(write)
+                eventually(database._availability.waiting_for_pool.locked)
+                with pytest.raises(psycopg.OperationalError, match=DOWN):
+                    write()
+            first.result()
+    assert stock.keys() == ["a"]

@@ -20,7 +20,9 @@ COORDINATORS = os.environ.get("COORDINATORS")
 
 logging.basicConfig(format="%(asctime)s %(name)s %(message)s")
 pools = {name: ConnectionPool(url, min_size=WORKERS, open=True) for name, url in URLS.items()}
-databases = {name: pactum.Postgres(name, url, pool=pools[name]) for name, url in URLS.items() if COORDINATORS}
+databases = {
+    name: pactum.Postgres(name, url, pool=pools[name], one_phase=True) for name, url in URLS.items() if COORDINATORS
+}
 client = pactum.carry(requests.Session()) if COORDINATORS else requests.Session()
 
 

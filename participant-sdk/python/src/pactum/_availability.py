@@ -36,6 +36,9 @@ class Availability:
         #: Whether pings hang, as opposed to being refused.
         self.is_silent = False
         self.failed_pings = 0
+        #: Whether the pool has given no connection since an outage. Its pauses between attempts grow with the outage.
+        self.is_pool_away = False
+        self.waiting_for_pool = threading.Lock()
         self.ping_wanted = threading.Event()
         self._lock = threading.Lock()
         self._uses: weakref.WeakSet[Use] = weakref.WeakSet()

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import wait
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import psycopg
 
-from ._availability import PING_USUAL, Availability
+from ._availability import PING_USUAL, Availability, name_outage
 from ._threads import Threads
 
 if TYPE_CHECKING:
@@ -42,6 +42,10 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
         # Another kind of pool may depend on its caller's thread or task.
         return await pool.getconn() if in_loop else pool.getconn()
 
+    if availability.is_pool_away:
+        with _after_outage(database) as limit:
+            return await get(availability, partial(pool.getconn, **options | limit), pool.putconn)
+
     # An idle connection comes without a wait, unless the pool tests it first.
     if getattr(pool, "_check", None) is None and pool.get_stats().get("pool_available"):
         from psycopg_pool import PoolTimeout
@@ -50,6 +54,24 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
             coming = pool.getconn(timeout=min(PING_USUAL, options.get("timeout", pool.timeout)))
             return await coming if in_loop else coming
     return await get(availability, partial(pool.getconn, **options), pool.putconn)
+
+
+@contextlib.contextmanager
+def _after_outage(database: Postgres) -> Iterator[dict[str, float]]:
+    """Yields options for `getconn`. A pool may reconnect long after an outage, so only one request waits for that."""
+    from psycopg_pool import PoolTimeout
+
+    availability = database._availability
+    is_first = availability.waiting_for_pool.acquire(blocking=False)
+    try:
+        yield {} if is_first else {"timeout": PING_USUAL / 2}
+        availability.is_pool_away = False
+    except PoolTimeout as error:
+        name_outage(error, f"{database.name} is down: its pool has not reconnected yet")
+        raise
+    finally:
+        if is_first:
+            availability.waiting_for_pool.release()
 
 
 async def _in_thread(availability: Availability, get: Callable[[], Any], give_back: Callable[[Any], Any]) -> Any:

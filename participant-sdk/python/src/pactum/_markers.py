@@ -105,19 +105,22 @@ def _about(name: str, statements: str, **more: object) -> str:
 class Markers:
     """The marker tables of one database. The methods block."""
 
-    def __init__(self, database: str, own: OwnConnections, role: str) -> None:
+    def __init__(self, database: str, own: OwnConnections, role: str, *, is_wanted: bool) -> None:
         self._database, self._own, self._role = database, own, role
+        self._is_wanted = is_wanted
         #: Whether branches may commit in one phase; `None` until the first look. It then stays as it is while the
         #: process is connected, because a coordinator refuses a branch that differs from its registration.
         self.are_usable: bool | None = None
 
     def look(self, connection: psycopg.Connection[Any], *, for_any_login: bool) -> None:
         """Sets `are_usable`. With `for_any_login`, each login whose branches we would accept needs the rights."""
-        if self.are_usable is not None:
+        if self.are_usable is not None or not self._is_wanted:
             return
 
         ((tables, lacking),) = ask(connection, _RIGHTS, [for_any_login])
-        if tables == 2 and lacking:
+        if tables < 2:
+            log.warning("database %s commits in two phases until you call install_markers()", self._database)
+        elif lacking:
             log.warning(
                 "database %s commits single branches in two phases, because %s may not use the marker tables: grant "
                 "USAGE on the schema pactum_participant, SELECT and INSERT on marker, and SELECT and UPDATE on "

@@ -81,7 +81,7 @@ class Pinger:
         outage = f"{self._database.name} is down: {self._problem}"
         if not self._state.outage:
             log.warning("requests that need it fail at once, because %s", outage)
-        self._state.outage = outage
+        self._state.outage, self._state.is_pool_away = outage, True
 
         # The report comes first, so that no coordinator waits for the database when these transactions abort.
         self._report(self._problem)

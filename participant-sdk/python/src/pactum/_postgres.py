@@ -154,6 +154,9 @@ class Postgres:
 
     ``replaces`` lists the system identifiers of servers that this database has replaced for good. Commits that were
     unfinished there are then reported as hazards. ``pactum tx show`` has the number.
+
+    With ``one_phase``, a transaction whose only branch is here commits without the decision log. That needs the tables
+    of :meth:`install_markers`.
     """
 
     def __init__(
@@ -164,6 +167,7 @@ class Postgres:
         pool: Pool | AsyncPool | None = None,
         role: str | None = None,
         replaces: Iterable[int | str] | int | str = (),
+        one_phase: bool = False,
     ) -> None:
         if not NAME.fullmatch(name):
             # It is not repeated: it may be the connection string, in the wrong place.
@@ -176,7 +180,7 @@ class Postgres:
         self._role = sql.Identifier(role) if role else sql.SQL("NONE")
         self.own = OwnConnections(name, conninfo, self._role)
         self._role_name, self._role_quoted = role, self._role.as_string()
-        self._markers = Markers(name, self.own, self._role_quoted)
+        self._markers = Markers(name, self.own, self._role_quoted, is_wanted=one_phase)
         #: The roles whose branches its own connections can end.
         self._owners: set[str] = set()
         self._participant: Participant | None = None
@@ -215,7 +219,7 @@ class Postgres:
     def install_markers(self) -> None:
         """Creates the marker tables if they are missing, or raises :class:`Refused`. This method blocks.
 
-        Processes that connect afterwards commit a transaction with a single branch without the decision log.
+        They are needed for ``one_phase``, and count for the processes that connect afterwards.
         """
         self._markers.install()
 
