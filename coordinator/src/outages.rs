@@ -3,7 +3,7 @@
 //!
 //! The patience is counted in ticks. If this process is paused, it loses one tick, and does not blame the other parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ struct Troubles {
     log: Option<Trouble>,
     /// The participants have already waited for the patience. A report's age counts from its last repetition.
     reports: BTreeMap<(ResourceName, InstanceId), Trouble>,
+    /// The resources that all of their attached participants have reported.
+    unreachable: BTreeSet<ResourceName>,
     /// For how long each of these resources has had no participant.
     absences: BTreeMap<ResourceName, Duration>,
 }
@@ -103,7 +105,8 @@ impl OutageDetector {
             *repeated = Trouble::new(problem);
             return;
         }
-        self.change(|Troubles { reports, .. }| {
+        self.change(|Troubles { reports, unreachable, .. }| {
+            unreachable.remove(&key.0);
             reports.remove(&key);
             if let Some(problem) = problem.filter(|_| reports.len() < ENTRIES_MAX) {
                 reports.insert(key, Trouble::new(problem));
@@ -122,20 +125,29 @@ impl OutageDetector {
     pub(crate) fn attached(&self, resource: &ResourceName) {
         self.change(|troubles| {
             troubles.absences.remove(resource);
+            troubles.unreachable.remove(resource);
         });
     }
 
-    /// Counts the time, for as long as the coordinator runs.
-    pub(crate) async fn run(&self, is_attached: impl Fn(&ResourceName) -> bool) {
+    /// Counts the time, for as long as the coordinator runs. `attached` lists the participants of a resource.
+    pub(crate) async fn run(&self, attached: impl Fn(&ResourceName) -> Vec<InstanceId>) {
         loop {
             sleep(TICK).await;
-            self.change(|Troubles { log, reports, absences }| {
+            self.change(|Troubles { log, reports, unreachable, absences }| {
                 let troubles = log.iter_mut().chain(reports.values_mut());
                 for age in troubles.map(|trouble| &mut trouble.age).chain(absences.values_mut()) {
                     *age += TICK;
                 }
                 reports.retain(|_, report| report.age < OUTAGE_REPORT_KEPT.get());
-                absences.retain(|resource, age| *age < ABSENCE_KEPT.get() && !is_attached(resource));
+                absences.retain(|resource, age| *age < ABSENCE_KEPT.get() && attached(resource).is_empty());
+
+                let have_all_reported = |resource: &ResourceName| {
+                    attached(resource)
+                        .into_iter()
+                        .all(|instance| reports.contains_key(&(resource.clone(), instance)))
+                };
+                *unreachable =
+                    reports.keys().map(|(resource, _)| resource.clone()).filter(have_all_reported).collect();
             });
         }
     }
@@ -151,6 +163,9 @@ impl OutageDetector {
         }
         for ((resource, instance), report) in &troubles.reports {
             outages.add_resource(resource, *instance, &report.problem);
+            if troubles.unreachable.contains(resource) {
+                outages.add_resource(resource, InstanceId::NIL, &report.problem);
+            }
         }
         for (resource, _) in troubles.absences.iter().filter(|(_, age)| **age >= self.patience) {
             outages.add_resource(resource, InstanceId::NIL, "no participant is attached for it");
@@ -165,5 +180,35 @@ impl OutageDetector {
     /// Each change leaves the data valid, so a lock poisoned by a panic can be used.
     fn troubles(&self) -> MutexGuard<'_, Troubles> {
         self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pactum_core::id::{Branch, BranchId};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_resource_is_down_for_other_branches_only_if_no_copy_reaches_it() {
+        let (detector, stock) = (OutageDetector::new(Duration::ZERO), ResourceName::new("stock").unwrap());
+        let [one, two, gone] = [1, 2, 3].map(|byte| InstanceId::from_slice(&[byte; 16]).unwrap());
+        let stalled_after = async |time, attached: &[InstanceId]| {
+            tokio::time::timeout(time, detector.run(|_| attached.to_vec())).await.unwrap_err();
+            let branch =
+                |instance| Branch { id: BranchId::new(1), resource: stock.clone(), instance, marker: false };
+            [one, two, gone]
+                .map(|instance| detector.subscribe().borrow().of_branch(&branch(instance)).is_some())
+        };
+
+        detector.reported(stock.clone(), one, Some("no answer"));
+        assert_eq!(stalled_after(2 * TICK, &[one, two]).await, [true, false, false]);
+        detector.reported(stock.clone(), two, Some("no answer"));
+        assert_eq!(stalled_after(2 * TICK, &[one, two]).await, [true; 3]);
+        assert_eq!(stalled_after(2 * OUTAGE_REPORT_KEPT.get(), &[one, two]).await, [false; 3]);
+
+        detector.may_be_absent(&stock);
+        assert_eq!(stalled_after(detector.patience() / 2, &[]).await, [false; 3]);
+        assert_eq!(stalled_after(detector.patience(), &[]).await, [true; 3]);
     }
 }

@@ -64,7 +64,7 @@ impl Stalls {
         };
         let stalled = |found| {
             let LookUpResult::Stands(record) = found else { return None };
-            let outage = record.branches.iter().find_map(|it| outages.of_resource(&it.branch.resource))?;
+            let outage = record.branches.iter().find_map(|it| outages.of_branch(&it.branch))?;
             (record.decision == Decision::Commit).then(|| (record.id.gid, Arc::clone(outage)))
         };
         found.into_iter().filter_map(stalled).collect()

@@ -107,7 +107,9 @@ async fn who_drains_is_not_named_by_itself_any_more() {
     soon("the news", async {
         loop {
             if let Some(Down::Welcome(welcome)) = a.receive().await.unwrap() {
-                assert!(welcome.incarnation.is_empty() && welcome.coordinators.is_empty(), "{welcome:?}");
+                assert!(welcome.coordinators.is_empty(), "{welcome:?}");
+                // Further branches of its transactions must still find their owner.
+                assert_eq!(welcome.incarnation, id.incarnation);
                 return;
             }
         }

@@ -485,13 +485,8 @@ impl ParticipantBuilder {
         }
         let tasks = Tasks::new(Arc::clone(&shared));
         let clock = Clock::start();
-        let core = core::Participant::new(core::Config {
-            patience: DECISION_PATIENCE.get(),
-            quarantine_interval: QUARANTINE_INTERVAL.get(),
-            ..core::Config::default()
-        });
         let driver = Driver::new(
-            core,
+            new_core(),
             clock,
             Arc::clone(&shared),
             &resources,
@@ -535,6 +530,14 @@ impl ParticipantBuilder {
             shutdown_grace: self.shutdown_grace,
         })
     }
+}
+
+fn new_core() -> core::Participant {
+    core::Participant::new(core::Config {
+        patience: DECISION_PATIENCE.get(),
+        quarantine_interval: QUARANTINE_INTERVAL.get(),
+        ..core::Config::default()
+    })
 }
 
 /// Checks the resources, and returns their registrations.

@@ -65,7 +65,8 @@ class Whose(Stage):
 class Steps(Stage):
     def test_a_database_is_lost_for_good(self) -> None:
         self.gateways = [self.one]
-        self.start_gateways("--set=finished_bound=100ms")
+        # With the usual patience, the outage could abort both sales before the test has ended them.
+        self.start_gateways("--set=finished_bound=100ms", "--set=unknown_bound=1h")
         self.start_relay()
         sale = self.begin()
         undecided = self.begin()

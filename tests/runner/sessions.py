@@ -34,8 +34,10 @@ ALLOWED = {
     # Such a pool, for statements that leave nothing in a session.
     "coordinator/cli/src/command/outbox.rs": 1,
     # A resource must run the hooks of the service's pool. It calls the module's check, and uses its limits.
-    # Two of these are calls of its own method.
-    "participant-sdk/src/resource/connections.rs": 5,
+    # Three of these are calls of its own method.
+    "participant-sdk/src/resource/connections.rs": 6,
+    # A login that only shows whether the server answers, and runs no statement.
+    "participant-sdk/src/resource/connections/ping.rs": 1,
     # Copies of the service's pool, for the service's own statements.
     "participant-sdk/src/resource/postgres/declared/pool_hooks.rs": 2,
 }

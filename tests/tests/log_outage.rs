@@ -95,7 +95,8 @@ async fn a_restart_of_the_log_before_the_decision_only_delays_the_commit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_the_log_is_down_new_commits_are_refused_or_unknown() {
-    // B1, B3.
+    // B1, B3. This is about the time of the patience, and `outages.rs` about the time after it.
+    pactum_timers::coordinator::PATIENCE_MIN.set(pactum_timers::NEVER);
     let server = postgres::own(&[]);
     let cluster = Cluster::start_on(&postgres::database(&server, "log"), config()).await;
     let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);

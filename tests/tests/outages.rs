@@ -233,3 +233,14 @@ async fn one_setting_makes_requests_wait_through_an_outage() {
         assert_eq!(tokio::join!(shop.run(COUNT, &both), outage).0.unwrap().unfinished(), []);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_with_slow_logins_can_be_reached() {
+    let server = postgres::own(&[]);
+    let url = format!("{}?options=-c%20post_auth_delay%3D2000", server.url("postgres"));
+    let resource = PostgresResource::new("slow", PgPool::connect_lazy(&url).unwrap()).unwrap();
+    soon(pactum::Resource::check_reachable(&resource)).await.unwrap();
+
+    server.kill().unwrap();
+    eventually("a failed ping", async || pactum::Resource::check_reachable(&resource).await.err()).await;
+}

@@ -131,8 +131,9 @@ impl Parts {
 
     pub(super) fn detect_outages(&self) {
         let (lifecycle, registry) = (Arc::clone(&self.lifecycle), Arc::clone(&self.registry));
-        let is_attached = move |resource: &_| registry.sessions().is_attached(resource);
-        self.tasks.spawn(async move { lifecycle.outages.run(is_attached).await });
+        let attached =
+            move |resource: &_| registry.sessions().of_resource(resource).map(|it| it.instance).collect();
+        self.tasks.spawn(async move { lifecycle.outages.run(attached).await });
     }
 
     fn stalls(&self) -> Stalls {

@@ -23,7 +23,7 @@ impl OutagesService for Stalls {
             .map_err(|error| ServiceError::malformed("instance", error.to_string()))?;
         let resource = ResourceName::new(&request.resource)
             .map_err(|error| ServiceError::malformed("resource", error.to_string()))?;
-        extensions.get::<Caller>().map_or(Ok(()), |caller| caller.speaks_for([&resource].into_iter()))?;
+        extensions.get::<Caller>().map_or(Ok(()), |caller| caller.speaks_for([&resource]))?;
 
         let problem = &request.problem[..request.problem.floor_char_boundary(MESSAGE_BYTES_MAX)];
         let problem = (!problem.is_empty()).then(|| problem.replace(char::is_control, " "));

@@ -18,7 +18,7 @@ timers! {
     POOLER_ROUNDS = Duration::from_secs(2);
 
     /// How long a passed check for a pooler holds for new connections. A reload can change a pooler's mode.
-    POOLER_TRUSTED = Duration::from_secs(10);
+    POOLER_TRUSTED = Duration::from_mins(1);
 
     /// A connection to the former host that was being made during a move can join the pool after it. For this long, each
     /// connection that returns to the pool is asked where it leads.

@@ -137,9 +137,6 @@ timers! {
     /// When a ping is given up, and the next one begins.
     PING_TIME_MAX = Duration::from_secs(2);
 
-    /// A server that has refused a login is not pinged with another for this long, since each leaves a line in its log.
-    PING_AFTER_REFUSAL = Duration::from_secs(5);
-
     // All databases
 
     /// A connection that was idle for at most this long is used without a test, which would cost each branch a round trip.

@@ -138,6 +138,7 @@ impl Link {
                 if let Some(outage) = self.awaited_outage(context) {
                     // A silent server would run these statements when it is back.
                     self.proxy.to_server.clear();
+                    self.error.get_or_insert_with(|| crate::refusals::down(&outage));
                     return Poll::Ready(Err(Closed::Down(outage)));
                 }
                 if self.write(context) || self.read(context) {

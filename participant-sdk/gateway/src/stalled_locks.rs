@@ -49,9 +49,13 @@ async fn end_waits(shared: &Shared, served: &Served) -> bool {
     }
     let holders = waits.iter().map(|(_, holder)| *holder).collect();
     let stalled = shared.pactum.stalled(holders).await.unwrap_or_default();
+    if stalled.is_empty() {
+        return false;
+    }
 
+    // The answer may have taken a while, and a session may run another statement by now.
     let mut has_found = false;
-    for (process, holder) in waits {
+    for (process, holder) in resource.waiting_for_prepared().await {
         let Some(outage) = stalled.get(&holder) else { continue };
         // A session's key begins with the id of its server process.
         let keys = shared.keys();

@@ -8,6 +8,7 @@ use pactum_core::vote::{AbortCause, AbortReason};
 use tokio::sync::Notify;
 
 use super::Context;
+use super::stall::unlikely;
 
 #[derive(Default)]
 pub(super) struct Interruption {
@@ -36,7 +37,7 @@ impl Context {
             if let Some(reason) = reason.get() {
                 return reason.clone();
             }
-            notified.await;
+            unlikely(notified).await;
         }
     }
 }

@@ -22,6 +22,8 @@ struct Polled {
     future: Watched,
     /// The waits in it for something that it holds itself, each with the address of the waker that it has kept.
     waits: Vec<(Arc<Relay>, *const ())>,
+    /// The address of the new waker, while the future is polled with that.
+    probe: Option<*const ()>,
 }
 
 /// A waker that holds one clone of another, however often it is cloned itself.
@@ -67,6 +69,11 @@ impl Watched {
         }
         let probe = Arc::new(Relay::default());
         probe.to.register(cx.waker());
+        POLLED.with_borrow_mut(|all| {
+            if let Some(polled) = all.last_mut() {
+                polled.probe = Some(Arc::as_ptr(&probe).cast());
+            }
+        });
         let polled = future.poll(&mut task::Context::from_waker(&Waker::from(Arc::clone(&probe))));
         end_if_stalled(&probe);
         polled
@@ -102,7 +109,7 @@ struct Entered;
 
 impl Entered {
     fn new(future: Watched) -> Self {
-        POLLED.with_borrow_mut(|all| all.push(Polled { future, waits: Vec::new() }));
+        POLLED.with_borrow_mut(|all| all.push(Polled { future, waits: Vec::new(), probe: None }));
         Self
     }
 }
@@ -116,6 +123,25 @@ impl Drop for Entered {
 /// Something was released, so the waits that this poll has seen may be for somebody else now.
 pub(crate) fn note_release() {
     POLLED.try_with(|all| all.borrow_mut().iter_mut().for_each(|polled| polled.waits.clear())).ok();
+}
+
+/// Waits for something that usually never comes, such as an outage. This wait does not hide a stall beside it.
+pub(crate) async fn unlikely<F: Future>(wait: F) -> F::Output {
+    let (mut wait, mut has_waker) = (pin!(wait), false);
+    poll_fn(|cx| {
+        let is_probe =
+            POLLED.with_borrow(|all| all.iter().any(|polled| polled.probe == Some(cx.waker().data())));
+        if !is_probe {
+            has_waker = true;
+            return wait.as_mut().poll(cx);
+        }
+        // The wait keeps the waker of its last ordinary poll, or asks for such a poll.
+        if !has_waker {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 /// Returns `None` if the wait can never end. `is_held_in` tells whether a future holds what is waited for.

@@ -66,6 +66,12 @@ pub(super) trait Purpose: fmt::Debug + Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
+    /// Gets any answer from the server, on a new connection. By default this logs in, since MySQL blocks a host that often
+    /// hangs up earlier.
+    fn knock(options: &Options<Self>) -> impl Future<Output = std::io::Result<()>> + Send {
+        ping::log_in(options)
+    }
+
     /// Makes a new session ready.
     fn set_up(
         &self,

@@ -8,6 +8,7 @@ use pactum_core::id::ResourceName;
 use tokio::sync::{Notify, watch};
 
 use crate::context::Context;
+use crate::context::stall::unlikely;
 use crate::transport::patience::Patience;
 
 /// The availability of each resource of one participant.
@@ -81,7 +82,7 @@ impl Availability {
         tokio::select! {
             biased;
             value = work => Ok(value),
-            outage = self.outage() => Err(outage),
+            outage = unlikely(self.outage()) => Err(outage),
         }
     }
 

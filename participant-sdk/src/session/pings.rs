@@ -119,8 +119,10 @@ impl Pinger<'_> {
         let connections = self.shared.connections.lock().clone().into_values();
         let reports = connections.map(|connection| {
             let request = request.clone();
-            async move { OutagesServiceClient::new(connection).report_outage(request).await }
+            let sending = async move { OutagesServiceClient::new(connection).report_outage(request).await };
+            tokio::spawn(timeout(REPORT_ANSWER.get(), sending))
         });
-        timeout(REPORT_ANSWER.get(), join_all(reports)).await.ok();
+        // Requests wait meanwhile, so a slow coordinator gets its report in the background.
+        timeout(PING_USUAL.get(), join_all(reports)).await.ok();
     }
 }

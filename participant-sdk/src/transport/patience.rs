@@ -15,10 +15,12 @@ impl Patience {
     /// Reads the response of a new stream.
     pub(crate) fn learn(&self, response: &MetadataMap) {
         let told = response.get(PATIENCE_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-        self.0.store(told.unwrap_or(0), Ordering::Relaxed);
+        if let Some(millis) = told {
+            self.0.store(millis, Ordering::Relaxed);
+        }
     }
 
-    /// False if the coordinator is too old to know of outages.
+    /// False if all coordinators so far were too old to know of outages.
     pub(crate) fn is_told(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }

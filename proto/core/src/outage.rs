@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use crate::id::{Branch, Gid, InstanceId, ResourceName};
 
-/// The current outages. Each has a sentence for people that names the part.
+/// The current outages. Each has a sentence for people that names the part. Drivers give no code for a failed login, so
+/// the Django package looks for the words " is down: " to stop waiting.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Outages {
     log: Option<Arc<str>>,
@@ -27,7 +28,7 @@ impl Outages {
         self.log = Some(format!("the decision log is down: {problem}").into());
     }
 
-    /// Adds a resource that this instance cannot reach. [`InstanceId::NIL`] stands for a resource without any instance.
+    /// Adds a resource that this instance cannot reach. [`InstanceId::NIL`] stands for all of its instances, if it has any.
     pub fn add_resource(&mut self, resource: &ResourceName, instance: InstanceId, problem: &str) {
         self.resources.entry(resource.clone()).or_default().insert(instance, describe(resource, problem));
     }
@@ -42,12 +43,13 @@ impl Outages {
         self.log.as_ref()
     }
 
-    /// The outage of a resource, at any of its instances.
-    pub fn of_resource(&self, resource: &ResourceName) -> Option<&Arc<str>> {
-        self.resources.get(resource)?.values().next()
+    /// The outage that keeps a branch from being finished: at its own instance, or at all. One copy of a service that is cut
+    /// off stalls no branch of the other copies.
+    pub fn of_branch(&self, branch: &Branch) -> Option<&Arc<str>> {
+        self.of_instance(branch).or_else(|| self.resources.get(&branch.resource)?.get(&InstanceId::NIL))
     }
 
-    /// The outage at a branch's own instance. Another copy of the service may still reach the resource.
+    /// The outage at a branch's own instance, which alone can prepare it.
     pub(crate) fn of_instance(&self, branch: &Branch) -> Option<&Arc<str>> {
         self.resources.get(&branch.resource)?.get(&branch.instance)
     }

@@ -1,13 +1,14 @@
 //! Asks whether a database's server answers at all. A server that is full, or refuses our login, does.
 //!
 //! A kept connection is asked first, which runs no statement. That connection may be dead or busy while the server is well, so
-//! only a failed login shows that the server is away.
+//! only a failed [knock](Purpose::knock) shows that the server is away. Logins are rare here, since they are the first thing to
+//! become slow on a busy machine, and more of them would make that worse.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use pactum_timers::sdk::{PING_AFTER_REFUSAL, PING_INTERVAL, PING_USUAL, READ_TIME_MAX};
-use sqlx::{ConnectOptions as _, Connection as _};
+use pactum_timers::sdk::{PING_INTERVAL, PING_USUAL, READ_TIME_MAX};
+use sqlx::{ConnectOptions, Connection as _};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -20,6 +21,12 @@ use crate::session::resource::HookError;
 /// PostgreSQL's SQLSTATE while it starts, recovers or shuts down.
 const CANNOT_CONNECT_NOW: &str = "57P03";
 
+/// A server whose logins are slow this often is busy, and not starting.
+const LOGINS_MAX: u8 = 3;
+
+/// `ENFILE` and `EMFILE`. That this machine has no descriptor left says nothing about the server.
+const OUT_OF_FILES: [i32; 2] = [23, 24];
+
 /// The pings of one address. Several databases there may share them.
 #[derive(Debug, Default)]
 pub(in crate::resource) struct Pings(Mutex<State>);
@@ -30,6 +37,8 @@ struct State {
     latest: Option<(Instant, Result<(), HookError>)>,
     /// The ping on a kept connection. It outlives a caller that gives up, so that a slow server does not cost the connection.
     kept: Option<AbortOnDropHandle<bool>>,
+    /// After each loss of the connections, a login must show that the server is not restarting. This counts the tries left.
+    logins_left: u8,
 }
 
 impl Pings {
@@ -43,53 +52,58 @@ impl Pings {
             return result.clone();
         }
 
-        let answer = state.ask(&connections()).await;
-        let until = match answer {
-            Ok(Answer::Welcome) => Instant::now() + PING_INTERVAL.get() / 2,
-            Ok(Answer::Refusal) => Instant::now() + PING_AFTER_REFUSAL.get(),
-            Err(_) => Instant::now(),
-        };
-        state.latest.insert((until, answer.map(drop))).1.clone()
+        let result = state.ask(&connections()).await.or_else(|error| {
+            let is_ours = error.raw_os_error().is_some_and(|code| OUT_OF_FILES.contains(&code));
+            if is_ours { Ok(()) } else { Err(HookError::new(error.to_string())) }
+        });
+        if result.is_err() {
+            state.logins_left = LOGINS_MAX;
+        }
+        let until = if result.is_ok() { Instant::now() + PING_INTERVAL.get() / 2 } else { Instant::now() };
+        state.latest.insert((until, result)).1.clone()
     }
 }
 
-enum Answer {
-    Welcome,
-    Refusal,
-}
-
 impl State {
-    async fn ask<P: Purpose>(&mut self, connections: &Connections<P>) -> Result<Answer, HookError> {
+    async fn ask<P: Purpose>(&mut self, connections: &Connections<P>) -> io::Result<()> {
         if self.kept.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
-            self.kept = Some(AbortOnDropHandle::new(tokio::spawn(ping_kept(connections.clone()))));
+            let ping = || AbortOnDropHandle::new(tokio::spawn(ping_kept(connections.clone())));
+            self.kept = connections.has_any().then(ping);
         }
 
-        // sqlx repeats a refused login for seconds, so after a failure the kept connection gets no head start.
+        // After a failure, requests wait for this ping. So the kept connection gets no head start then.
         let has_failed = matches!(self.latest, Some((_, Err(_))));
         if !has_failed && timeout(PING_USUAL.get(), self.kept_answers()).await == Ok(true) {
-            return Ok(Answer::Welcome);
+            return Ok(());
         }
-        let pool = &connections.shared.pool;
+        let knock = || Box::pin(async { P::knock(&connections.options()).await });
         tokio::select! {
             biased;
-            true = self.kept_answers() => Ok(Answer::Welcome),
-            answer = again_if_moved(pool, || Box::pin(log_in(connections))) => answer,
+            true = self.kept_answers() => return Ok(()),
+            answer = again_if_moved(&connections.shared.pool, knock) => answer?,
         }
+
+        // A server that is starting says so at once, before it asks for a password.
+        if self.logins_left > 0 && (has_failed || self.kept.is_none()) {
+            self.logins_left -= 1;
+            if let Ok(answer) = timeout(PING_USUAL.get(), Box::pin(log_in(&*connections.options()))).await {
+                self.logins_left = 0;
+                return answer;
+            }
+        }
+        Ok(())
     }
 
     async fn kept_answers(&mut self) -> bool {
         let Some(kept) = &mut self.kept else { return false };
         let has_answered = kept.await.unwrap_or(false);
-        self.kept = None;
+        (self.kept, self.logins_left) = (None, LOGINS_MAX);
         has_answered
     }
 }
 
 /// A ping makes the pool neither grow nor keep a surplus connection, so it does not count as a use.
 async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
-    if !connections.has_any() {
-        return connections.acquire().await.is_ok();
-    }
     let shared = &connections.shared;
     let Ok(mut idle) = timeout(READ_TIME_MAX.get(), connections.returned()).await else { return false };
 
@@ -106,26 +120,16 @@ async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
     true
 }
 
-async fn log_in<P: Purpose>(connections: &Connections<P>) -> Result<Answer, HookError> {
-    let options = connections.options();
-    let error = match options.connect().await {
-        Ok(connection) => {
-            connection.close().await.ok();
-            return Ok(Answer::Welcome);
+/// Fails only if the server cannot be reached, or is starting.
+pub(super) async fn log_in<O: ConnectOptions<Connection: Sized>>(options: &O) -> io::Result<()> {
+    match options.connect().await {
+        Ok(connection) => connection.close().await.or(Ok(())),
+        // TLS reports a refused certificate as invalid data.
+        Err(sqlx::Error::Io(error)) if error.kind() != ErrorKind::InvalidData => Err(error),
+        Err(sqlx::Error::Database(error)) if error.code().is_some_and(|code| code == CANNOT_CONNECT_NOW) => {
+            Err(io::Error::other(error.message()))
         }
-        Err(error) => error,
-    };
-
-    // TLS reports a refused certificate as invalid data.
-    let is_unreached = matches!(&error, sqlx::Error::Io(cause) if cause.kind() != ErrorKind::InvalidData);
-    let is_starting = error
-        .as_database_error()
-        .and_then(sqlx::error::DatabaseError::code)
-        .is_some_and(|code| code == CANNOT_CONNECT_NOW);
-    if is_unreached || is_starting {
-        Err(connections.purpose().no_connection(&error, &options))
-    } else {
-        Ok(Answer::Refusal)
+        Err(_refused) => Ok(()),
     }
 }
 
@@ -135,7 +139,7 @@ impl<P: Purpose> Connections<P> {
         self.shared.pool.connect_options()
     }
 
-    /// Whether a ping needs no login: some connection is open, idle or not.
+    /// Whether some connection is open, idle or not.
     pub(in crate::resource) fn has_any(&self) -> bool {
         self.shared.count() > 0
     }

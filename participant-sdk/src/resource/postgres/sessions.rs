@@ -4,6 +4,7 @@ pub(super) mod backend;
 pub(super) mod checks;
 pub(super) mod connections;
 pub(super) mod hex;
+mod knock;
 pub(super) mod lock_waits;
 pub(super) mod notices;
 pub(super) mod pooler;

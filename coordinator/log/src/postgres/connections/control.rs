@@ -96,7 +96,7 @@ impl Control {
     }
 
     /// An idle connection, a new one, or else the next one that is returned.
-    pub(crate) async fn take(&self) -> Result<Session, DecisionLogError> {
+    pub(crate) async fn take(self: &Arc<Self>) -> Result<Session, DecisionLogError> {
         let began = Instant::now();
         loop {
             let must_share = self.refused().is_some_and(|at| at.elapsed() < CONNECT_AGAIN.get());
@@ -114,14 +114,21 @@ impl Control {
                 sleep(CONNECT_AGAIN.get()).await;
                 self.next_returned().await
             };
+            let pool = Arc::clone(self);
+            let mut connecting = Box::pin(async move { pool.connect().await });
             let returned = tokio::select! {
-                    biased;
-                    made = self.connect() => match made {
-                        Err(_) if !self.open.is_closed() && began.elapsed() < self.server.limit => None,
-                        made => return made,
-                    },
-                    Some(returned) = overtaking => Some(returned),
+                biased;
+                made = &mut connecting => match made {
+                    Err(_) if !self.open.is_closed() && began.elapsed() < self.server.limit => None,
+                    made => return made,
+                },
+                Some(returned) = overtaking => Some(returned),
             };
+            if returned.is_some() {
+                // The login goes on, since the pool could never grow with slow logins otherwise.
+                let pool = Arc::clone(self);
+                tokio::spawn(async move { connecting.await.map(|session| pool.keep(session)) });
+            }
 
             *self.refused() = Some(Instant::now());
             if let Some(session) = self.tested(returned).await {

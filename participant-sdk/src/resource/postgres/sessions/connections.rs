@@ -135,6 +135,10 @@ impl connections::Purpose for Purpose {
         }
     }
 
+    async fn knock(options: &PgConnectOptions) -> std::io::Result<()> {
+        super::knock::knock(options).await
+    }
+
     async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
         pactum_guards::statistics::spare(connection).await?;
         let mut statements = session_state::Known::default();

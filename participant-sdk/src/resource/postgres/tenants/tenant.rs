@@ -167,7 +167,7 @@ impl Tenant {
         let guide = || {
             let neighbours = server.tenants().into_iter().filter(|it| it.address() == address);
             let open = neighbours.filter(|it| it.looking.has_any()).max_by_key(|it| it.looking.has_idle());
-            open.map_or_else(|| self.looking.clone(), |it| it.looking.clone())
+            open.map_or_else(|| self.ending.clone(), |it| it.looking.clone())
         };
         server.pings(address.clone()).ping(guide).await
     }

@@ -24,7 +24,7 @@ impl Transaction {
             State::OnePhase { .. } => of_instance(),
             State::Proposing { .. } | State::Closing { .. } => outages.of_log(),
             State::Settling { .. } | State::Committing => {
-                unfinished().find_map(|state| outages.of_resource(&state.branch.resource))
+                unfinished().find_map(|state| outages.of_branch(&state.branch))
             }
             State::Aborting { .. } | State::Over(_) | State::Dropped => None,
         }

@@ -1,0 +1,25 @@
+//! Gets an answer from a PostgreSQL server without a login: the one byte that says whether it offers TLS.
+
+use std::io;
+
+use sqlx::postgres::PgConnectOptions;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+/// The length and the code of the protocol's `SSLRequest`.
+const SSL_REQUEST: [u32; 2] = [8, 80_877_103];
+
+pub(super) async fn knock(options: &PgConnectOptions) -> io::Result<()> {
+    let (host, port) = (options.get_host(), options.get_port());
+    #[cfg(unix)]
+    if let Some(folder) = options.get_socket().cloned().or_else(|| host.starts_with('/').then(|| host.into()))
+    {
+        return ask(tokio::net::UnixStream::connect(folder.join(format!(".s.PGSQL.{port}"))).await?).await;
+    }
+    ask(TcpStream::connect((host.trim_matches(['[', ']']), port)).await?).await
+}
+
+async fn ask(mut server: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    server.write_all(SSL_REQUEST.map(u32::to_be_bytes).as_flattened()).await?;
+    server.read_u8().await.map(drop)
+}
