@@ -244,3 +244,14 @@ async fn a_server_with_slow_logins_can_be_reached() {
     server.kill().unwrap();
     eventually("a failed ping", async || pactum::Resource::check_reachable(&resource).await.err()).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_at_the_gateway_waits_through_a_restart() {
+    let shop = Shop::start("audit", HOUR).await;
+    shop.failing.kill().unwrap();
+    let restart = async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        shop.failing.restart().unwrap();
+    };
+    tokio::join!(shop.client("audit"), restart).0.unwrap().execute(NOTE).await.unwrap();
+}

@@ -1,5 +1,6 @@
 //! The start of a connection: the client logs in at the database itself, through the gateway.
 
+mod greeting;
 mod password;
 
 use std::fmt;
@@ -151,9 +152,13 @@ pub(crate) async fn serve(
             Report::error("53300", "the gateway has too many clients")
                 .hint("Raise its setting connections_max.")
         })?;
-        let host = chosen.database.server();
-        let logging_in = Box::pin(log_in(&mut client, &chosen, &host, &start, shared.options.unsafe_trust));
-        let (server, key) = tokio::select! {
+        let logging_in = Box::pin(async {
+            let (host, greeting) = greeting::greet(&chosen, &start, shared.pactum.patience()).await?;
+            log_in(&mut client, &chosen, greeting, shared.options.unsafe_trust)
+                .await
+                .map(|session| (host, session))
+        });
+        let (host, (server, key)) = tokio::select! {
             biased;
             outage = chosen.database.resource().outage() => return Err(Report::error("08001", &outage).into()),
             logged_in = timeout(LOGIN_WITHIN.get(), logging_in) => logged_in.map_err(too_late)??,

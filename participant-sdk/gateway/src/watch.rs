@@ -2,11 +2,12 @@
 //! the gateway cannot end.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use pactum::resource::OtherCluster;
 use pactum::{Cluster, Resource as _};
 use pactum_timers::gateway::{LOOK_EVERY, LOOK_WITHIN};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::database::Database;
 
@@ -19,6 +20,8 @@ struct Found {
     failure: Option<(Cluster, String)>,
     /// The other clusters whose branches had been prepared for a while.
     others: Vec<Cluster>,
+    /// Since when the logins of clients have not reached the server.
+    away_since: Option<Instant>,
 }
 
 fn cannot_use(name: &str, why: &str) -> String {
@@ -39,6 +42,13 @@ impl Watch {
         let (cluster, _) = self.found().failure.clone()?;
         self.look(database, &cluster).await;
         self.problem()
+    }
+
+    /// Notes whether a client's login has found the server away. If so, returns for how long all logins have.
+    pub(crate) fn note_login(&self, is_away: bool) -> Option<Duration> {
+        let since = &mut self.found().away_since;
+        *since = is_away.then(|| since.unwrap_or_else(Instant::now));
+        since.map(|since| since.elapsed())
     }
 
     pub(crate) async fn look(&self, database: &Database, cluster: &Cluster) {

@@ -7,7 +7,7 @@ use pactum_proto::v1::snapshots_service_client::SnapshotsServiceClient;
 use pactum_proto::v1::{self, SnapshotStep};
 use pactum_timers::sdk::{SNAPSHOT_CALL, SNAPSHOT_STEP};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
@@ -46,7 +46,7 @@ fn take<'a>(
             let up: Vec<Arc<Pipeline>> = shared.pipelines().iter().filter(|it| it.is_up()).cloned().collect();
             (!up.is_empty()).then_some(up)
         };
-        let connected = shared.find(Instant::now() + shared.connect_timeout, connected).await;
+        let connected = shared.find(shared.end_of_patience(), connected).await;
         let mut problems = Vec::new();
         for pipeline in connected.ok_or_else(|| shared.unreachable())? {
             let problem = match follow(&pipeline, &mut viewers).await {

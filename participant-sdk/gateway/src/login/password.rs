@@ -9,8 +9,8 @@ use bytes::BytesMut;
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::greeting::{Greeting, unreachable};
 use super::{Client, Failed};
-use crate::database::Server;
 use crate::link::Socket;
 use crate::protocol::message::{Backend, Field, Frontend};
 use crate::protocol::wire::{self, Reader};
@@ -34,20 +34,16 @@ const SASL_FINAL: i32 = 12;
 pub(super) async fn log_in(
     Client { socket: client, has_tls }: &mut Client,
     chosen: &Served,
-    host: &Server,
-    start: &[u8],
+    Greeting { socket: mut server, answer: first }: Greeting,
     may_trust: bool,
 ) -> Result<(Box<dyn Socket>, Vec<u8>), Failed> {
-    let unreachable = |error: io::Error| {
-        tracing::warn!(database = chosen.name(), %error, "the database cannot be reached");
-        Report::error("08001", &format!("the gateway cannot reach database {}: {error}", chosen.name()))
-    };
-    chosen.database.resource().give_way().await;
-    let mut server = host.connect().await.map_err(unreachable)?;
-    send(&mut *server, start).await.map_err(unreachable)?;
+    let mut first = Some(first);
     let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
     loop {
-        let (kind, mut body) = receive::<Backend>(&mut *server).await.map_err(unreachable)??;
+        let (kind, mut body) = match first.take() {
+            Some(first) => first,
+            None => receive::<Backend>(&mut *server).await.map_err(|error| unreachable(chosen, &error))??,
+        };
         let request = Reader(&body).number().filter(|_| kind == Backend::Authentication);
         match request {
             Some(OK) if !is_proved => return Err(trusted().into()),
@@ -87,7 +83,7 @@ pub(super) async fn log_in(
             Backend::Error | Backend::ReadyForQuery => return Err(Failed::Over),
             Backend::Authentication if is_question => {
                 wire::put(&mut shown, Frontend::Password, &[&answer(client).await?]);
-                send(&mut *server, &shown.split()).await.map_err(unreachable)?;
+                send(&mut *server, &shown.split()).await.map_err(|error| unreachable(chosen, &error))?;
                 is_proved = true;
             }
             _ => {}
@@ -149,7 +145,7 @@ pub(super) async fn send(to: &mut dyn Socket, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Reads exactly one message.
-async fn receive<K: From<u8>>(from: &mut dyn Socket) -> io::Result<Result<(K, Vec<u8>), Fault>> {
+pub(super) async fn receive<K: From<u8>>(from: &mut dyn Socket) -> io::Result<Result<(K, Vec<u8>), Fault>> {
     let mut head = [0; wire::HEAD];
     from.read_exact(&mut head).await?;
     let Ok(Some((kind, length @ ..=PASSWORD_MAX))) = wire::head(&head) else {

@@ -1,0 +1,59 @@
+//! Opens a client's connection to the server. While the server restarts, the login waits until the patience is over.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::Failed;
+use super::password::{receive, send};
+use crate::database::Server;
+use crate::link::Socket;
+use crate::protocol::Report;
+use crate::protocol::message::{Backend, Field};
+use crate::shared::Served;
+
+const TRY_AGAIN: Duration = Duration::from_millis(100);
+
+/// A server that has answered a client's first message. The client has seen nothing of it yet.
+pub(super) struct Greeting {
+    pub(super) socket: Box<dyn Socket>,
+    pub(super) answer: (Backend, Vec<u8>),
+}
+
+pub(super) async fn greet(
+    chosen: &Served,
+    start: &[u8],
+    patience: Duration,
+) -> Result<(Server, Greeting), Failed> {
+    chosen.database.resource().give_way().await;
+    loop {
+        // After a failover this is another host.
+        let host = chosen.database.server();
+        let greeted = async {
+            let mut socket = host.connect().await?;
+            send(&mut *socket, start).await?;
+            let answer = receive::<Backend>(&mut *socket).await?;
+            io::Result::Ok(answer.map(|answer| Greeting { socket, answer }))
+        };
+        let greeted = greeted.await;
+
+        let is_away = match &greeted {
+            Ok(Ok(Greeting { answer: (Backend::Error, body), .. })) => {
+                Report::read(body).field(Field::Sqlstate).as_deref() == Some("57P03")
+            }
+            Ok(_) => false,
+            // TLS reports a refused certificate as invalid data.
+            Err(error) => error.kind() != io::ErrorKind::InvalidData,
+        };
+        if chosen.watch.note_login(is_away).is_none_or(|away_for| away_for >= patience) {
+            return Ok((host, greeted.map_err(|error| unreachable(chosen, &error))??));
+        }
+        sleep(TRY_AGAIN).await;
+    }
+}
+
+pub(super) fn unreachable(chosen: &Served, error: &io::Error) -> Report {
+    tracing::warn!(database = chosen.name(), %error, "the database cannot be reached");
+    Report::error("08001", &format!("the gateway cannot reach database {}: {error}", chosen.name()))
+}
