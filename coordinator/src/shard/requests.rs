@@ -6,7 +6,7 @@ use pactum_core::coordinator::{Answer, Event, InquiryAnswer, SubmittedBranch};
 use pactum_core::id::{BranchId, Gid, InstanceId};
 use pactum_core::time::Timestamp;
 
-use super::{Request, Shard};
+use super::{Cause, Request, Shard};
 use crate::error::ServiceError;
 use crate::metrics::Shed;
 use crate::reply::{ReplyTo, Waiting};
@@ -22,7 +22,7 @@ impl Shard {
             return;
         }
         if let ReplyTo::Inquiry { id, branch, is_only_found: true, .. } = to
-            && self.holders.is_held(gid, branch, &self.registry.sessions(), now)
+            && self.is_held(gid, branch, now)
         {
             to.send(Ok(Answer::Inquiry(InquiryAnswer::Wait { owner: id.incarnation })));
             return;
@@ -44,6 +44,13 @@ impl Shard {
         if !was_open && self.core.is_open(gid) {
             self.owners.opened(gid, by);
         }
+    }
+
+    /// Whether another process works on the branch's decision.
+    fn is_held(&mut self, gid: Gid, branch: BranchId, now: Timestamp) -> bool {
+        // An earlier input of this batch may have ordered the decision, and only sending it gives the branch a holder.
+        self.carry_out(Cause::Told, now);
+        self.holders.is_held(gid, branch, &self.registry.sessions(), now)
     }
 
     /// Lets an inquirer wait while another coordinator sees to the commit of its branch.

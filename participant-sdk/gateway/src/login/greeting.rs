@@ -26,7 +26,10 @@ pub(super) async fn greet(
     start: &[u8],
     patience: Duration,
 ) -> Result<(Server, Greeting), Failed> {
-    chosen.database.resource().give_way().await;
+    let resource = chosen.database.resource();
+    resource.check_available().await.map_err(|outage| Report::error("08001", &outage))?;
+    resource.give_way().await;
+
     loop {
         // After a failover this is another host.
         let host = chosen.database.server();
