@@ -25,8 +25,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("runs", nargs="*", default=["*"], metavar="SITE.EVENT", help="a pattern, such as '*.silent-*'")
     parser.add_argument("--restarts", type=int, default=20, help="how often both copies restart (default: 20)")
     parser.add_argument("--seconds", type=float, default=20, help="the length of an outage (default: 20)")
-    parser.add_argument("--rate", type=float, default=16, help="requests per second at each site (default: 16)")
-    parser.add_argument("--jobs", type=int, default=3, help="how many runs go side by side (default: 3)")
+    parser.add_argument("--rate", type=float, default=8, help="requests per second at each site (default: 8)")
+    parser.add_argument("--jobs", type=int, default=5, help="how many runs go side by side (default: 5)")
     parser.add_argument("--no-plain", action="store_true", help="leave out the programs without Pactum")
     parser.add_argument("--logs", type=Path, required=True, help="the folder for all logs (default: target/traffic)")
 
