@@ -5395,7 +5395,7 @@ pub mod outages_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Tells which of these transactions cannot end until a part is back. Use the answer only to stop waiting. Decides
-        /// nothing, and may be repeated. Applications and participants may ask.
+        /// nothing, and may be repeated. The caller must be an application.
         pub async fn get_stalled(
             &mut self,
             request: impl tonic::IntoRequest<super::GetStalledRequest>,
@@ -5446,7 +5446,7 @@ pub mod outages_service_server {
             tonic::Status,
         >;
         /// Tells which of these transactions cannot end until a part is back. Use the answer only to stop waiting. Decides
-        /// nothing, and may be repeated. Applications and participants may ask.
+        /// nothing, and may be repeated. The caller must be an application.
         async fn get_stalled(
             &self,
             request: tonic::Request<super::GetStalledRequest>,

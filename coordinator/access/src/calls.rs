@@ -53,7 +53,7 @@ const CALLS: [(&str, &str, Needed); 39] = {
         ("pactum.v1.ParticipantsService", "Attach", Participant),
         ("pactum.v1.DecisionsService", "GetDecided", Application),
         ("pactum.v1.OutagesService", "ReportOutage", Participant),
-        ("pactum.v1.OutagesService", "GetStalled", Identity),
+        ("pactum.v1.OutagesService", "GetStalled", Application),
         ("pactum.v1.RelaysService", "GetUnfinished", Application),
         ("pactum.v1.ReportsService", "Report", Participant),
         // It also needs `Identity::takes_snapshots`.
