@@ -16,7 +16,15 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto,
 import pactum
 from pactum._client import settle
 from pactum._postgres import Anchor, full_xid
-from pactum.v1 import outages_pb2, participants_pb2, relays_pb2, snapshots_pb2, transactions_pb2, types_pb2
+from pactum.v1 import (
+    decisions_pb2,
+    outages_pb2,
+    participants_pb2,
+    relays_pb2,
+    snapshots_pb2,
+    transactions_pb2,
+    types_pb2,
+)
 
 CONTEXT = "0199c3d0aaaa70008000000000000001-0199c3d0bbbb70008000000000000002-1500"
 BRANCH = "00000000000000ab:bank-a:0199c3d0cccc70008000000000000003:1"
@@ -130,6 +138,7 @@ def test_the_generated_code_belongs_to_the_proto_files(tmp_path: Path) -> None:
         "snapshots": snapshots_pb2,
         "relays": relays_pb2,
         "outages": outages_pb2,
+        "decisions": decisions_pb2,
     }
     files = [f"pactum/v1/{name}.proto" for name in names]
     output = tmp_path / "set"

@@ -19,6 +19,7 @@ With asyncio, write ``async with`` in both places.
 """
 
 from ._branch import BranchWork
+from ._catch_up import catch_up, catch_up_async
 from ._channel import Tls
 from ._client import Pactum, Transaction, connect, snapshot, transaction
 from ._context import Context, current
@@ -28,6 +29,7 @@ from ._postgres import Postgres
 from ._snapshot import Snapshot
 from .errors import (
     Aborted,
+    DatabaseBehind,
     HeuristicOutcome,
     KeyCommitted,
     KeyInUse,
@@ -43,6 +45,7 @@ __all__ = [
     "AsgiMiddleware",
     "BranchWork",
     "Context",
+    "DatabaseBehind",
     "HeuristicOutcome",
     "KeyCommitted",
     "KeyInUse",
@@ -58,6 +61,8 @@ __all__ = [
     "Transaction",
     "WsgiMiddleware",
     "carry",
+    "catch_up",
+    "catch_up_async",
     "connect",
     "current",
     "idempotent",

@@ -34,6 +34,8 @@ _around: ContextVar[frozenset[Turn]] = ContextVar("pactum blocks", default=froze
 class BranchWork:
     """Made by :meth:`pactum.Postgres.begin`, for use with ``with`` or ``async with``."""
 
+    _catches_up = True
+
     def __init__(self, database: Postgres, participant: Participant, context: Context) -> None:
         self.database, self.context = database, context
         self._participant = participant
@@ -57,6 +59,7 @@ class BranchWork:
                 wait([come], self._patience())
             complete(self.database._availability.check(in_loop=False))
             self._enlist()
+            complete(self._catch_up(in_loop=False))
             for patience in self._attempts():
                 connection, pool = complete(self._connect(in_loop=False))
                 complete(work.begin(ThreadSession(connection, pool), patience))
@@ -92,6 +95,7 @@ class BranchWork:
             await self.database._availability.check(in_loop=True)
             if not self._enlist(may_block=False):
                 await self._in_thread(self._enlist)
+            await self._catch_up(in_loop=True)
             for patience in self._attempts():
                 connection, pool = await self._connect(in_loop=True)
                 await work.begin(LoopSession(connection, pool), patience)
@@ -143,6 +147,7 @@ class BranchWork:
         self.context._enter(self, self._work)
         around = frozenset(turn for turn in _around.get() if not turn.is_over)
         self._turn = Turn(around, self._work, self.context, blocks=blocks)
+        self._turn.catches_up = self._catches_up
         _around.set(around | {self._turn})
         self._work.ask(self._turn, self.context)
         return self._turn
@@ -166,6 +171,11 @@ class BranchWork:
         work, context = self._work, self.context
         work.ensure_open()
         return work in context._enlisted_work or self._participant.enlist(work, context, may_block=may_block)
+
+    async def _catch_up(self, *, in_loop: bool) -> None:
+        """A pool may take the snapshot when it hands out a connection, so the first wait comes before that."""
+        if self._work.session is None:
+            await self._work.catch_up(in_loop=in_loop)
 
     def _attempts(self) -> Iterator[float | None]:
         """Yields a time limit for each connection to try. All idle ones of a pool may be dead, or lead to a standby."""

@@ -16,6 +16,7 @@ from ._spelling import BranchKind
 from ._tasks import Tasks
 from ._threads import complete
 from ._turn import current_runner
+from ._uses import Uses
 from .errors import PactumError
 from .v1.types_pb2 import Branch, TransactionId
 
@@ -64,6 +65,7 @@ class Context:
         self._deferred = ""
         self._overtaking = ""
         self._tasks = Tasks()
+        self._uses = Uses()
         self._is_strict = False
         self._can_retry = False
         #: Whether it is committed through this object, so that the commit names all its branches.
@@ -97,7 +99,10 @@ class Context:
         Raises ``ValueError`` if it is malformed. Refuse the request then: its caller expects the work to be part of
         the transaction.
         """
-        return cls(*spelling.read_context(header))
+        context = cls(*spelling.read_context(header))
+        # The caller may have used any database.
+        context._uses.note_service(open_calls=0)
+        return context
 
     @property
     def id(self) -> str:
@@ -153,6 +158,7 @@ class Context:
         entries = [entry.strip(" \t") for line in enlisted for entry in line.split(",")]
         with self._lock:
             self._unanswered = max(0, self._unanswered - 1)
+            self._uses.note_service(self._unanswered)
             self._forget_caller()
             for line in aborted:
                 self._break(spelling.read_aborted(line))
@@ -206,6 +212,7 @@ class Context:
             self._stop_late_task()
         with self._lock:
             self._unanswered += 1
+            self._uses.note_service(self._unanswered)
             self._callers.append(caller)
         return spelling.write_context(self._id, self.time_left)
 

@@ -40,6 +40,11 @@ SELECT gid, count(*), greatest(max(pinned), 0), string_agg(DISTINCT name, ', '),
             AND 0 = ANY(pg_blocking_pids(pid)))
   FROM held GROUP BY gid"""
 
+# The server lists a branch for a moment after its rows have become visible. Programs that catch up take "prepared" for
+# "invisible", so a branch counts only if this statement's snapshot takes its xid for running.
+_HIDDEN: LiteralString = """
+SELECT xid FROM unnest(%s::text[]) AS xid WHERE NOT pg_visible_in_snapshot(xid::xid8, pg_current_snapshot())"""
+
 _OTHERS: LiteralString = """
 SELECT split_part(gid, ':', 2), count(*), greatest(extract(epoch FROM clock_timestamp() - min(prepared)), 0)::float8
   FROM pg_catalog.pg_prepared_xacts
@@ -58,7 +63,8 @@ def examine(database: Postgres, prefix: str, asked: p.Examine) -> p.Examined:
         else:
             names, answer.more = list(found)[: asked.limit], len(found) > asked.limit
         with database.control() as connection:
-            prepared = [name for name in names if name in found]
+            xids = {found[name].evidence.execution: name for name in names if name in found}
+            prepared = [xids[xid] for (xid,) in ask(connection, _HIDDEN, [list(xids)])] if xids else []
             locks = {name: rest for name, *rest in ask(connection, _LOCKS, [prepared])} if prepared else {}
             others = [] if asked.branches else ask(connection, _OTHERS, [prefix])
         marked = [name for name, question in zip(names, asked.branches, strict=False) if question.branch.marker]

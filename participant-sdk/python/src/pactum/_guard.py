@@ -2,13 +2,15 @@
 
 The connection's `commit`, `rollback` and `close` raise, and so does a statement that would commit. The guard sends
 nothing to the server. So the service's own first query takes the snapshot, as in a local transaction.
+
+The guard also lets the work catch up before each statement.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 from weakref import WeakSet
 
@@ -17,7 +19,7 @@ from psycopg import sql
 from psycopg.pq import TransactionStatus
 
 from ._statements import ending
-from ._threads import uninterrupted
+from ._threads import complete, uninterrupted
 from .errors import PactumError
 
 if TYPE_CHECKING:
@@ -48,8 +50,11 @@ class Guard:
         self.error: psycopg.Error | None = None
         #: The generators that `stream` has returned. One that is left early keeps the connection until it is closed.
         self.streams: WeakSet[Any] = WeakSet()
+        # psycopg passes each exchange with the server to `wait`, for all classes of cursors, COPY and pipelines.
+        self._plain_wait: Any = connection.wait
         added = {name: functools.partial(self._refuse, f"{name}()") for name in _METHODS} | {
             "cursor_factory": _guarded(cast(Any, connection.cursor_factory)),
+            "wait": self._wait_async if isinstance(connection, psycopg.AsyncConnection) else self._wait,
             "_pactum_guard": self,
             **sure_cancellation(connection),
         }
@@ -84,6 +89,35 @@ class Guard:
         is_standard = self._connection.pgconn.parameter_status(b"standard_conforming_strings") != b"off"
         if what := ending(text, has_standard_strings=is_standard, is_strict=self._work.database._is_strict):
             self._refuse(what)
+
+    def _may_send_statement(self) -> bool:
+        """Outside a pipeline, a busy connection only carries the rows of a statement that has begun."""
+        pgconn = self._connection.pgconn
+        return pgconn.transaction_status != TransactionStatus.ACTIVE or bool(pgconn.pipeline_status)
+
+    def _wait(self, *args: Any, **options: Any) -> Any:
+        if self._may_send_statement():
+            complete(self._work.catch_up(in_loop=False))
+            self._work.note_use()
+        try:
+            return self._plain_wait(*args, **options)
+        finally:
+            self._work.note_use()
+
+    async def _wait_async(self, *args: Any, **options: Any) -> Any:
+        if self._may_send_statement():
+            await self._work.catch_up(in_loop=True)
+            self._work.note_use()
+        try:
+            return await self._plain_wait(*args, **options)
+        finally:
+            self._work.note_use()
+
+    def catching_up(self, parameters: Iterable[Any]) -> Iterator[Any]:
+        """The iterator that feeds `executemany` may itself read another database, between two statements."""
+        for values in parameters:
+            complete(self._work.catch_up(in_loop=False))
+            yield values
 
     @property
     def may_commit(self) -> bool:
@@ -132,6 +166,11 @@ def _guarded(base: Any) -> type:
 
         return run_async if is_async else run
 
+    def executemany(self: Any, query: Any, params_seq: Any, *args: Any, **options: Any) -> Any:
+        if not is_async and not isinstance(params_seq, list | tuple) and (guard := guard_of(self)):
+            params_seq = guard.catching_up(params_seq)
+        return base.executemany(self, query, params_seq, *args, **options)
+
     @contextlib.contextmanager
     def copy(self: Any, statement: Any, *args: Any, **options: Any) -> Iterator[Any]:
         with guarded(self, statement), base.copy(self, statement, *args, **options) as copying:
@@ -151,7 +190,7 @@ def _guarded(base: Any) -> type:
         return rows
 
     is_async = issubclass(base, psycopg.AsyncCursor)
-    methods = {"execute": call(base.execute), "executemany": call(base.executemany), "stream": stream}
+    methods = {"execute": call(base.execute), "executemany": call(executemany), "stream": stream}
     return type(base.__name__, (base,), methods | {"copy": copy_async if is_async else copy})
 
 

@@ -114,6 +114,9 @@ class Trial(View):
 class KeyWork(BranchWork):
     """The block that stores a key. It continues the request's work in this database, if there is some."""
 
+    #: A claim cannot act on old rows, because the key's unique index makes it wait for a prepared claim.
+    _catches_up = False
+
     def __init__(self, database: Postgres, context: Context, *, is_separate: bool) -> None:
         super().__init__(database, database.begin(context)._participant, context)
         if is_separate:

@@ -16,6 +16,7 @@ import psycopg
 from psycopg.pq import TransactionStatus
 
 from ._availability import name_outage
+from ._catch_up import CatchUp
 from ._context import Context
 from ._exchange import row_of
 from ._failure import Failure, is_conflict
@@ -25,6 +26,7 @@ from ._session import Found, Session
 from ._tasks import Tasks
 from ._threads import Threads, result_of
 from ._turn import Turn
+from ._uses import Uses
 from .errors import Aborted, PactumError
 
 if TYPE_CHECKING:
@@ -48,6 +50,9 @@ class LocalWork:
 
     def __init__(self, database: Postgres, context: Context, threads: Threads) -> None:
         self.database, self._deadline, self._threads = database, context._deadline, threads
+        self.id = context._id
+        #: The uses of the latest block's context. They count if the service keeps the connection after that block.
+        self._latest_uses = context._uses
         self._lock = threading.Lock()
         #: Taken while failed work is rolled back.
         self._rolling_back = threading.Lock()
@@ -87,6 +92,7 @@ class LocalWork:
         """Adds a block to the queue. It must call `leave` later."""
         with self._lock:
             self._users.add(ref(context))
+            self._latest_uses = context._uses
             if context._is_strict and not context._is_origin:
                 self._tasks.add(context._tasks)
             # A block that stops its event loop goes first, since those ahead of it may need that loop.
@@ -120,6 +126,32 @@ class LocalWork:
             if (context := turn.context) is not None:
                 context._note_statement(self.database.name)
         self.ensure_open()
+
+    def _current_uses(self) -> list[Uses]:
+        if not (turns := list(self._inside)):
+            return [self._latest_uses]
+        return [context._uses for turn in turns if turn.catches_up and (context := turn.context) is not None]
+
+    def note_use(self) -> None:
+        """Notes that the service may see rows or get locks in this database now."""
+        for uses in self._current_uses():
+            uses.note_database(self.database.name)
+
+    async def catch_up(self, *, in_loop: bool) -> None:
+        """Follows the waiting rule before a statement. For threads it blocks."""
+        for uses in self._current_uses():
+            # What another task uses during the wait counts for the next statement.
+            moment = uses.moment
+            if self.failure is not None or (used := uses.since_caught_up(self.database.name)) is None:
+                continue
+
+            try:
+                await CatchUp(self.database, used, self, in_loop=in_loop).wait()
+            except BaseException as error:
+                # The service may catch the error, and go on without its statement.
+                self.fail(error)
+                raise
+            uses.note_caught_up(self.database.name, moment)
 
     async def close_streams(self) -> None:
         """Ends the row streams that the outermost block has left open."""

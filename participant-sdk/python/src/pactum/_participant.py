@@ -19,9 +19,11 @@ from weakref import WeakValueDictionary
 
 import psycopg
 
+from ._backlog import Backlog
 from ._channel import PATIENCE_MIN, Target, short
 from ._context import Context, active
 from ._control import HookError
+from ._decisions import Decisions
 from ._examine import examine
 from ._exit import has_request_from_before
 from ._failure import Failure, is_conflict
@@ -31,7 +33,7 @@ from ._pings import Pinger
 from ._postgres import Postgres, branch_name, branch_of
 from ._process import ensure_real_threads
 from ._spelling import BranchKind
-from ._stalls import StalledLocks
+from ._stalls import StalledLocks, stalled
 from ._stream import ENLIST_WAIT, Stream
 from ._threads import Threads, keep_running
 from .errors import Aborted, PactumError, Refused
@@ -117,7 +119,11 @@ class Participant:
         # Of their own: a branch may have to end before another can be prepared.
         self._preparing = {name: Threads(HOOKS_MAX, "pactum-prepare") for name in self.databases}
         self._ending = {name: Threads(HOOKS_MAX, "pactum-end") for name in self.databases}
-        for threads in (self.threads, *self._preparing.values(), *self._ending.values()):
+        self.decisions = Decisions(self)
+        self.backlogs = {database.name: Backlog(self, database) for database in databases}
+        #: These threads ask the coordinators about branches that linger, which can be slow in an outage.
+        self.questions = Threads(64, "pactum-catch-up")
+        for threads in self._all_threads():
             threads.keep_one()
         self.stopping = threading.Event()
         self.cluster = ""
@@ -155,6 +161,10 @@ class Participant:
             keep_running("pactum-stalls", StalledLocks(self, database).run)
         for target in targets:
             self.follow(target, learned=False)
+
+    def _all_threads(self) -> list[Threads]:
+        listing = [backlog.thread for backlog in self.backlogs.values()]
+        return [*self._preparing.values(), *self._ending.values(), self.threads, self.questions, *listing]
 
     def _first_look(self, database: Postgres) -> set[str]:
         """Checks a database, and lists its branches. One that is down must not keep those of the others prepared."""
@@ -253,9 +263,7 @@ class Participant:
         with self.changed:
             streams = list(self.streams)
             self.changed.notify_all()
-        if not all(
-            [threads.close(until) for threads in (*self._preparing.values(), *self._ending.values(), self.threads)]
-        ):
+        if not all([threads.close(until) for threads in self._all_threads()]):
             log.warning("some work did not end in time; it is looked after at the next start")
         for stream in streams:
             stream.end()
@@ -303,9 +311,15 @@ class Participant:
         with self._lock:
             return [stream.target for stream in self.streams]
 
-    def attached_targets(self) -> list[Target]:
-        """The coordinators to which a stream is open."""
-        return [stream.target for stream in self._attached(b"")]
+    def attached_targets(self, first: bytes = b"") -> list[Target]:
+        """The coordinators to which a stream is open, beginning with the incarnation `first`."""
+        return [stream.target for stream in self._attached(first)]
+
+    def stalled(self, gids: Sequence[bytes]) -> dict[bytes, str] | None:
+        """The outage that stalls each of these transactions. Returns `None` if no part is known to be down."""
+        if self.is_cut_off():
+            return dict.fromkeys(gids, "no coordinator can be reached")
+        return stalled((target for target in self.attached_targets() if target.patience), gids)
 
     def patience(self) -> float:
         """For how many seconds an interruption is bridged."""

@@ -70,18 +70,13 @@ class StalledLocks:
             if availability.outage or not any(use.waiter and use.since < before for use in availability.uses()):
                 continue
 
-            if self._stalled([]) is None:
+            if self._participant.stalled([]) is None:
                 pause = _INTERVAL
                 continue
 
             pause = _HASTY
             with contextlib.suppress(psycopg.Error, HookError, PactumError):
                 self._end_waits()
-
-    def _stalled(self, gids: Sequence[bytes]) -> dict[bytes, str] | None:
-        if self._participant.is_cut_off():
-            return dict.fromkeys(gids, "no coordinator can be reached")
-        return stalled((target for target in self._participant.attached_targets() if target.patience), gids)
 
     def _end_waits(self) -> None:
         database = self._database
@@ -92,7 +87,7 @@ class StalledLocks:
         if not waits:
             return
 
-        outages = self._stalled(list({gid for _, gid in waits})) or {}
+        outages = self._participant.stalled(list({gid for _, gid in waits})) or {}
         for use, gid in waits:
             if gid in outages:
                 use.cancel(f"transaction {uuid.UUID(bytes=gid)} keeps a lock in {database.name} while {outages[gid]}")

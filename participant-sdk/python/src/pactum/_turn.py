@@ -26,6 +26,8 @@ class Turn:
         #: Done when the block may go on. `None` if it did not have to wait.
         self.come: Future[None] | None = None
         self.context: Context | None = context
+        #: Whether the block's statements follow the waiting rule.
+        self.catches_up = True
         self._work: LocalWork | None = work
         self._runner = current_runner()
         self._loop = self._runner.get_loop() if isinstance(self._runner, asyncio.Task) else None

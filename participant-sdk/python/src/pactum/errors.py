@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["Aborted", "HeuristicOutcome", "NoSnapshot", "OutcomeUnknown", "PactumError", "Refused"]
+__all__ = ["Aborted", "DatabaseBehind", "HeuristicOutcome", "NoSnapshot", "OutcomeUnknown", "PactumError", "Refused"]
 
 
 class PactumError(Exception):
@@ -38,6 +38,13 @@ class Aborted(PactumError):
         #: Whether the same work may succeed if it is run again: a lock was not granted in time, two transactions
         #: waited for each other, or a coordinator has stopped.
         self.can_retry = can_retry
+
+
+class DatabaseBehind(Aborted):
+    """A database may lack rows of a transaction that the program has seen elsewhere, and the wait for them has failed.
+
+    If a statement or ``begin()`` raises this error, its transaction aborts, even if the program catches the error.
+    """
 
 
 class KeyInUse(Aborted):

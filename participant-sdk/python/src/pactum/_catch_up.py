@@ -1,0 +1,192 @@
+"""The waiting rule: a program that has seen any part of a transaction sees all of it in its later statements.
+
+Before the program turns to another database, it lists the prepared branches there, and waits for each branch of whose
+transaction it may have seen a row or a freed lock. One listing is enough: a transaction shows nothing before its
+decision, and by then all of its branches are prepared. A decided branch needs no further lock, so this wait is in no
+deadlock. The timers choose only between waiting, asking and an error. docs/order.md explains the rule.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, TypeVar
+from uuid import UUID
+
+import psycopg
+
+from ._control import HookError
+from ._decisions import ANSWER_WAIT
+from ._threads import complete, is_done_within
+from ._uses import Used
+from .errors import DatabaseBehind, Refused
+from .v1.decisions_pb2 import DecidedTransaction
+
+if TYPE_CHECKING:
+    from ._backlog import Entries, Entry
+    from ._local import LocalWork
+    from ._postgres import Postgres
+
+T = TypeVar("T")
+
+#: How long to wait while no part is known to be down, unless the patience is longer.
+LIMIT = 10.0
+_PAUSE_MIN, _PAUSE_MAX = 0.001, 0.1
+
+
+class DatabaseUnlisted(DatabaseBehind, psycopg.OperationalError):
+    """The database itself does not answer. Programs catch that as an error of psycopg."""
+
+
+class CatchUp:
+    """One wait, for the statement of `work` or outside a transaction. For threads its coroutines block."""
+
+    def __init__(self, database: Postgres, used: Used, work: LocalWork | None, *, in_loop: bool) -> None:
+        if (participant := database._participant) is None:
+            raise Refused(f"database {database.name} takes no part: pass it to pactum.connect(..., databases=[...])")
+        self._participant, self._database = participant, database
+        self._used, self._work, self._in_loop = used, work, in_loop
+        self._began = time.monotonic()
+
+    async def wait(self) -> None:
+        # A gateway may have prepared a branch of the program's own transaction, which cannot end during this wait.
+        own = self._work.id if self._work else None
+        awaited = {name: entry for name, entry in (await self._look(finds_new=True)).items() if entry.id != own}
+
+        while awaited:
+            if lingering := {name: entry for name, entry in awaited.items() if entry.lingers}:
+                for name in await self._result(self._participant.questions.submit(self._judge, lingering)):
+                    del awaited[name]
+                if not awaited:
+                    return
+
+            await self._pause()
+            awaited = {name: entry for name, entry in (await self._look(finds_new=False)).items() if name in awaited}
+
+    async def _look(self, *, finds_new: bool) -> Entries:
+        backlog = self._participant.backlogs[self._database.name]
+        while True:
+            try:
+                return await self._result(backlog.look(finds_new=finds_new))
+            except DatabaseBehind:
+                raise
+            except (psycopg.Error, HookError) as error:
+                if self._waited() >= self._limit():
+                    raise self._unlisted(error) from error
+            await self._pause()
+
+    async def _result(self, coming: Future[T]) -> T:
+        while True:
+            await self._check()
+            if await is_done_within(coming, _PAUSE_MAX, in_loop=self._in_loop):
+                return coming.result()
+
+    async def _check(self) -> None:
+        """Raises if the database is down, or the program's transaction can no longer commit."""
+        try:
+            await self._database._availability.check(in_loop=self._in_loop)
+        except psycopg.OperationalError as error:
+            raise self._unlisted(error) from None
+
+        if self._work is not None:
+            if not self._work.time_left:
+                raise DatabaseBehind(f"{self._database.name} had not caught up at the transaction's deadline")
+            self._work.ensure_open()
+
+    async def _pause(self) -> None:
+        """The longer a wait has lasted, the less often it looks."""
+        seconds = min(_PAUSE_MAX, max(_PAUSE_MIN, self._waited() / 4))
+        if self._in_loop:
+            await asyncio.sleep(seconds)
+        else:
+            time.sleep(seconds)
+
+    def _waited(self) -> float:
+        return time.monotonic() - self._began
+
+    def _limit(self) -> float:
+        return max(LIMIT, self._participant.patience())
+
+    # ---- for branches that linger: these methods block -----------------------------------------
+
+    def _judge(self, lingering: Entries) -> set[str]:
+        """Returns the branches for which the program need not wait. Raises if waiting for another one is futile."""
+        unseen = self._unseen(lingering)
+        needed = {name: entry for name, entry in lingering.items() if name not in unseen}
+
+        # Until its branches are known, a commit may turn out to be of no concern to this program.
+        gids = [entry.id.gid for entry in needed.values() if not entry.lacks_branches or entry.age >= ANSWER_WAIT]
+        outages = (self._participant.stalled(gids) or {}) if gids else {}
+
+        for name, entry in needed.items():
+            if outage := outages.get(entry.id.gid):
+                raise self._behind(name, entry, outage)
+            # The limit counts from the first program's wait. Otherwise each request would occupy a worker for so long.
+            if max(entry.age, self._waited()) >= self._limit():
+                raise self._behind(name, entry, entry.decided.doubt or "its transaction has committed")
+        return unseen
+
+    def _unseen(self, entries: Entries) -> set[str]:
+        """Returns the branches of whose transactions the program can have seen nothing."""
+        used = self._name_used()
+        if not (used.databases or used.has_unnamed):
+            return set(entries)
+
+        commits: dict[str, DecidedTransaction] = {}
+        for name, entry in entries.items():
+            if branches := entry.decided.branches:
+                in_used = [branch for branch in branches if used.has_unnamed or branch.resource in used.databases]
+                commits[name] = DecidedTransaction(id=entry.id, branches=in_used)
+
+        hidden = self._participant.decisions.hidden([commit for commit in commits.values() if commit.branches])
+        return {
+            name
+            for name, commit in commits.items()
+            if all((commit.id.gid, branch.id) in hidden for branch in commit.branches)
+        }
+
+    def _name_used(self) -> Used:
+        """Replaces the other services by the databases of the transaction, if its coordinator names them."""
+        if self._used.has_unnamed and self._work is not None:
+            if (enlisted := self._participant.decisions.enlisted(self._work.id)) is not None:
+                self._used = Used((self._used.databases | enlisted) - {self._database.name}, has_unnamed=False)
+        return self._used
+
+    # ---- errors --------------------------------------------------------------------------------
+
+    def _behind(self, name: str, entry: Entry, problem: str) -> DatabaseBehind:
+        return DatabaseBehind(
+            f"{self._database.name} is behind: the branch {name} is still prepared, and {problem}. "
+            f"See `pactum tx show {UUID(bytes=entry.id.gid)}`"
+        )
+
+    def _unlisted(self, cause: Exception) -> DatabaseBehind:
+        return DatabaseUnlisted(f"{self._database.name} may be behind, and does not list its branches: {cause}")
+
+
+def _used(after: Iterable[Postgres | str]) -> Used:
+    # A lone name must not be read as a list of letters, which would match no database.
+    given = [after] if isinstance(after, str) else after
+    names = frozenset(used if isinstance(used, str) else used.name for used in given)
+    return Used(names, has_unnamed=not names)
+
+
+def catch_up(database: Postgres, *, after: Iterable[Postgres | str] = ()) -> None:
+    """Waits until ``database`` shows each transaction of which this program may have seen a part.
+
+    A transaction does this by itself. Call this function for work on other connections, before it turns to
+    ``database``, which must be among the databases of :func:`connect`.
+
+    ``after`` lists all databases, or their names, that the program has used since it last caught up there. Without it,
+    the program may have used any database, so that more outages concern it.
+
+    Raises :class:`DatabaseBehind`. The program may then read old rows, and must write nothing that depends on them.
+    """
+    complete(CatchUp(database, _used(after), None, in_loop=False).wait())
+
+
+async def catch_up_async(database: Postgres, *, after: Iterable[Postgres | str] = ()) -> None:
+    """:func:`catch_up` for asyncio."""
+    await CatchUp(database, _used(after), None, in_loop=True).wait()

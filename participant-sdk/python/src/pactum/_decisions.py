@@ -1,0 +1,88 @@
+"""The questions to coordinators of a program that catches up. A missing answer never ends a wait successfully."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from ._channel import A, CallFailed, Message, Target
+from .v1 import decisions_pb2 as d
+from .v1.types_pb2 import Branch, TransactionId
+
+if TYPE_CHECKING:
+    from ._participant import Participant
+
+T = TypeVar("T")
+
+#: How long to wait for one coordinator.
+ANSWER_WAIT = 2.0
+#: How many transactions a coordinator accepts in one request.
+_IDS_MAX = 256
+
+
+class Decided(NamedTuple):
+    """What is known of a transaction that has a commit, or may have one."""
+
+    #: Why the decision is unclear. The text is empty for a commit.
+    doubt: str = ""
+    #: The branches of a commit, once they are known.
+    branches: Sequence[Branch] = ()
+
+
+def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
+    return (items[start : start + _IDS_MAX] for start in range(0, len(items), _IDS_MAX))
+
+
+class Decisions:
+    """The methods block."""
+
+    def __init__(self, participant: Participant) -> None:
+        self._participant = participant
+        #: The coordinator that answered last is asked first, since another one may hang.
+        self._last: Target | None = None
+
+    def decided(self, ids: Sequence[TransactionId], *, with_branches: bool) -> dict[bytes, Decided]:
+        """Returns an answer for each gid, except for the transactions that certainly have no commit."""
+        found: dict[bytes, Decided] = {}
+        for batch in _batches(ids):
+            request = d.GetDecidedRequest(ids=batch, with_branches=with_branches)
+            try:
+                answer = self._ask_any("DecisionsService", "GetDecided", request, d.GetDecidedResponse)
+            except CallFailed as error:
+                found |= {id.gid: Decided(f"no coordinator tells whether it has committed: {error}") for id in batch}
+            else:
+                found |= {id.gid: Decided("the log cannot tell whether it has committed") for id in answer.unclear}
+                found |= {commit.id.gid: Decided(branches=commit.branches) for commit in answer.committed}
+        return found
+
+    def hidden(self, commits: Sequence[d.DecidedTransaction]) -> set[tuple[bytes, int]]:
+        """Returns the gid and number of each of these branches that still hides its rows and holds its locks."""
+        found: set[tuple[bytes, int]] = set()
+        for batch in _batches(commits):
+            request = d.GetHiddenRequest(transactions=batch)
+            with contextlib.suppress(CallFailed):
+                answer = self._ask_any("VisibilityService", "GetHidden", request, d.GetHiddenResponse)
+                found |= {(commit.id.gid, branch.id) for commit in answer.hidden for branch in commit.branches}
+        return found
+
+    def enlisted(self, id: TransactionId) -> frozenset[str] | None:
+        """Returns the resources of an open transaction in all services, or `None` if its owner does not tell."""
+        request = d.GetEnlistedRequest(id=id)
+        for owner in self._participant.attached_targets(id.incarnation)[:1]:
+            with contextlib.suppress(CallFailed):
+                answer = owner.call("GetEnlisted", request, d.GetEnlistedResponse, ANSWER_WAIT, "VisibilityService")
+                return frozenset(answer.resources)
+        return None
+
+    def _ask_any(self, service: str, rpc: str, request: Message, kind: type[A]) -> A:
+        problem = "no coordinator can be reached"
+        for target in sorted(self._participant.attached_targets(), key=lambda target: target is not self._last):
+            try:
+                answer = target.call(rpc, request, kind, ANSWER_WAIT, service)
+            except CallFailed as error:
+                problem = str(error)
+            else:
+                self._last = target
+                return answer
+        raise CallFailed(problem)
