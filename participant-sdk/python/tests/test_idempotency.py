@@ -40,8 +40,9 @@ def test_threads_and_tasks_share_one_run(shop, orders, stock):
     assert order_async("6", "b") == order("7", "b") == ["6"]
     with pytest.raises(pactum.KeyReused):
         order("8", request="other")
-    with pytest.raises(pactum.Refused, match="256 bytes"):
-        order("9", key=None)
+    for empty in (None, "", '""', "''", '" "', ","):
+        with pytest.raises(pactum.Refused, match="256 bytes"):
+            order("9", key=empty)
     assert stock.keys()[1:] == ["6"]
 
 

@@ -6,9 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import Shop
-from support import IS_FULL, Database, add
+from support import IS_FULL, Coordinator, Database, add
 
 import pactum
+from pactum._client import _warn_once_of_lax_mode
 
 
 def test_a_lock_in_the_outer_database_guards_the_inner_one(shop: Shop, stock: Database) -> None:
@@ -54,3 +55,24 @@ def test_no_statement_runs_after_a_rollback(strict: pactum.Postgres, orders: Dat
 def test_an_unknown_order_is_refused(shop: Shop) -> None:
     with pytest.raises(pactum.Refused, match="bounded, unlimited or none"):
         pactum.transaction(commit_order="sideways")  # type: ignore[arg-type]
+
+
+def test_a_process_without_strict_mode_is_warned_once(
+    coordinator: Coordinator, caplog: pytest.LogCaptureFixture
+) -> None:
+    _warn_once_of_lax_mode.cache_clear()
+    pactum.connect(coordinator.url, strict=True).close()
+    assert "strict=True" not in caplog.text
+
+    for _ in range(2):
+        pactum.connect(coordinator.url).close()
+    assert caplog.text.count("strict=True") == 1
+
+
+def test_a_second_call_to_a_gateway_is_only_warned_of(caplog: pytest.LogCaptureFixture) -> None:
+    context = pactum.Context.parse(f"{1:032x}-{1:032x}-1000")
+    context.refuse_split_work()
+    for number, warnings in enumerate([0, 1, 1]):
+        context.record([f"6a7e3a{number:010x}:django:{1:032x}:0"])
+        assert caplog.text.count("in one call") == warnings
+    assert "pactum-aborted" not in dict(context.response_headers())

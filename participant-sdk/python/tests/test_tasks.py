@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
+import queue
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import httpx
@@ -11,7 +15,7 @@ import pytest
 from conftest import Shop
 from starlette.middleware.base import BaseHTTPMiddleware
 from starlette.responses import Response
-from support import PATIENCE, Database, agree, eventually
+from support import PATIENCE, Database, add, agree, eventually
 
 import pactum
 
@@ -142,3 +146,78 @@ def test_repeated_cancellation_ends_a_statement(in_a_snapshot: bool, strict: pac
         asyncio.run(run())
     finally:
         orders.run(f"select pg_terminate_backend(pid) {sleepers}")
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+@pytest.mark.parametrize("given", ["as an argument", "in a closure", "by inheritance"])
+def test_no_half_of_a_thread_commits(
+    given: str, goes_on: bool, strict: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pactum._tasks.PATIENCE", PATIENCE if goes_on else 0)
+    half_done, go_on = threading.Event(), threading.Event()
+
+    def work(context: pactum.Context | None = None) -> None:
+        for key in "ab":
+            with strict.begin(context) as connection:
+                add(connection, key)
+            half_done.set()
+            go_on.wait(PATIENCE)
+
+    with ThreadPoolExecutor(1) as threads, contextlib.ExitStack() as stack:
+        stack.callback(go_on.set)
+        with contextlib.nullcontext() if goes_on else pytest.raises(pactum.Aborted, match="thread"):
+            with pactum.transaction() as tx:
+                if given == "as an argument":
+                    threads.submit(work, tx)
+                elif given == "in a closure":
+                    threads.submit(lambda: work(tx))
+                else:
+                    threads.submit(contextvars.copy_context().run, work)
+                assert half_done.wait(PATIENCE)
+                if goes_on:
+                    go_on.set()
+    agree(orders, orders, ["a", "b"] * goes_on)
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_no_half_of_a_task_commits_that_was_handed_the_transaction(
+    is_cancelled: bool, strict: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pactum._tasks.PATIENCE", PATIENCE if is_cancelled else 0)
+    half_done = asyncio.Event()
+
+    async def work(context: pactum.Context) -> None:
+        async with strict.begin(context) as connection:
+            await connection.execute("insert into ledger values ('a', '0', 0)")
+        half_done.set()
+        await asyncio.Event().wait()
+
+    async def run() -> None:
+        async with pactum.transaction() as tx:
+            task = contextvars.Context().run(asyncio.create_task, work(tx))
+            await half_done.wait()
+            if is_cancelled:
+                task.cancel()
+
+    with pytest.raises(pactum.Aborted, match="a task"):
+        asyncio.run(run())
+    agree(orders, orders, [])
+
+
+def test_a_worker_may_outlive_the_transactions_that_it_serves(strict: pactum.Postgres, orders: Database) -> None:
+    jobs: queue.Queue[pactum.Context | None] = queue.Queue()
+
+    def serve() -> None:
+        while context := jobs.get():
+            with strict.begin(context) as connection:
+                add(connection, "a")
+            jobs.task_done()
+
+    with ThreadPoolExecutor(1) as threads, contextlib.ExitStack() as stack:
+        stack.callback(jobs.put, None)
+        threads.submit(serve)
+        for _ in range(2):
+            with pactum.transaction() as tx:
+                jobs.put(tx)
+                jobs.join()
+    assert orders.keys() == ["a", "a"]

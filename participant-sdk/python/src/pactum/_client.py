@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import time
 import warnings
@@ -54,6 +55,15 @@ def _checked(order: CommitOrder) -> CommitOrder:
     return order
 
 
+@functools.cache
+def _warn_once_of_lax_mode() -> None:
+    # With `warnings.warn`, a program that turns warnings into errors would stop.
+    log.warning(
+        "pass strict=True to pactum.connect: without it, a transaction can commit a part of its work, such as the "
+        "first half of a cancelled task"
+    )
+
+
 class Pactum:
     """This process's connection to the coordinators, made by :func:`connect`."""
 
@@ -72,6 +82,8 @@ class Pactum:
         ensure_not_forked()
         self._is_strict, self._commit_order = strict, _checked(commit_order)
         self._targets = [Target(address, tls, token_file) for address in addresses]
+        if not strict:
+            _warn_once_of_lax_mode()
         self._threads = Threads(64, "pactum-transaction")
         self._participant = Participant(self._targets, databases) if databases else None
         for database in databases:
@@ -178,6 +190,17 @@ class Transaction:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        try:
+            if error is None:
+                # A task of this thread's event loop could not go on during the wait.
+                for pause in self._pauses(only_threads=True):
+                    time.sleep(pause)
+        except BaseException as interruption:
+            self._end_here(interruption)
+            raise
+        self._end_here(error)
+
+    def _end_here(self, error: BaseException | None) -> None:
         if (context := self._leave(error)) is not None:
             self._end(context, error)
 
@@ -189,18 +212,19 @@ class Transaction:
     ) -> None:
         try:
             if error is None:
-                await self._wait_for_tasks()
+                for pause in self._pauses(only_threads=False):
+                    await asyncio.sleep(pause)
         except asyncio.CancelledError as cancelled:
             await self._end_in_thread(cancelled)
             raise
         await self._end_in_thread(error)
 
-    async def _wait_for_tasks(self) -> None:
+    def _pauses(self, *, only_threads: bool) -> Iterator[float]:
+        """Yields seconds to sleep while the commit waits for tasks and threads."""
         context = self._context
         if context is not None and context._is_strict:
             context._tasks.note_owner()
-            for pause in context._tasks.pauses():
-                await asyncio.sleep(pause)
+            yield from context._tasks.pauses(only_threads=only_threads)
 
     async def _end_in_thread(self, error: BaseException | None) -> None:
         if (context := self._leave(error)) is None:
@@ -453,7 +477,8 @@ def connect(
 
     New programs pass ``strict=True``. It refuses what would differ from nested local transactions: work in one database
     that is split between two processes, ``join=True`` without a transaction, a transaction inside another one
-    without ``join``, and half of a task's work. ``commit_order`` is the default for :func:`transaction`.
+    without ``join``, and half of a task's work. Without it, a warning is logged once. ``commit_order`` is the default
+    for :func:`transaction`.
     """
     global _default
     _default = Pactum(
@@ -481,7 +506,8 @@ def transaction(
     and otherwise does so too, with a warning.
 
     Databases commit in the reverse order of their first ``begin``. Each waits until the one before it has committed.
-    With the ``commit_order`` "bounded" it waits up to 4 s, and with "none" not at all. Both can lose updates.
+    With the ``commit_order`` "bounded" it waits up to 4 s, and with "none" not at all. With both, a program that does
+    not catch up can lose updates.
 
     Raises at the end of the block: :class:`Aborted`, :class:`OutcomeUnknown`, :class:`Refused`, and
     :class:`HeuristicOutcome`. Without an exception it is committed, durably.

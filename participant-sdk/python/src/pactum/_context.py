@@ -90,6 +90,8 @@ class Context:
         #: The resources in which two processes have worked, and whether the transaction then aborts.
         self._split: list[str] = []
         self._refuses_split = False
+        #: The resources in which two calls have each left a branch at the same gateway. That is never refused.
+        self._split_at_gateway: list[str] = []
         self._unfinished: tuple[str, ...] = ()
 
     @classmethod
@@ -102,6 +104,7 @@ class Context:
         context = cls(*spelling.read_context(header))
         # The caller may have used any database.
         context._uses.note_service(open_calls=0)
+        context._tasks.note_owner()
         return context
 
     @property
@@ -243,9 +246,7 @@ class Context:
         self.refuse_split_work()
 
     def _note_task(self) -> None:
-        # A task that is handed the context may be a worker that serves one transaction after the other.
-        if active.get() is self:
-            self._tasks.note_work()
+        self._tasks.note_work(self, inherits=active.get() is self)
 
     def _stop_late_task(self) -> None:
         """The rest of the task's work comes too late, so its first part must not commit."""
@@ -328,11 +329,17 @@ class Context:
                 f"the work in {resource} is split between two local transactions, which do not see each other's "
                 "changes: two processes have worked there"
             )
-            if resource not in _warned and len(_warned) < _WARNED_MAX:
-                _warned.add(resource)
+            if _is_first_warning(resource):
                 log.warning("transaction %s: %s; refuse_split_work() makes such a transaction abort", self.id, problem)
             if self._refuses_split:
                 self._fail(Failure(problem))
+
+        for resource in filter(_is_first_warning, list(self._split_at_gateway)):
+            log.warning(
+                "transaction %s: the work in %s is split between two local transactions at a gateway, which do not see "
+                "each other's changes: give that service all related work in one call",
+                *(self.id, resource),
+            )
 
     def _break(self, failure: Failure) -> None:
         self._broken = self._broken or failure
@@ -356,6 +363,8 @@ class Context:
         instances = {known.instance for known in self._with_work if known.resource == branch.resource}
         if kind is not BranchKind.REMOTE and instances - {branch.instance}:
             self._split.append(branch.resource)
+        elif kind is BranchKind.WITHDRAWABLE and instances:
+            self._split_at_gateway.append(branch.resource)
         self._branches[branch.id] = branch
         if kind is not BranchKind.CALL:
             self._with_work.append(branch)
@@ -368,6 +377,13 @@ class Context:
         """The known branches, whether others may have enlisted, and why they can never be committed."""
         with self._lock:
             return list(self._branches.values()), self._unanswered > 0, self._broken
+
+
+def _is_first_warning(resource: str) -> bool:
+    if resource in _warned or len(_warned) >= _WARNED_MAX:
+        return False
+    _warned.add(resource)
+    return True
 
 
 def current() -> Context | None:

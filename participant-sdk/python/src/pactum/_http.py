@@ -107,7 +107,6 @@ class AsgiMiddleware:
             context = Context.parse(",".join(values))
         except ValueError as error:
             return await _plain(400, str(error), send)
-        context._tasks.note_owner()
         response, token = _Response(context, send), active.set(context)
         try:
             with _exit.request():

@@ -31,6 +31,9 @@ from .v1.relays_pb2 import GetUnfinishedRequest, GetUnfinishedResponse
 #: How long to wait for an answer without which the call can go on.
 _ANSWER_WAIT = 2.0
 
+#: What quoting or repeating an empty header can add to it.
+_PADDING = "\"'\\, \t"
+
 
 class _Call:
     """What happens before and after the work. For threads its coroutines block."""
@@ -136,6 +139,8 @@ def _ask_if_finished(branch: str) -> bool:
 def _values(scope: object, key: str, request: object, keep: float | None) -> Values:
     if current():
         raise Refused("an idempotency key is for a whole transaction, and cannot be used inside another one")
+    if isinstance(key, str) and not key.strip(_PADDING):
+        key = ""  # The database refuses an empty key.
     text = json.dumps(request, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
     return {"scope": scope, "key": key, "request": text, "keep": None if keep is None else timedelta(seconds=keep)}
 

@@ -1,0 +1,63 @@
+"""The function that a thread or task runs for a transaction.
+
+A worker of a pool outlives its jobs, so the end of the worker cannot tell whether a job is done. The job's frame on the
+worker's stack can.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+import threading
+from collections.abc import Iterator
+from types import FrameType
+from typing import Any, NamedTuple
+
+
+class Job(NamedTuple):
+    frame: FrameType
+    runner: asyncio.Task[Any] | threading.Thread
+
+    def is_running(self) -> bool:
+        """Any thread may ask."""
+        if isinstance(self.runner, asyncio.Task):
+            return self.frame in _awaited(self.runner.get_coro())
+        return self.frame in _callers(sys._current_frames().get(self.runner.ident or 0))
+
+    def was_cancelled(self) -> bool:
+        return isinstance(self.runner, asyncio.Task) and self.runner.cancelled()
+
+
+def current_job(runner: asyncio.Task[Any] | threading.Thread, context: object, *, inherits: bool) -> Job | None:
+    """The outermost running function that was given the context. A loop that takes it from a queue is no job."""
+    found = None
+    top = next(_awaited(runner.get_coro()), None) if isinstance(runner, asyncio.Task) else None
+    for frame in _callers(sys._getframe()):
+        module = str(frame.f_globals.get("__name__"))
+        # `asyncio.to_thread` passes the context on without an argument. The executor's innermost frame spans that job.
+        if inherits and module == "concurrent.futures.thread":
+            return Job(frame, runner)
+        if not module.startswith("pactum.") and _was_given(frame, context):
+            found = Job(frame, runner)
+        if frame is top:
+            break
+    return found
+
+
+def _was_given(frame: FrameType, context: object) -> bool:
+    """Whether the context is an argument of the function, or a variable of its closure."""
+    names, _, _, values = inspect.getargvalues(frame)
+    return any(values.get(name) is context for name in (*names, *frame.f_code.co_freevars))
+
+
+def _callers(frame: FrameType | None) -> Iterator[FrameType]:
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def _awaited(coroutine: Any) -> Iterator[FrameType]:
+    while (frame := getattr(coroutine, "cr_frame", None)) is not None:
+        yield frame
+        coroutine = coroutine.cr_await
