@@ -1,0 +1,113 @@
+"""Runs the rounds of a site. Each round has its own seed and its own rows."""
+
+import json
+import shutil
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+from runbooks.support import LIMIT, processes, until
+
+from .checker import violations
+from .programs import Lock, Program, draw_locks, draw_program
+from .sites import Service, Site
+from .steps import Step, Writer, show
+
+AT_ONCE = 6
+
+#: At these sites Pactum detects all deadlocks, so the programs of some rounds disagree on the order of the locks.
+WITH_DEADLOCKS = ("sqlx", "drivers", "embedded")
+
+
+@dataclass(frozen=True)
+class Run:
+    site: str
+    sdks: Path | None
+    seeds: range
+    #: Whether each round runs one daring program six times, so that the round's result is that program's result.
+    is_compared: bool
+    logs: Path
+
+
+@dataclass(frozen=True)
+class Round:
+    seed: int
+    committed: int
+    #: How many programs have failed without meaning to.
+    failed: int
+    is_serial: bool
+    story: str
+
+    @property
+    def is_right(self) -> bool:
+        return self.is_serial and not self.failed
+
+
+def perform(run: Run) -> list[Round]:
+    home = run.logs / (f"{run.site}-{run.sdks.name}" if run.sdks else run.site)
+    shutil.rmtree(home, ignore_errors=True)
+    home.mkdir(parents=True)
+
+    with processes.cleanup:
+        site = Site(run.site, run.sdks, home)
+        rounds = [_play(site, seed, 100 * place, run.is_compared) for place, seed in enumerate(run.seeds)]
+
+    (home / "rounds.txt").write_text("\n".join(each.story for each in rounds))
+    delayed = {name: delay.commits for name, delay in site.delays.items()}
+    assert len(rounds) < 5 or all(delayed.values()), f"a proxy of {run.site} has delayed no commit: {delayed}"
+    return rounds
+
+
+def _play(site: Site, seed: int, first_id: int, is_compared: bool) -> Round:
+    dice = Random(f"{site.name} {seed}")
+    locks = draw_locks(dice, first_id, site.mariadb)
+    items = [item for lock in locks for item in lock.items]
+    for name, key in [(lock.database, lock.id) for lock in locks] + [(item.database, item.id) for item in items]:
+        site.databases[name].sql(f"INSERT INTO counters VALUES ({key}, 0)")
+
+    drawn = _draw(dice, site, locks, is_compared)
+    with ThreadPoolExecutor(AT_ONCE) as clients:
+        answers = list(clients.map(lambda each: _send(each[1], each[2]), drawn))
+    until("no branch is prepared", lambda: not any(database.prepared() for database in site.databases.values()))
+
+    committed, failed, stories = [], 0, dict[str, list[str]]()
+    for (program, front, steps), answer in zip(drawn, answers, strict=True):
+        if isinstance(answer, list):
+            committed.append((program, answer))
+        elif answer != "the program gives up":
+            failed += 1
+        text = "\n".join([f"  at {front.url} with {front.drivers}:", *show(steps, "    ")])
+        stories.setdefault(text, []).append(f"    => {answer}")
+
+    query = "SELECT value FROM {0.table} WHERE id = {0.id} ORDER BY value"
+    wrong = list(violations(committed, {item: site.databases[item.database].sql(query.format(item)) for item in items}))
+    lines = [f"{site.name}, seed {seed}:", *(f"  wrong: {line}" for line in wrong)]
+    lines += [line for text, results in stories.items() for line in (text, *results)]
+    return Round(seed, len(committed), failed, not wrong, "\n".join(lines))
+
+
+def _draw(
+    dice: Random, site: Site, locks: Sequence[Lock], is_compared: bool
+) -> list[tuple[Program, Service, list[Step]]]:
+    may_deadlock = site.name in WITH_DEADLOCKS and dice.random() < 0.1
+    drawn = []
+    for _ in range(1 if is_compared else AT_ONCE):
+        program = draw_program(dice, dice.sample(locks, len(locks)) if may_deadlock else locks, site.mariadb)
+        writer = Writer(dice, site, program, is_daring=is_compared)
+        drawn.append((program, writer.front, writer.write()))
+    return drawn * AT_ONCE if is_compared else drawn
+
+
+def _send(front: Service, steps: list[Step]) -> list[int] | str:
+    """Returns the values that the program has read, or its error."""
+    body = json.dumps({"steps": steps, "values": []}).encode()
+    request = Request(f"{front.url}/atomic", body, {"Content-Type": "application/json"})
+    try:
+        with urlopen(request, timeout=5 * LIMIT) as response:
+            return list(json.load(response))
+    except HTTPError as error:
+        return error.read().decode()

@@ -1,0 +1,120 @@
+//! Runs the steps of a program in a transaction.
+
+use std::collections::HashMap;
+
+use anyhow::{Context as _, bail, ensure};
+use futures::future::BoxFuture;
+use pactum::context::CONTEXT_HEADER;
+use pactum::resource::BeginOptions;
+use pactum::{Context, ContextLayer, Pactum, WithTransaction};
+use serde::{Deserialize, Serialize};
+use tower::{Layer, ServiceExt, service_fn};
+
+use crate::databases::Database;
+
+/// Steps to run, and the values that the program has read before them.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Work {
+    steps: Vec<Step>,
+    values: Vec<i64>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "do", rename_all = "snake_case")]
+enum Step {
+    Begin { database: String, options: Vec<String> },
+    End { database: String },
+    Read { database: String, sql: String },
+    Execute { database: String, sql: String },
+    AtCommit { database: String, sql: String },
+    Call { url: String, by_hand: bool, steps: Vec<Step> },
+    Task { inherits: bool, steps: Vec<Step> },
+    Fail,
+}
+
+pub(crate) struct Interpreter {
+    pub(crate) pactum: Pactum,
+    pub(crate) databases: HashMap<String, Database>,
+    pub(crate) http: reqwest::Client,
+}
+
+impl Interpreter {
+    /// Returns all values that the program has read so far.
+    pub(crate) fn run(
+        &'static self,
+        tx: Context,
+        work: Work,
+    ) -> BoxFuture<'static, anyhow::Result<Vec<i64>>> {
+        Box::pin(async move {
+            let (mut held, mut values) = (HashMap::new(), work.values);
+            for step in work.steps {
+                match step {
+                    Step::Begin { database, options } => {
+                        let branch = self.databases[&database].begin(&tx, parse(&options)?).await?;
+                        held.insert(database, branch);
+                    }
+                    Step::End { database } => drop(held.remove(&database)),
+                    Step::Read { database, sql } => {
+                        values.push(held.get_mut(&database).context("no branch")?.read(&sql).await?);
+                    }
+                    Step::Execute { database, sql } => {
+                        held.get_mut(&database).context("no branch")?.execute(&fill(sql, &values)).await?;
+                    }
+                    Step::AtCommit { database, sql } => {
+                        self.databases[&database].at_commit(&tx, fill(sql, &values)).await?;
+                    }
+                    Step::Call { url, by_hand, steps } => {
+                        values = self.call(&tx, url, by_hand, Work { steps, values }).await?;
+                    }
+                    Step::Task { inherits, steps } => {
+                        let work = self.run(tx.clone(), Work { steps, values });
+                        let task = if inherits { tokio::spawn(work.with(&tx)) } else { tokio::spawn(work) };
+                        values = task.await??;
+                    }
+                    Step::Fail => bail!("the program gives up"),
+                }
+            }
+            Ok(values)
+        })
+    }
+
+    async fn call(&self, tx: &Context, url: String, by_hand: bool, work: Work) -> anyhow::Result<Vec<i64>> {
+        let request = self.http.post(url).json(&work);
+        let response = if by_hand {
+            let response = request.header(CONTEXT_HEADER, tx.header_value()).send().await?;
+            tx.record_response(response.headers());
+            response
+        } else {
+            let client = ContextLayer::client().layer(service_fn(send));
+            client.oneshot(http::Request::new(request)).await?.into()
+        };
+
+        ensure!(response.status().is_success(), "the called service says: {}", response.text().await?);
+        Ok(response.json().await?)
+    }
+}
+
+/// Makes reqwest a client that the layer can wrap.
+async fn send(
+    request: http::Request<reqwest::RequestBuilder>,
+) -> reqwest::Result<http::Response<reqwest::Body>> {
+    let (head, builder) = request.into_parts();
+    Ok(builder.headers(head.headers).send().await?.into())
+}
+
+fn parse(options: &[String]) -> anyhow::Result<BeginOptions> {
+    options.iter().try_fold(BeginOptions::new(), |chosen, option| match option.as_str() {
+        "READ ONLY" => Ok(chosen.read_only()),
+        "REPEATABLE READ" => Ok(chosen.repeatable_read()),
+        "SERIALIZABLE" => Ok(chosen.serializable()),
+        _ => bail!("there is no option {option}"),
+    })
+}
+
+/// Replaces `{0}` by the first value, and so on.
+fn fill(sql: String, values: &[i64]) -> String {
+    values
+        .iter()
+        .enumerate()
+        .fold(sql, |sql, (place, value)| sql.replace(&format!("{{{place}}}"), &value.to_string()))
+}

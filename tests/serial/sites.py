@@ -1,0 +1,82 @@
+"""The servers and processes of a site. Pactum has its default settings."""
+
+import json
+import os
+import socket
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from runbooks.servers import Server
+from runbooks.support import processes
+from traffic.sites import Node, Shop
+
+from .databases import Mariadb, Postgres
+from .delay import Delay
+from .programs import DATABASES, TABLES
+
+PYTHON = ("threads", "asyncio")
+
+#: For each process of a site, the driver of each database. With `-`, the process does not have that database.
+SITES = {
+    "sqlx": 2 * ["sqlx sqlx sqlx"],
+    "drivers": ["tokio-postgres sea-orm diesel", "diesel tokio-postgres sea-orm"],
+    "mariadb": 2 * ["sqlx mysql sqlx"],
+    "embedded": 2 * ["sqlx sqlx sqlx"],
+    "threads": 2 * ["threads threads threads"],
+    "asyncio": 2 * ["asyncio asyncio asyncio"],
+    "mixed": 2 * ["sqlx sqlx -", "- threads threads"],
+}
+
+#: These sites run without strict mode, and only beside the releases.
+LAX_SITES = {f"lax-{name}": SITES[name] for name in ("sqlx", "drivers", "threads")}
+
+
+@dataclass(frozen=True)
+class Service:
+    url: str
+    drivers: Mapping[str, str]
+    is_rust: bool
+
+
+class Site:
+    """Starts a site. `home` gets its logs, and `sdks` is a folder of build.sh, or None for the SDKs of this tree."""
+
+    def __init__(self, name: str, sdks: Path | None, home: Path) -> None:
+        self.name, self.is_strict, self.is_embedded = name, name in SITES, name == "embedded"
+        self.mariadb = ["stock"] if name == "mariadb" else []
+        self._program = str(sdks / "serial") if sdks else os.environ["PACTUM_SERIAL"]
+
+        # Two databases share a server, whose list of prepared branches then has the branches of both.
+        shared, other = Server.empty("orders"), Server.empty("stock")
+        self.databases: dict[str, Postgres | Mariadb] = {
+            "orders": Postgres(shared, "orders"),
+            "stock": Mariadb(self._program) if self.mariadb else Postgres(other, "stock"),
+            "audit": Postgres(shared, "audit"),
+        }
+        for database in self.databases.values():
+            for table in TABLES:
+                database.sql(table)
+        self.delays = {part: Delay(database.url) for part, database in self.databases.items()}
+
+        self._environment = {"STRICT": "yes" if self.is_strict else "no", "PYTHONPATH": str(sdks or "")}
+        if self.is_embedded:
+            self._environment["LOG"] = self.delays["stock"].url
+        else:
+            coordinator = Node(home, "coordinator", "serve", f"--log={Postgres(other, 'log').url}")
+            coordinator.start()
+            self._environment["COORDINATOR"] = f"http://127.0.0.1:{coordinator.port}"
+
+        self.services = [self._start(drivers, home) for drivers in (SITES | LAX_SITES)[name]]
+
+    def _start(self, words: str, home: Path) -> Service:
+        drivers = {name: driver for name, driver in zip(DATABASES, words.split(), strict=True) if driver != "-"}
+        is_rust = set(drivers.values()).isdisjoint(PYTHON)
+        command = [self._program] if is_rust else [sys.executable, "-B", "-m", "serial.service"]
+        databases = json.dumps([(name, driver, self.delays[name].url) for name, driver in drivers.items()])
+
+        listener = processes.cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
+        port = listener.getsockname()[1]
+        Shop(home / f"service-{port}.log", command, listener, self._environment | {"DATABASES": databases}).start()
+        return Service(f"http://127.0.0.1:{port}", drivers, is_rust)

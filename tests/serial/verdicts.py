@@ -1,0 +1,51 @@
+"""Prints what the rounds of a site have shown, and decides whether the site has passed."""
+
+import os
+from collections.abc import Mapping, Sequence
+
+from .rounds import Round
+
+#: So many programs must commit for each that fails. A busy machine can abort a transaction.
+COMMITS_PER_FAILURE = 200
+
+
+def judge(site: str, rounds: Sequence[Round]) -> bool:
+    """All rounds must be serial, and practically all programs must commit."""
+    wrong = [each for each in rounds if not each.is_serial]
+    committed, failed = sum(each.committed for each in rounds), sum(each.failed for each in rounds)
+    _show_shortest(wrong)
+    _show_shortest([each for each in rounds if each.failed])
+
+    print(f"{site}: {committed} programs committed, {failed} failed, {len(wrong)} of {len(rounds)} rounds are wrong")
+    _count("serial committed", committed)
+    return not wrong and failed * COMMITS_PER_FAILURE <= committed
+
+
+def compare(site: str, rounds: Sequence[Round], releases: Mapping[str, Sequence[Round]]) -> bool:
+    """Each program that has committed with right rows in a release must still do so."""
+    has_passed = True
+    for release, earlier in releases.items():
+        promised = [now for now, then in zip(rounds, earlier, strict=True) if then.is_right and then.committed]
+        broken = [each for each in promised if not each.is_right]
+        _show_shortest(broken)
+
+        print(f"{site}: {len(promised)} of {len(rounds)} programs were right with {release}, {len(broken)} are broken")
+        _count("serial_released programs", len(promised))
+        has_passed &= not broken
+
+    # A program that no release could run may still be refused, but must not commit wrong rows.
+    wrong = [each for each in rounds if not each.is_serial]
+    _show_shortest(wrong)
+    print(f"{site}: now {sum(each.failed > 0 for each in rounds)} programs fail, and {len(wrong)} are wrong")
+    return has_passed and not wrong
+
+
+def _show_shortest(rounds: Sequence[Round]) -> None:
+    if rounds:
+        print(min((each.story for each in rounds), key=len))
+        print("  That is the shortest round among the seeds", *(each.seed for each in rounds))
+
+
+def _count(counter: str, value: int) -> None:
+    with open(os.environ.get("PACTUM_EVIDENCE", os.devnull), "a") as evidence:
+        print(counter, value, file=evidence)
