@@ -251,6 +251,12 @@ def test_safe_methods_ignore_the_key_and_quotes_are_no_part_of_it():
     assert pages[0][0] == 200 and pages[0] != pages[1]
 
 
+@pytest.mark.parametrize("key", ['""', "''", '" "', " ", ",", r'"\"\""'])
+def test_an_empty_key_is_refused_however_it_is_written(key):
+    assert send(ordering(lambda _: HttpResponse()), key)[0] == 400
+    assert rows() == set()
+
+
 def test_only_the_first_response_has_cookies():
     response = HttpResponse()
     response.set_cookie("secret", "1")

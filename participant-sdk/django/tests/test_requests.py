@@ -19,7 +19,7 @@ from shop.models import names, write
 from shop.urls import hooks
 from support import IS_FULL, No, rows
 
-from pactum_django import Aborted, atomic, call, gateway
+from pactum_django import Aborted, atomic, call, gateway, splits
 from pactum_django.backend import current
 
 OURS = {"Authorization": "ours"}
@@ -109,6 +109,23 @@ def test_a_service_commits_and_runs_its_hooks_with_its_caller(service, post):
         assert hooks == []
     processes.wait_until(lambda: hooks, "the hook has not run")
     assert hooks == [rows()] == [{"caller", "200"}]
+
+
+@pytest.mark.parametrize("warns", ["caller", "service"])
+def test_a_second_call_commits_with_one_warning(service, warns, caplog, monkeypatch):
+    def on_one_side(*args):
+        if (threading.current_thread() is threading.main_thread()) == (warns == "caller"):
+            splits.warn_of_split_work(*args)
+
+    monkeypatch.setattr(splits, "_warned", set())
+    monkeypatch.setattr("pactum_django.branches.warn_of_split_work", on_one_side)
+    for paths, warnings in (["a/409", "b/200"], 0), (["c/200", "d/200"], 1), (["e/200", "f/200"], 1):
+        with atomic():
+            for path in paths:
+                call(requests.post, f"{service}/view/{path}", headers=OURS)
+        assert caplog.text.count("'stock' is split") == warnings
+    processes.wait_until(lambda: len(hooks) == 5, "the hooks have not run")
+    assert rows() == set("bcdef")
 
 
 def test_an_inner_block_cannot_undo_a_service(service):

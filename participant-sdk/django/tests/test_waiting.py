@@ -3,17 +3,19 @@
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext, suppress
 
+import httpx
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import request_finished, request_started
 from django.db import NotSupportedError, close_old_connections, connections, transaction
 from django.test import Client, override_settings
 from shop.models import Row, names, write
-from support import rows, sql
+from support import No, rows, sql
 
 from pactum_django import Aborted, atomic, branches, call, gateway
+from pactum_django.backend import current
 
 
 @contextmanager
@@ -153,6 +155,39 @@ def test_a_service_and_its_caller_wait_for_what_the_other_has_seen(waits):
         names("third")
         transaction.set_rollback(True)
     assert waits == [("default", "third?"), ("stock", "default", "third?"), ("third", "default?", "stock?", "third?")]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_context_stands_for_a_service_that_names_nothing_until_the_end(waits, fails):
+    def serve(headers):
+        if fails:
+            raise No
+        return httpx.Response(200, headers={"pactum-enlisted": f"{1:016x}:far:{1:032x}:0"})
+
+    with request():
+        with atomic():
+            with suppress(No):
+                call(serve)
+            names("default")
+            assert waits == [("default", f"{current().branches.context}?")]
+            transaction.set_rollback(True)
+        names("stock")
+    assert waits[1:] == [("stock", "default") if fails else ("stock", "default", "far?")]
+
+
+@pytest.mark.parametrize(("used", "status"), [("third", 500), ("stock", 200)])
+def test_a_service_waits_for_the_databases_of_a_caller_that_names_nothing(stalls, monkeypatch, used, status):
+    def serve(context):
+        headers = {"pactum-context": context, "Authorization": "ours"}
+        response = Client(raise_request_exception=False).post("/view/one/200", headers=headers)
+        connections.close_all()
+        return response.status_code
+
+    monkeypatch.setattr("shop.urls.write", lambda name: write(name, "stock"))
+    with half_committed(stalls, "stock", "third"), ThreadPoolExecutor() as threads, request(), atomic(used, timeout=60):
+        names(used)
+        assert threads.submit(serve, current().branches.context).result() == status
+        transaction.set_rollback(True)
 
 
 def test_a_driver_that_is_busy_is_not_asked():

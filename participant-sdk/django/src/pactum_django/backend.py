@@ -315,7 +315,7 @@ class PactumMixin(BaseDatabaseWrapper):
             if needs_block and statements.ends_transaction(text):
                 raise program.refusal()
             with (
-                # Its commit then finds a write.
+                # Catch-up failed. Open a transaction, so that `commit()` can refuse a write.
                 transaction.atomic(self.alias) if needs_block else nullcontext(),
                 testing.counting_notifications(self) if self._is_traced and self.connection else nullcontext(),
             ):

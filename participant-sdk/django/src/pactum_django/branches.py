@@ -15,6 +15,7 @@ from .config import job_queue
 from .errors import Aborted, OutcomeUnknown, is_outage, sqlstate
 from .gateway import Status
 from .hooks import when_committed, when_visible
+from .splits import read_branches, warn_of_split_work
 from .waiting import program
 
 logger = logging.getLogger("pactum_django")
@@ -223,6 +224,8 @@ class Branches:
             self._in_transaction.discard(member)
 
     def commit(self) -> None:
+        if self.context and (self.has_caller or self.remote):
+            warn_of_split_work(self.context, self.enlisted)
         members = [each for each in self.begun if not each.test_blocks]
         if self.is_test and len(members) > 1:
             for member in members:
@@ -280,6 +283,8 @@ class Branches:
 
     def close(self) -> None:
         """Rolls back what is open, and returns to autocommit."""
+        if self.is_global:
+            program.end_transaction([database for _, database, _ in read_branches(",".join(self.remote))])
         for member in reversed(self.begun):
             if member.connection and not member.test_blocks:
                 try:

@@ -1,5 +1,6 @@
 """The statements for the gateway. They bypass Django's cursors, which belong to the program."""
 
+import re
 import time
 from contextlib import closing
 from enum import IntEnum
@@ -17,6 +18,9 @@ TIMEOUT_MAX = 3600
 OUTCOME_WAIT = 10
 #: How many branches every gateway takes in one statement.
 _INCLUDE_MAX = 64
+
+#: The form of a transaction's context. The gateway checks the rest.
+CONTEXT_TEXT = re.compile(r"\w{32}-\w{32}-\d{1,7}", re.ASCII)
 
 #: Lets the root commit together with the decision, if its database has the log. It is then not prepared.
 WITHOUT_ORDER = "SET LOCAL pactum.commit_order = 'none'"

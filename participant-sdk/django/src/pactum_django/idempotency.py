@@ -39,6 +39,8 @@ UNSTORED = 409, "The request with this Idempotency-Key has committed, but its re
 REFUSALS = {"23505": REUSED, "55P03": RUNS, "57014": RUNS, "40001": RUNS}
 #: The pauses before a repetition looks again for a response that is about to be stored, in seconds.
 PAUSES = 0.01, 0.04, 0.15, 0.8
+#: What quoting or repeating an empty header can add to it.
+PADDING = "\"'\\, \t"
 CLAIM = "SELECT pactum_participant.claim_key(%s::text, %s, %s, %s) FROM set_config('pactum.result_follows', 'on', true)"
 STORE = "SELECT pactum_participant.store_result(%s::text, %s, %s)"
 COMPLETE = "UPDATE pactum_participant.inbox SET result = %s WHERE (consumer, id, result) = (%s, %s, %s)"
@@ -211,6 +213,8 @@ def idempotent(
         # Quotes are no part of a key. For 0.2.0 they are, so a quoted key is claimed under both names.
         quoted = re.fullmatch('"(.+)"', header)
         keys = [header, re.sub(r'\\(["\\])', r"\1", quoted[1])] if quoted else [header]
+        if not header.strip(PADDING):
+            keys = [""]  # The database refuses an empty key.
         # If this view calls another one with the decorator, the key covers both.
         request.META["pactum.key"] = header
         try:

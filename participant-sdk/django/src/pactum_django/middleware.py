@@ -1,6 +1,5 @@
 """`ATOMIC_REQUESTS` for all databases together."""
 
-import re
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
@@ -14,12 +13,10 @@ from django.utils.module_loading import import_string
 from . import origin
 from .blocks import block, member
 from .errors import AbortedByService
+from .gateway import CONTEXT_TEXT
 from .services import ABORTED, CONTEXT, ENLISTED, MUST_ABORT, USED
 from .shared import SharedTransaction
 from .waiting import program
-
-#: What is passed to the gateway, which checks the rest.
-CONTEXT_TEXT = re.compile(r"\w{32}-\w{32}-\d{1,7}", re.ASCII)
 
 #: The attribute of a request that has its `View`.
 VIEW = "_pactum_view"
@@ -121,7 +118,7 @@ class AtomicRequests:
         if caller is not None and without:
             raise BadRequest("A view with non_atomic_requests cannot join its caller's transaction.")
         if caller is not None:
-            program.hear_of_service(request.headers.get(USED, ""))
+            program.hear_of_service(request.headers.get(USED), caller)
         if DEFAULT_DB_ALIAS not in without:
             view = getattr(request, VIEW)
             try:

@@ -36,11 +36,17 @@ def call(send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
         return send(*args, **kwargs)
     kwargs["headers"] = {**dict(kwargs.get("headers") or {}), CONTEXT: branches.context}
     kwargs["headers"][USED] = program.for_service()
-    result = send(*args, **kwargs)
+    context = str(branches.context)
+    try:
+        result = send(*args, **kwargs)
+    except BaseException:
+        # The service may have taken a lock before the call failed.
+        program.hear_of_service(None, context)
+        raise
     with branches.or_abort():
         response: Any = result
         for each in (*response.history, response):
-            program.hear_of_service(each.headers.get(USED, ""))
+            program.hear_of_service(each.headers.get(USED), context)
             if ABORTED in each.headers:
                 raise AbortedByService(each.headers[ABORTED])
         enlisted = [each.headers[ENLISTED] for each in (*response.history, response) if each.headers.get(ENLISTED)]

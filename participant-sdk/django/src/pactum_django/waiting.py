@@ -91,15 +91,25 @@ class Program(threading.local):
     def for_service(self) -> str:
         """What this request or job has used, for a caller or a called service.
 
-        With a question mark, a gateway skips a name that it lacks. The commit order guards that one, if there is any.
+        The question mark tells a gateway that a name which it lacks is a database of another service.
         """
         used = (name for name, tick in self._used.items() if tick >= self._job_began)
         names = (name if name == ANY else quote(name.rstrip("?")) + "?" for name in used)
         return ANY if job_queue() else ",".join(sorted(set(names)))
 
-    def hear_of_service(self, names: str) -> None:
+    def hear_of_service(self, names: str | None, context: str) -> None:
+        """Notes what a caller or a called service has used. Only a service with this package sends `names`."""
+        if names is None:
+            # At the gateway, this name stands for all databases in which the transaction has enlisted.
+            names = f"{context}?"
         for name in filter(None, names.split(",")) if len(names) <= NAMES_LENGTH_MAX else [ANY]:
             self.has_used(name)
+
+    def end_transaction(self, of_services: list[str]) -> None:
+        """Replaces its context by the databases of the called services. An ended context would mean any database."""
+        for context in [name for name in self._used if gateway.CONTEXT_TEXT.fullmatch(name.removesuffix("?"))]:
+            tick = self._used.pop(context)
+            self._used |= {f"{name}?": max(tick, self._used.get(f"{name}?", 0)) for name in of_services}
 
 
 program = Program()
