@@ -11,6 +11,7 @@ pub(crate) mod relays;
 pub(crate) mod reports;
 pub(crate) mod snapshots;
 pub(crate) mod transactions;
+pub(crate) mod visibility;
 
 /// Size limit of a unary request. It is enough for all but Submit: a Commit of 64 branches has about 8 KiB.
 pub(crate) const UNARY_BYTES_MAX: usize = 64 * 1024;

@@ -4924,6 +4924,34 @@ pub struct DecidedTransaction {
     #[prost(message, repeated, tag = "2")]
     pub branches: ::prost::alloc::vec::Vec<Branch>,
 }
+/// Asks about branches that GetDecided has named.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetHiddenRequest {
+    /// At most 256, each with the branches that are of interest.
+    #[prost(message, repeated, tag = "1")]
+    pub transactions: ::prost::alloc::vec::Vec<DecidedTransaction>,
+}
+/// A branch that is left out may be visible. That includes each branch whose participants do not answer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetHiddenResponse {
+    /// In any order, each with those of its branches that were hidden after the call began.
+    #[prost(message, repeated, tag = "1")]
+    pub hidden: ::prost::alloc::vec::Vec<DecidedTransaction>,
+}
+/// Asks the owner of a transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetEnlistedRequest {
+    /// Which one.
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<TransactionId>,
+}
+/// The resources of a transaction's branches, without those of remote systems such as payments.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetEnlistedResponse {
+    /// Their names, in any order.
+    #[prost(string, repeated, tag = "1")]
+    pub resources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Generated client implementations.
 pub mod decisions_service_client {
     #![allow(
@@ -4935,7 +4963,7 @@ pub mod decisions_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The caller must be an application. It may ask about the transactions of others.
+    /// The caller needs an identity of any kind. It may ask about the transactions of others.
     #[derive(Debug, Clone)]
     pub struct DecisionsServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5069,7 +5097,7 @@ pub mod decisions_service_server {
             tonic::Status,
         >;
     }
-    /// The caller must be an application. It may ask about the transactions of others.
+    /// The caller needs an identity of any kind. It may ask about the transactions of others.
     #[derive(Debug)]
     pub struct DecisionsServiceServer<T> {
         inner: Arc<T>,
@@ -5228,6 +5256,396 @@ pub mod decisions_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "pactum.v1.DecisionsService";
     impl<T> tonic::server::NamedService for DecisionsServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod visibility_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// For a program that waits for a commit which lingers, as in an outage. If the program can have seen no branch of that commit, it
+    /// need not wait. The caller needs an identity of any kind.
+    #[derive(Debug, Clone)]
+    pub struct VisibilityServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl VisibilityServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> VisibilityServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> VisibilityServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            VisibilityServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Asks the participants which of these branches are still prepared, so that their rows are hidden and their locks held.
+        /// Any coordinator answers. Decides nothing, and may be repeated.
+        /// INVALID_ARGUMENT: an id or a branch is malformed, or there are too many.
+        pub async fn get_hidden(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetHiddenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetHiddenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.VisibilityService/GetHidden",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pactum.v1.VisibilityService", "GetHidden"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Names the resources that an open transaction has used so far, in all services. Decides nothing, and may be repeated.
+        /// INVALID_ARGUMENT: the id is malformed. NOT_FOUND: this coordinator does not own it, or it has ended.
+        pub async fn get_enlisted(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetEnlistedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetEnlistedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.VisibilityService/GetEnlisted",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pactum.v1.VisibilityService", "GetEnlisted"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod visibility_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with VisibilityServiceServer.
+    #[async_trait]
+    pub trait VisibilityService: std::marker::Send + std::marker::Sync + 'static {
+        /// Asks the participants which of these branches are still prepared, so that their rows are hidden and their locks held.
+        /// Any coordinator answers. Decides nothing, and may be repeated.
+        /// INVALID_ARGUMENT: an id or a branch is malformed, or there are too many.
+        async fn get_hidden(
+            &self,
+            request: tonic::Request<super::GetHiddenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetHiddenResponse>,
+            tonic::Status,
+        >;
+        /// Names the resources that an open transaction has used so far, in all services. Decides nothing, and may be repeated.
+        /// INVALID_ARGUMENT: the id is malformed. NOT_FOUND: this coordinator does not own it, or it has ended.
+        async fn get_enlisted(
+            &self,
+            request: tonic::Request<super::GetEnlistedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetEnlistedResponse>,
+            tonic::Status,
+        >;
+    }
+    /// For a program that waits for a commit which lingers, as in an outage. If the program can have seen no branch of that commit, it
+    /// need not wait. The caller needs an identity of any kind.
+    #[derive(Debug)]
+    pub struct VisibilityServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> VisibilityServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for VisibilityServiceServer<T>
+    where
+        T: VisibilityService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/pactum.v1.VisibilityService/GetHidden" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetHiddenSvc<T: VisibilityService>(pub Arc<T>);
+                    impl<
+                        T: VisibilityService,
+                    > tonic::server::UnaryService<super::GetHiddenRequest>
+                    for GetHiddenSvc<T> {
+                        type Response = super::GetHiddenResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetHiddenRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as VisibilityService>::get_hidden(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetHiddenSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pactum.v1.VisibilityService/GetEnlisted" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetEnlistedSvc<T: VisibilityService>(pub Arc<T>);
+                    impl<
+                        T: VisibilityService,
+                    > tonic::server::UnaryService<super::GetEnlistedRequest>
+                    for GetEnlistedSvc<T> {
+                        type Response = super::GetEnlistedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetEnlistedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as VisibilityService>::get_enlisted(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetEnlistedSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for VisibilityServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "pactum.v1.VisibilityService";
+    impl<T> tonic::server::NamedService for VisibilityServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -5395,7 +5813,7 @@ pub mod outages_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Tells which of these transactions cannot end until a part is back. Use the answer only to stop waiting. Decides
-        /// nothing, and may be repeated. The caller must be an application.
+        /// nothing, and may be repeated. The caller needs an identity of any kind.
         pub async fn get_stalled(
             &mut self,
             request: impl tonic::IntoRequest<super::GetStalledRequest>,
@@ -5446,7 +5864,7 @@ pub mod outages_service_server {
             tonic::Status,
         >;
         /// Tells which of these transactions cannot end until a part is back. Use the answer only to stop waiting. Decides
-        /// nothing, and may be repeated. The caller must be an application.
+        /// nothing, and may be repeated. The caller needs an identity of any kind.
         async fn get_stalled(
             &self,
             request: tonic::Request<super::GetStalledRequest>,

@@ -31,7 +31,7 @@ impl Needed {
 }
 
 /// The table. Planning changes nothing, so viewers may do it.
-const CALLS: [(&str, &str, Needed); 39] = {
+const CALLS: [(&str, &str, Needed); 41] = {
     use Needed::{Application, Identity, Nothing, Participant, Role as Of};
     const ADMIN: &str = "pactum.v1.AdminService";
     const TRANSACTIONS: &str = "pactum.v1.TransactionsService";
@@ -51,9 +51,12 @@ const CALLS: [(&str, &str, Needed); 39] = {
         (HTTP, "abort", Application),
         (HTTP, "ask", Application),
         ("pactum.v1.ParticipantsService", "Attach", Participant),
-        ("pactum.v1.DecisionsService", "GetDecided", Application),
+        // Applications and participants both follow the waiting rule, and any operator sees more than these calls tell.
+        ("pactum.v1.DecisionsService", "GetDecided", Identity),
+        ("pactum.v1.VisibilityService", "GetHidden", Identity),
+        ("pactum.v1.VisibilityService", "GetEnlisted", Identity),
+        ("pactum.v1.OutagesService", "GetStalled", Identity),
         ("pactum.v1.OutagesService", "ReportOutage", Participant),
-        ("pactum.v1.OutagesService", "GetStalled", Application),
         ("pactum.v1.RelaysService", "GetUnfinished", Application),
         ("pactum.v1.ReportsService", "Report", Participant),
         // It also needs `Identity::takes_snapshots`.
@@ -117,7 +120,10 @@ mod tests {
                     assert!(listed.remove(&path), "{path}");
                     let is_act = method.name() == "PerformAct";
                     assert_eq!(needed == Needed::Role(Role::Operator), is_act, "{path}");
-                    assert!(!matches!(needed, Needed::Nothing | Needed::Identity), "{path}");
+                    let is_for_waiting =
+                        ["GetDecided", "GetHidden", "GetEnlisted", "GetStalled"].contains(&method.name());
+                    assert_eq!(needed == Needed::Identity, is_for_waiting, "{path}");
+                    assert_ne!(needed, Needed::Nothing, "{path}");
                     found += 1;
                 }
             }

@@ -14,6 +14,7 @@ use pactum_proto::v1::outages_service_server::OutagesServiceServer;
 use pactum_proto::v1::relays_service_server::RelaysServiceServer;
 use pactum_proto::v1::reports_service_server::ReportsServiceServer;
 use pactum_proto::v1::snapshots_service_server::SnapshotsServiceServer;
+use pactum_proto::v1::visibility_service_server::VisibilityServiceServer;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tonic::service::Routes;
@@ -38,6 +39,7 @@ use crate::service::relays::Relays;
 use crate::service::reports::Reports;
 use crate::service::snapshots::Readers;
 use crate::service::transactions::Transactions;
+use crate::service::visibility::Visibility;
 use crate::service::{STREAM_BYTES_MAX, http};
 use crate::shard::history::STEPS_MAX;
 use crate::shard::{Admission, Backlog, Gauge, Holders, Owners, Shard, Shards, TransactionProgress};
@@ -220,7 +222,7 @@ impl Parts {
         )
     }
 
-    /// These services, and those for decisions, outages, relays, reports and snapshots.
+    /// These services, and those for decisions, outages, relays, reports, snapshots and visibility.
     pub(super) fn routes(&self, config: &Config) -> Routes {
         let (transactions, participants) = self.calls(config);
         let decisions =
@@ -237,6 +239,11 @@ impl Parts {
         let reports = ReportsServiceServer::new(reports).max_decoding_message_size(UNARY_BYTES_MAX);
         let snapshots =
             SnapshotsServiceServer::new(self.readers.clone()).max_decoding_message_size(STREAM_BYTES_MAX);
+        let visibility = Visibility {
+            lifecycle: Arc::clone(&self.lifecycle),
+            shards: Arc::clone(&self.shards),
+            examiner: self.examiner.clone(),
+        };
         Routes::new(transactions)
             .add_service(participants)
             .add_service(decisions)
@@ -244,6 +251,7 @@ impl Parts {
             .add_service(relays)
             .add_service(reports)
             .add_service(snapshots)
+            .add_service(VisibilityServiceServer::new(visibility).max_decoding_message_size(STREAM_BYTES_MAX))
     }
 
     /// The calls of applications without gRPC.

@@ -1,0 +1,111 @@
+//! Tells a program that follows the [waiting rule](pactum_core::catch_up) what it can have seen of a commit. A program cannot
+//! find that out alone, because other services work in its transaction, and only they can reach their databases.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use pactum_core::coordinator::{Phase, TransactionView};
+use pactum_core::id::{Branch, ResourceName, TransactionId};
+use pactum_proto::limits::DECIDED_IDS_MAX;
+use pactum_proto::v1;
+use pactum_proto::v1::visibility_service_server::VisibilityService;
+use tonic::{Request, Response, Status};
+
+use crate::error::ServiceError;
+use crate::examine::{Asked, Examiner};
+use crate::lifecycle::Lifecycle;
+use crate::shard::{Inspect, Selection, Shards};
+
+#[derive(Debug)]
+pub(crate) struct Visibility {
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) examiner: Examiner,
+}
+
+type Commit = (TransactionId, Vec<Branch>);
+
+#[tonic::async_trait]
+impl VisibilityService for Visibility {
+    async fn get_hidden(
+        &self,
+        request: Request<v1::GetHiddenRequest>,
+    ) -> Result<Response<v1::GetHiddenResponse>, Status> {
+        let commits = read_commits(request.into_inner().transactions)?;
+        let prepared = self.prepared(&commits).await;
+
+        let hidden = commits.into_iter().map(|(id, mut branches)| {
+            branches.retain(|branch| prepared.contains(&(id.gid, branch.id)));
+            v1::DecidedTransaction {
+                id: Some(id.into()),
+                branches: branches.into_iter().map(Into::into).collect(),
+            }
+        });
+        Ok(Response::new(v1::GetHiddenResponse { hidden: hidden.collect() }))
+    }
+
+    async fn get_enlisted(
+        &self,
+        request: Request<v1::GetEnlistedRequest>,
+    ) -> Result<Response<v1::GetEnlistedResponse>, Status> {
+        let id = read_id(request.into_inner().id)?;
+        let views = self.shards.inspect(|reply| Inspect::Transactions(Selection::One(id.gid), reply)).await?;
+
+        // Only the owner's active transaction is sure to list all branches.
+        let is_open = |view: &TransactionView| view.id == id && view.phase == Phase::Active;
+        let Some(view) = views.into_iter().flatten().find(is_open) else {
+            return Err(Status::not_found("the transaction is not open at this coordinator"));
+        };
+
+        let branches = view.branches.iter().map(|it| &it.branch).filter(|branch| !branch.id.is_remote());
+        let resources: BTreeSet<_> = branches.map(|branch| branch.resource.to_string()).collect();
+        Ok(Response::new(v1::GetEnlistedResponse { resources: Vec::from_iter(resources) }))
+    }
+}
+
+impl Visibility {
+    /// The branches that their participants find prepared now. A resource that is down is not asked, since it would only delay
+    /// the answer.
+    async fn prepared(&self, commits: &[Commit]) -> BTreeSet<Asked> {
+        let outages = self.lifecycle.outages.subscribe().borrow().clone();
+        let mut questions: BTreeMap<&ResourceName, Vec<v1::BranchQuestion>> = BTreeMap::new();
+        for (id, branches) in commits {
+            for branch in branches.iter().filter(|branch| outages.of_branch(branch).is_none()) {
+                questions.entry(&branch.resource).or_default().push(v1::BranchQuestion {
+                    id: Some((*id).into()),
+                    branch: Some(branch.clone().into()),
+                    evidence: None,
+                });
+            }
+        }
+
+        let asking: Vec<_> =
+            questions.into_iter().map(|(resource, all)| self.examiner.each(resource, all)).collect();
+        let findings = join_all(asking).await.into_iter().flatten();
+        findings
+            .filter(|(_, finding)| {
+                finding.as_ref().is_ok_and(|it| it.presence() == v1::BranchPresence::Prepared)
+            })
+            .map(|(branch, _)| branch)
+            .collect()
+    }
+}
+
+fn read_commits(transactions: Vec<v1::DecidedTransaction>) -> Result<Vec<Commit>, ServiceError> {
+    if transactions.len() > DECIDED_IDS_MAX {
+        return Err(ServiceError::malformed(
+            "transactions",
+            format!("there are more than {DECIDED_IDS_MAX}"),
+        ));
+    }
+    let read = |transaction: v1::DecidedTransaction| {
+        let branches = transaction.branches.into_iter().map(Branch::try_from).collect::<Result<_, _>>()?;
+        Ok((read_id(transaction.id)?, branches))
+    };
+    transactions.into_iter().map(read).collect()
+}
+
+fn read_id(id: Option<v1::TransactionId>) -> Result<TransactionId, ServiceError> {
+    Ok(id.unwrap_or_default().try_into()?)
+}
