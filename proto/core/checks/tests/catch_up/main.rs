@@ -11,8 +11,9 @@ const WHOLE: &str = "a program that has seen a part sees all of it, or writes no
 const NO_DEADLOCK: &str = "no program waits for a transaction that may need its locks";
 const NO_SPREADING: &str = "no program waits for a known commit of which it has seen nothing";
 
-const ONE_SERVER: Scope = Scope { servers: 1, has_last_branch: false, mutant: None };
+const ONE_SERVER: Scope = Scope { servers: 1, has_last_branch: false, waits_in_server: false, mutant: None };
 const LAST_BRANCH: Scope = Scope { has_last_branch: true, ..ONE_SERVER };
+const IN_SERVER: Scope = Scope { waits_in_server: true, ..ONE_SERVER };
 const THREE_SERVERS: Scope = Scope { servers: 3, ..ONE_SERVER };
 
 impl Model for Scope {
@@ -46,7 +47,7 @@ impl Model for Scope {
 
 fn broken_by(mutant: Mutant) -> &'static str {
     match mutant {
-        Mutant::WaitsForAllPrepared => NO_DEADLOCK,
+        Mutant::WaitsForAllPrepared | Mutant::UnwatchedLoop => NO_DEADLOCK,
         Mutant::WaitsForUnusedDatabases | Mutant::WaitsForHiddenBranches => NO_SPREADING,
         Mutant::NoWait
         | Mutant::SharesOlderList
@@ -55,6 +56,9 @@ fn broken_by(mutant: Mutant) -> &'static str {
         | Mutant::TrustsOneServer
         | Mutant::TakesListedForHidden
         | Mutant::FreesLockAtVote
+        | Mutant::LateSignal
+        | Mutant::KeepsSnapshotOfLoop
+        | Mutant::IgnoresOtherService
         | Mutant::WritesAfterLimit => WHOLE,
     }
 }
@@ -62,7 +66,9 @@ fn broken_by(mutant: Mutant) -> &'static str {
 #[test]
 fn a_program_sees_all_of_a_transaction_and_waits_for_no_other() {
     for scope in [ONE_SERVER, LAST_BRANCH, THREE_SERVERS] {
-        scope.checker().spawn_bfs().join().assert_properties();
+        for waits_in_server in [false, true] {
+            Scope { waits_in_server, ..scope }.checker().spawn_bfs().join().assert_properties();
+        }
     }
 }
 
@@ -81,6 +87,10 @@ fn each_faulty_variant_is_caught() {
         (Mutant::WaitsForAllPrepared, ONE_SERVER),
         (Mutant::WaitsForUnusedDatabases, ONE_SERVER),
         (Mutant::WaitsForHiddenBranches, ONE_SERVER),
+        (Mutant::IgnoresOtherService, ONE_SERVER),
+        (Mutant::UnwatchedLoop, IN_SERVER),
+        (Mutant::LateSignal, IN_SERVER),
+        (Mutant::KeepsSnapshotOfLoop, IN_SERVER),
     ] {
         let checked = Scope { mutant: Some(mutant), ..scope }.checker().spawn_bfs().join();
         assert!(checked.discovery(broken_by(mutant)).is_some(), "{mutant:?} was not caught");

@@ -21,6 +21,14 @@ pub(crate) enum Mutant {
     WaitsForUnusedDatabases,
     /// It waits for each commit with a branch in a database that it has used.
     WaitsForHiddenBranches,
+    /// Nothing ends the loop in the server.
+    UnwatchedLoop,
+    /// The signal for an earlier loop ends the present one.
+    LateSignal,
+    /// The statement reads with the snapshot that the loop has taken at its start.
+    KeepsSnapshotOfLoop,
+    /// The last database belongs to a called service, and neither side knows what the other has used.
+    IgnoresOtherService,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +36,8 @@ pub(crate) struct Scope {
     pub(crate) servers: usize,
     /// The first branch is never prepared: it commits together with the record.
     pub(crate) has_last_branch: bool,
+    /// The wait begins as a loop in the server, which knows no decisions. The SDK applies the rule to a loop that lasts.
+    pub(crate) waits_in_server: bool,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -63,6 +73,8 @@ impl Branch {
 enum Phase {
     #[default]
     Choosing,
+    /// The server holds the statement back while the branch is listed.
+    Looping(usize),
     /// With the answers of the log's servers so far.
     Asking(usize, Vec<Standing>),
     Waiting(usize, Standing),
@@ -84,6 +96,8 @@ pub(crate) struct World {
     pub(crate) has_seen_half: bool,
     /// What another program has listed at some time. Only a faulty variant uses it.
     older_list: Option<[bool; DATABASES]>,
+    /// The branch as the next statement will see it, if its snapshot is taken already. Only a faulty variant has one.
+    snapshot: Option<Branch>,
 }
 
 impl World {
@@ -106,6 +120,10 @@ impl World {
 
     /// Where the program cannot go on, and what it knows of the transaction.
     pub(crate) fn awaited(&self, scope: Scope) -> Option<(usize, Standing)> {
+        if let Phase::Looping(database) = self.phase {
+            let is_stuck = self.of_loop(scope, database).is_empty();
+            return is_stuck.then_some((database, Standing::NotCommitted));
+        }
         let Phase::Waiting(database, standing) = self.phase else { return None };
         let sight = |other: usize| match self.branches[other] {
             Branch::Absent => None,
@@ -171,7 +189,10 @@ impl World {
 
     fn of_program(&self, scope: Scope) -> Vec<Self> {
         match self.phase {
-            Phase::Choosing => (0..DATABASES).map(|database| self.with(|it| it.list(database))).collect(),
+            Phase::Choosing => {
+                (0..DATABASES).map(|database| self.with(|it| it.turn_to(scope, database))).collect()
+            }
+            Phase::Looping(database) => self.of_loop(scope, database),
             Phase::Asking(database, ref answers) => {
                 let has_commit = self.has_accepted[answers.len()];
                 let truth = if has_commit { Standing::Committed } else { Standing::NotCommitted };
@@ -186,6 +207,25 @@ impl World {
             })],
             Phase::Running(database) => vec![self.with(|it| it.run(scope, database))],
         }
+    }
+
+    fn of_loop(&self, scope: Scope, database: usize) -> Vec<Self> {
+        let mut moves = Vec::new();
+        if !self.branches[database].is_listed() || scope.plays(Mutant::LateSignal) {
+            moves.push(self.with(|it| it.phase = Phase::Running(database)));
+        }
+        if !scope.plays(Mutant::UnwatchedLoop) {
+            moves.push(self.with(|it| it.list(database)));
+        }
+        moves
+    }
+
+    fn turn_to(&mut self, scope: Scope, database: usize) {
+        if !scope.waits_in_server || !self.used[database].contains(&true) {
+            return self.list(database);
+        }
+        self.snapshot = scope.plays(Mutant::KeepsSnapshotOfLoop).then_some(self.branches[database]);
+        self.phase = Phase::Looping(database);
     }
 
     fn list(&mut self, database: usize) {
@@ -205,10 +245,13 @@ impl World {
     }
 
     fn run(&mut self, scope: Scope, database: usize) {
-        let branch = self.branches[database];
+        let branch = self.snapshot.take().unwrap_or(self.branches[database]);
         self.has_seen_half = self.has_seen_part && matches!(branch, Branch::Open | Branch::Prepared);
         self.has_seen_part |= branch.is_visible();
-        for used in &mut self.used {
+        for (other, used) in self.used.iter_mut().enumerate() {
+            if scope.plays(Mutant::IgnoresOtherService) && [other, database].contains(&(DATABASES - 1)) {
+                continue;
+            }
             if scope.plays(Mutant::NamesOnlyLastDatabase) {
                 used.fill(false);
             }
