@@ -60,10 +60,9 @@
 //! all futures below it again.
 
 mod ask;
-mod ask_any;
 mod claims;
 mod closure;
-pub(crate) mod decided;
+mod coordinators;
 mod deprecated;
 mod description;
 mod details;

@@ -18,10 +18,13 @@
 mod answer;
 mod interruption;
 mod layer;
+pub(crate) mod lessons;
 mod running;
+pub(crate) mod sightings;
 mod split;
 pub(crate) mod stall;
 mod statements;
+mod tasks;
 mod uses;
 mod with;
 
@@ -40,9 +43,12 @@ use self::answer::Answer;
 pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
+use self::lessons::Lessons;
 use self::running::Running;
+use self::sightings::Sightings;
 use self::split::Splits;
 use self::statements::Statements;
+use self::tasks::Lineage;
 pub(crate) use self::uses::Held;
 use self::uses::Uses;
 pub use self::with::{InTransaction, WithTransaction};
@@ -61,6 +67,8 @@ pub struct Context {
     inner: Arc<Inner>,
     /// If this context was given to a closure: whether that is still running.
     closure: Option<Arc<AtomicBool>>,
+    /// Set in the argument of a closure, and in its clones.
+    lineage: Option<Lineage>,
 }
 
 struct Inner {
@@ -91,6 +99,13 @@ type AtEnd = Box<dyn FnOnce() + Send>;
 /// The context of a closure. Until this is dropped, the branches that the closure drops are enlisted.
 pub(crate) struct Closure(pub(crate) Context);
 
+impl Closure {
+    /// The context that the closure gets.
+    pub(crate) fn argument(&self) -> Context {
+        Context { lineage: Some(Lineage::of_argument()), ..self.0.clone() }
+    }
+}
+
 impl Drop for Closure {
     fn drop(&mut self) {
         if let Some(running) = &self.0.closure {
@@ -120,6 +135,12 @@ struct Enlisted {
     running: Running,
     splits: Splits,
     uses: Uses,
+    sightings: Sightings,
+    /// The clones of this context with which tasks have begun work.
+    tasks: Vec<tasks::Exists>,
+    lessons: Lessons,
+    /// See [`Context::note_reader`].
+    has_reader: bool,
     statements: Statements,
     answer: Answer,
     /// The branches of this process that could commit alone.
@@ -161,6 +182,10 @@ impl Context {
 
     fn make(id: TransactionId, time_left: Duration, traceparent: Option<&str>, own: bool) -> Self {
         let traceparent = traceparent.filter(|text| is_traceparent(text));
+        let mut enlisted = Enlisted::default();
+        if !own {
+            enlisted.sightings.note_service();
+        }
         Self {
             inner: Arc::new(Inner {
                 id,
@@ -168,11 +193,12 @@ impl Context {
                 since: now(),
                 deadline: now() + time_left.min(TIME_LEFT_MAX),
                 traceparent: traceparent.map(Into::into),
-                enlisted: Mutex::default(),
+                enlisted: Mutex::new(enlisted),
                 end: Mutex::default(),
                 interruption: interruption::Interruption::default(),
             }),
             closure: None,
+            lineage: None,
         }
     }
 
@@ -231,6 +257,7 @@ impl Context {
         enlisted.unanswered += 1;
         enlisted.statements.note_call();
         enlisted.uses.note_call();
+        enlisted.sightings.note_service();
         headers::format_context(&self.inner.id, self.time_left())
     }
 
@@ -342,7 +369,11 @@ impl Context {
 
     /// The same context for a closure that runs in the transaction.
     pub(crate) fn for_closure(&self) -> Closure {
-        Closure(Self { inner: Arc::clone(&self.inner), closure: Some(Arc::new(AtomicBool::new(true))) })
+        Closure(Self {
+            inner: Arc::clone(&self.inner),
+            closure: Some(Arc::new(AtomicBool::new(true))),
+            lineage: None,
+        })
     }
 
     /// Whether a branch that is dropped now is enlisted.

@@ -37,6 +37,7 @@ mod pooler;
 pub mod postgres;
 mod register;
 mod sql;
+pub(crate) mod waiting;
 mod waits;
 
 pub use self::errors::BranchError;

@@ -62,7 +62,13 @@ timers! {
     /// How long programs wait for one decided branch. This is enough for a takeover.
     CATCH_UP = Duration::from_secs(10);
 
-    /// How long they wait for one coordinator, or for a database that they have used. They then ask again.
+    /// If a coordinator has not answered a question within this time, another one is asked as well.
+    ASK_ANOTHER = Duration::from_millis(100);
+
+    /// A wait inside PostgreSQL usually ends by itself. The SDK first looks at it after this time, and then less and less often.
+    CATCH_UP_WATCH = Duration::from_millis(20);
+
+    /// How long programs that catch up wait for one coordinator. They then ask again.
     CATCH_UP_ANSWER = Duration::from_secs(2);
 
     /// A decided branch usually ends within this time. Only after it is the log asked for the other branches.

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pactum::TransactionId;
+use pactum::catch_up::CatchUp;
+use pactum::resource::Resource as _;
+use pactum::{Context, TransactionId};
 use pactum_timers::sdk::CATCH_UP;
 use tokio::time::{Instant, sleep};
 
 use crate::metrics::Wait;
 use crate::outcome::{LOOK_AGAIN, read_receipt};
-use crate::shared::{Served, Shared};
+use crate::shared::{STRICT, Served, Shared};
 
 /// `seen` is the databases that the client has used, or the receipt of a commit of which it was told.
 pub(crate) async fn catch_up(shared: &Shared, served: &Served, seen: Option<&str>) -> Result<(), String> {
@@ -31,21 +33,28 @@ pub(crate) async fn catch_up(shared: &Shared, served: &Served, seen: Option<&str
 }
 
 async fn after_databases(shared: &Shared, served: &Served, names: &str) -> Result<Duration, String> {
-    let mut names: BTreeSet<&str> = names.split(',').map(str::trim).collect();
-    // Of another service's database we could not tell whether it still hides a branch, and an outage would spread.
-    names.retain(|name| name.strip_suffix('?').is_none_or(|name| shared.database(name.as_bytes()).is_ok()));
-    if names.is_empty() {
-        return Ok(Duration::ZERO);
-    }
-    let used: Result<Vec<_>, _> =
-        names.into_iter().map(|name| shared.database(name.trim_end_matches('?').as_bytes())).collect();
-    // Any other name that we do not know may stand for any database, as behind a pooler. Naming none then waits for all commits.
-    let used = used.unwrap_or_default();
-    let mut waiting = shared.pactum.catch_up(served.database.resource());
-    for used in &used {
-        waiting = waiting.after(used.database.resource());
-    }
+    let for_all = || shared.pactum.catch_up(served.database.resource());
+    let names: BTreeSet<&str> = names.split(',').map(str::trim).collect();
+    let waiting = names.into_iter().try_fold(for_all(), |waiting, name| after(shared, waiting, name));
+    let waiting = waiting.unwrap_or_else(for_all);
     waiting.await.map_err(|error| error.to_string())
+}
+
+/// Adds one name to a wait. A name with a question mark comes from another service: it is a database that this gateway need not
+/// serve, or the context of a transaction. Returns `None` for any other unknown name, which may stand for any database, as behind
+/// a pooler.
+fn after<'a>(shared: &Shared, waiting: CatchUp<'a>, name: &str) -> Option<CatchUp<'a>> {
+    if let Ok(used) = shared.database(name.trim_end_matches('?').as_bytes()) {
+        return Some(waiting.after_resource(used.database.resource().name().clone()));
+    }
+    let name = name.strip_suffix('?')?;
+    if let Ok(context) = Context::parse(name) {
+        return Some(waiting.after_services(context.id()));
+    }
+
+    // Only the other gateway knows whether this ending is a part of the database's name.
+    let short_name = name.strip_suffix(STRICT).unwrap_or(name);
+    Some(waiting.after_resource(name.parse().ok()?).after_resource(short_name.parse().ok()?))
 }
 
 /// Waits for all branches, also for those of other gateways and services.

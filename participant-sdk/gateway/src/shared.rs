@@ -20,7 +20,7 @@ use crate::protocol::Report;
 use crate::watch::Watch;
 
 /// Added to the name of a database, it gives a session in which only branches may write.
-const STRICT: &[u8] = b"_strict";
+pub(crate) const STRICT: &str = "_strict";
 
 /// The settings of a gateway. Change those of [`Options::default`].
 #[derive(Clone, Debug)]
@@ -111,7 +111,7 @@ impl Shared {
     pub(crate) fn database(&self, name: &[u8]) -> Result<Arc<Served>, Report> {
         let find =
             |name: &[u8]| Some(Arc::clone(&self.members().get(std::str::from_utf8(name).ok()?)?.served));
-        find(name).or_else(|| find(name.strip_suffix(STRICT)?)).ok_or_else(|| {
+        find(name).or_else(|| find(name.strip_suffix(STRICT.as_bytes())?)).ok_or_else(|| {
             let problem =
                 format!("the gateway has no database \"{}\"", name[..name.len().min(64)].escape_ascii());
             Report::error("3D000", &problem).hint("Use the name before the = in its option --database.")

@@ -15,14 +15,14 @@ async fn it_neither_waits_for_an_undecided_branch_nor_decides_it() {
     let (mut a, mut b) = stand.open(1).await;
     b.run("COMMIT").await;
     let second = stand.second().await;
-    for used in ["'a'", "' a_strict, b'", "'unknown'", ""] {
+    for used in ["'a'", "' a_strict, b'", "'unknown'", "'elsewhere?'", ""] {
         assert_eq!(b.run(&format!("SELECT pactum.catch_up({used})")).await, "ok");
     }
     let answers = second.client("b").await.exchange(&[extended("SELECT pactum.catch_up('a')"), sync()]).await;
     assert!(answers.contains(&"D ok".into()), "{answers:?}");
     a.run("COMMIT").await;
     assert_eq!(stand.items().await, [[1], [1]]);
-    assert!(stand.counts(r#"catch_ups_total{database="b",result="at_once"} 4"#));
+    assert!(stand.counts(r#"catch_ups_total{database="b",result="at_once"} 5"#));
 }
 
 #[tokio::test]
@@ -48,7 +48,7 @@ async fn after_a_wait_that_cannot_end_no_change_commits() {
     }
     assert!(b.report.contains("the branch pactum:"), "{}", b.report);
     assert!(stand.counts(r#"catch_ups_total{database="b",result="failed"} 4"#));
-    assert_eq!(b.run("SELECT pactum.catch_up('elsewhere?')").await, "ok");
+    assert_eq!(b.ask("SELECT pactum.catch_up('elsewhere?')").await, ["E 55000", "Z I"]);
     b.run("BEGIN").await;
     b.run("SELECT pactum.catch_up('a?')").await;
     assert!(b.ask("INSERT INTO items VALUES (4); COMMIT").await.contains(&"E 42704".into()));

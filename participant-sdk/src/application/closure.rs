@@ -180,5 +180,5 @@ pub(super) async fn as_part<T, E: From<TransactionError>, W: Future<Output = Res
 /// Runs the closure once, in the context's transaction.
 async fn inside<W: Future>(context: &Context, work: impl FnOnce(Context) -> W) -> W::Output {
     let closure = context.for_closure();
-    work(closure.0.clone()).with(&closure.0).await
+    work(closure.argument()).with(&closure.0).await
 }

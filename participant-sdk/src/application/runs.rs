@@ -8,6 +8,8 @@
 //! first run, until that run's timeout has passed. The runs that wait behind it give way too (`blocked.rs`), and all of them
 //! take turns (`losers.rs`).
 //!
+//! A run is also repeated if it has shown that the SDK must begin its work in another way (`context/lessons.rs`).
+//!
 //! Nothing here is generic and the futures are boxed, so a service does not compile this again for each closure.
 
 use std::error::Error;
@@ -30,6 +32,7 @@ use super::losers::Turn;
 use super::transaction::{Begin, Transaction};
 use crate::blocked::{Abort, Run};
 use crate::context::Context;
+use crate::context::lessons::{Lesson, Lessons};
 use crate::error::answers::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
 use crate::outcome::Outcome;
@@ -78,6 +81,7 @@ pub(super) struct Runs {
     age: Option<Gid>,
     /// The end of the total timeout.
     until: Option<tokio::time::Instant>,
+    lessons: Lessons,
 }
 
 /// What the rules need to know of a closure's error.
@@ -139,6 +143,7 @@ impl Runs {
             turn: None,
             first: None,
             age: None,
+            lessons: Lessons::default(),
         })
     }
 
@@ -185,6 +190,7 @@ impl Runs {
     /// Notes the run that has just begun.
     pub(super) fn register(&mut self, transaction: &Transaction) -> Run {
         self.began = Instant::now();
+        transaction.context().set_lessons(self.lessons);
         let id = transaction.id();
         let may_give_way = self.may_lose() && self.needs_turn();
         let abort = may_give_way.then(|| -> Abort {
@@ -209,6 +215,13 @@ impl Runs {
         !self.is_nested && self.turn.is_none()
     }
 
+    /// Keeps the lessons of a run. Returns whether the next run would begin its work in another way.
+    fn learn(&mut self, context: &Context, failure: Option<&Failure>) -> bool {
+        context.learn_from_error(failure.and_then(|failure| failure.sqlstate.as_deref()));
+        let earlier = std::mem::replace(&mut self.lessons, context.lessons());
+        self.lessons.change_work(earlier)
+    }
+
     /// Commits the transaction of a run, or aborts it if the closure has failed.
     pub(super) fn end(
         &mut self,
@@ -219,21 +232,28 @@ impl Runs {
         Box::pin(async move {
             let (first, _) = *self.first.get_or_insert((transaction.id().gid, transaction.deadline()));
             let gives_way = run.finish() && failure.as_ref().is_none_or(|failure| failure.is_certain);
+            let has_learnt = self.learn(transaction.context(), failure.as_ref());
             let (error, again) = match &failure {
                 _ if gives_way => give_way(transaction).await,
                 None => commit(transaction).await,
                 Some(failure) => abort(transaction, failure).await,
             };
+            let can_do_better = has_learnt && is_certain_abort(error.as_ref(), failure.as_ref());
+            let again = again.or(can_do_better.then_some(Duration::ZERO));
+
             let has_lost = error.as_ref().is_some_and(has_lost_deadlock);
             if has_lost {
                 run.abort_those_behind();
+            }
+            let takes_turns = has_lost || again.is_some() && self.lessons.has(Lesson::WriterInheritsLevel);
+            if takes_turns {
                 self.lost = self.needs_turn().then(|| self.began.elapsed());
             }
             if has_lost && self.may_repeat && failure.as_ref().is_some_and(|failure| !failure.is_certain) {
                 // A transaction inside the closure may have committed, and the closure's error says so.
                 return Next::Return;
             }
-            let pause = if gives_way || (has_lost && self.may_lose()) {
+            let pause = if gives_way || ((takes_turns || can_do_better) && self.may_lose()) {
                 self.age = Some(first);
                 Some(PAUSE_AFTER_DEADLOCK.mul_f32(rand::random()))
             } else {
@@ -249,6 +269,14 @@ impl Runs {
             self.pause = Some(pause);
             Next::Repeat
         })
+    }
+}
+
+/// Whether a run has certainly had no effect, and neither has a transaction inside it.
+fn is_certain_abort(error: Option<&TransactionError>, failure: Option<&Failure>) -> bool {
+    match failure {
+        Some(failure) => failure.is_certain && error.is_none(),
+        None => matches!(error, Some(TransactionError::Aborted { .. })),
     }
 }
 
@@ -401,6 +429,7 @@ impl<'a> Joined<'a> {
 
     /// Notes why the transaction must abort. A caller is told that, but not the error's text, which the service may want to hide.
     pub(super) fn failed(self, failure: Failure) -> BoxFuture<'a, ()> {
+        self.context.learn_from_error(failure.sqlstate.as_deref());
         let why = match &failure.sqlstate {
             Some(code) => {
                 format!("a closure that had joined it failed, after the error {code} of a statement")

@@ -10,9 +10,9 @@ use pactum_proto::v1;
 use pactum_proto::v1::relays_service_client::RelaysServiceClient;
 use pactum_timers::sdk::UNFINISHED_ANSWER;
 
-use super::ask_any::{ask_any, malformed};
 use super::{Pactum, Shared};
 use crate::error::Unreachable;
+use crate::transport::ask_any::{ask_any, malformed};
 
 impl Pactum {
     /// Returns those of these transactions that may have a branch that has not ended. Ask only about transactions of this
@@ -53,6 +53,6 @@ async fn ask(shared: &Shared, ids: &[TransactionId]) -> Result<Vec<TransactionId
         let request = v1::GetUnfinishedRequest { ids: ids.iter().copied().map(Into::into).collect() };
         async { RelaysServiceClient::new(connection).get_unfinished(request).await }
     };
-    let answer = ask_any(shared, &ids[0], UNFINISHED_ANSWER.get(), "relays", call).await?;
+    let answer = ask_any(shared.candidates(&ids[0])?, UNFINISHED_ANSWER.get(), "relays", call).await?;
     answer.ids.into_iter().map(|id| id.try_into().map_err(malformed)).collect()
 }

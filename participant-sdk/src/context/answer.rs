@@ -33,6 +33,7 @@ impl Context {
             enlisted.respond();
         }
         let mut all = HeaderMap::new();
+        enlisted.lessons.write(&mut all);
         let mut append = |name: &'static str, value: Option<String>| {
             if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
                 all.append(name, value);
@@ -54,6 +55,8 @@ impl Context {
     /// call that carried [`Self::header_value`], also if the response is an error.
     pub fn record_response(&self, headers: &HeaderMap) {
         self.change(|enlisted| {
+            enlisted.sightings.note_service();
+            enlisted.lessons.read(headers);
             match enlisted.unanswered.checked_sub(1) {
                 Some(others) => enlisted.unanswered = others,
                 None => enlisted.statements.note_reused_header(),
@@ -102,6 +105,7 @@ impl Context {
     /// branches the transaction can only abort.
     pub fn record_enlisted(&self, branch: Branch) {
         self.change(|enlisted| {
+            enlisted.sightings.note_service();
             enlisted.statements.note_unseen_call();
             enlisted.take_branch(branch);
         });
@@ -137,6 +141,7 @@ impl Context {
 
 impl Enlisted {
     fn respond(&mut self) {
+        self.refuse_running_tasks();
         if self.running.respond() {
             self.break_for(incomplete(LEFT_RUNNING));
         }

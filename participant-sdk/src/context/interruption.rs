@@ -19,8 +19,13 @@ pub(super) struct Interruption {
 impl Context {
     /// From now on the transaction can only abort, and its closures in this process are dropped.
     pub(crate) fn interrupt(&self, outage: &str) {
+        self.interrupt_for(AbortReason::caused_by(AbortCause::Outage, outage));
+    }
+
+    /// The same for any reason.
+    pub(crate) fn interrupt_for(&self, cause: AbortReason) {
         let Interruption { reason, has_come } = &self.inner.interruption;
-        let reason = reason.get_or_init(|| AbortReason::caused_by(AbortCause::Outage, outage));
+        let reason = reason.get_or_init(|| cause);
         {
             let mut enlisted = self.lock();
             enlisted.spoilt = true;

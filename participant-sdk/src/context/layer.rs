@@ -9,6 +9,7 @@
 //! before a streaming response sends its first message. Branches that enlist later cannot be reported, and
 //! the transaction aborts (law 9).
 
+use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -17,6 +18,7 @@ use std::task::{self, Poll, ready};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
 use pin_project_lite::pin_project;
+use tokio::task::JoinHandle;
 use tonic::Code;
 use tower_layer::Layer;
 use tower_service::Service;
@@ -125,23 +127,31 @@ where
             if let Ok(value) = HeaderValue::try_from(context.header_value()) {
                 headers.insert(CONTEXT, value);
             }
+            context.lessons().write(headers);
             // A tracing layer above this one has the more precise span, so its header is kept.
             if let Some(Ok(value)) = context.traceparent().map(HeaderValue::from_str) {
                 headers.entry(TRACEPARENT).or_insert(value);
             }
         }
-        ClientFuture { response: self.inner.call(request), context }
+        ClientFuture { response: self.inner.call(request), context, catching_up: None }
     }
 }
 
 pin_project! {
     /// The future of a call through a [`ClientService`].
-    #[derive(Debug)]
     #[must_use = "futures do nothing unless awaited"]
-    pub struct ClientFuture<F> {
+    pub struct ClientFuture<F: Future> {
         #[pin]
         response: F,
         context: Option<Context>,
+        // The response is kept back while the caller catches up with what the service may have seen.
+        catching_up: Option<(JoinHandle<Vec<()>>, F::Output)>,
+    }
+}
+
+impl<F: Future> fmt::Debug for ClientFuture<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientFuture").field("context", &self.context).finish_non_exhaustive()
     }
 }
 
@@ -153,11 +163,23 @@ where
 
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let response = ready!(this.response.poll(cx))?;
-        if let Some(context) = this.context.take() {
-            context.record_response(response.headers());
+        let (mut wait, response) = if let Some(catching_up) = this.catching_up.take() {
+            catching_up
+        } else {
+            let response = ready!(this.response.poll(cx))?;
+            let wait = this.context.take().and_then(|context| {
+                context.record_response(response.headers());
+                context.catch_up_where_held()
+            });
+            let Some(wait) = wait else { return Poll::Ready(Ok(response)) };
+            (wait, Ok(response))
+        };
+
+        if Pin::new(&mut wait).poll(cx).is_ready() {
+            return Poll::Ready(response);
         }
-        Poll::Ready(Ok(response))
+        *this.catching_up = Some((wait, response));
+        Poll::Pending
     }
 }
 
@@ -255,7 +277,9 @@ fn read<B>(request: &Request<B>) -> Result<Option<Context>, HeaderError> {
     let text = value.to_str().map_err(|_no_more_to_say| malformed("only visible ASCII is allowed"))?;
     let (id, time_left) = pactum_proto::headers::parse_context(text)?;
     let traceparent = request.headers().get(TRACEPARENT).and_then(|value| value.to_str().ok());
-    Ok(Some(Context::with_traceparent(id, time_left, traceparent)))
+    let context = Context::with_traceparent(id, time_left, traceparent);
+    context.lock().lessons.read(request.headers());
+    Ok(Some(context))
 }
 
 fn is_grpc<B>(request: &Request<B>) -> bool {

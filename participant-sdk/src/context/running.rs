@@ -3,7 +3,7 @@
 //! It is given a moment. If it has not ended by then, or has failed, the transaction aborts. A called service has answered
 //! by that time, so its branches say so in their votes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,10 +20,34 @@ const STILL_RUNNING: &str =
     "work that was given the transaction was still running at the commit: wait for its task";
 
 static NEXT_SCOPE: AtomicU64 = AtomicU64::new(0);
+static NEXT_POLL: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     /// The futures of `with` that this thread is polling. The code that runs now is inside of them.
     static ENCLOSING: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) };
+
+    /// The number of the outermost of these polls.
+    static POLL: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Names a stretch of code that runs without yielding to the runtime.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PollId {
+    task: Option<tokio::task::Id>,
+    /// `None` outside of a future of `with`, where polls cannot be seen.
+    number: Option<u64>,
+}
+
+impl PollId {
+    pub(super) fn current() -> Self {
+        let is_seen = ENCLOSING.with_borrow(|enclosing| !enclosing.is_empty());
+        Self { task: tokio::task::try_id(), number: is_seen.then(|| POLL.get()) }
+    }
+
+    /// Whether statements that began in these two polls may run at once. A task that awaits its statement yields in between.
+    pub(super) fn is_concurrent_with(self, other: Self) -> bool {
+        self.task != other.task || self.number.is_some() && self.number == other.number
+    }
 }
 
 #[derive(Debug, Default)]
@@ -97,7 +121,12 @@ impl Scope {
 
     /// Keep the result while the future is polled.
     pub(super) fn watch(&mut self) -> Polled<'_> {
-        ENCLOSING.with_borrow_mut(|enclosing| enclosing.push(self.id));
+        ENCLOSING.with_borrow_mut(|enclosing| {
+            if enclosing.is_empty() {
+                POLL.set(NEXT_POLL.fetch_add(1, Ordering::Relaxed));
+            }
+            enclosing.push(self.id);
+        });
         Polled { _uses: UseWatch::new(&mut self.is_half_done) }
     }
 
@@ -145,6 +174,7 @@ impl Context {
 
     /// Waits for the work that was given the application's transaction.
     pub(crate) async fn await_work(&self) {
+        self.lock().refuse_running_tasks();
         self.await_statements().await;
         self.lock().running.await_other_scopes();
         self.objection().await;

@@ -1,8 +1,8 @@
 //! In strict mode, the statements of `at_commit` run before all later work, which may need their rows and locks.
 //!
 //! They wait for the vote only while this context can start them in time: before the next `begin`, and before the next call
-//! through the layer. Where it cannot, later work is refused. That is a call with a header that was set by hand, and work after
-//! statements that wait in another service.
+//! through the layer. A call with a header that was set by hand overtakes them. The transaction then aborts, and the next run of its
+//! closure lets no statement wait. Work after statements that wait in a service without strict mode is refused.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -11,6 +11,7 @@ use std::task::{self, Poll, Waker};
 use futures::future::BoxFuture;
 use pactum_core::id::ResourceName;
 
+use super::lessons::Lesson;
 use super::{Context, Enlisted};
 
 /// Runs the waiting statements of one resource.
@@ -62,6 +63,9 @@ impl Statements {
 impl Enlisted {
     pub(super) fn check_call_after_statements(&mut self, worked_in: &ResourceName) {
         if let Some(waiting) = self.statements.overtaken.clone() {
+            if self.statements.elsewhere.is_none() {
+                self.lessons.add(Lesson::CallsByHand);
+            }
             self.refuse_overtaking(worked_in, &waiting);
         }
     }
@@ -83,7 +87,7 @@ impl Enlisted {
 
     /// Whether all later work must pass this context first. A connection that the program holds already does not.
     fn sees_later_work(&self) -> bool {
-        !self.uses.holds_any() && self.statements.running.is_none()
+        !self.uses.holds_any() && self.statements.running.is_none() && !self.lessons.has(Lesson::CallsByHand)
     }
 }
 

@@ -1,11 +1,11 @@
 //! The prepared branches of one database that are decided, or may be. Programs that [catch up](crate::catch_up) wait for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
-use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
+use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_timers::sdk::CATCH_UP_LINGERS;
 use tokio::time::Instant;
 
@@ -14,19 +14,21 @@ use crate::error::Unreachable;
 use crate::session::availability::Availability;
 use crate::session::resource::HookError;
 
+/// A resource of a database. Only this crate can name it.
+pub trait AsListing: Send + Sync {
+    fn listing(&self) -> &dyn Listing;
+}
+
 /// What a database does for programs that catch up. Only this crate can name it.
 pub trait Listing: Send + Sync {
     fn resource(&self) -> &ResourceName;
 
     fn backlog(&self) -> &Backlog;
 
-    fn availability(&self) -> Arc<Availability>;
+    fn reachability(&self) -> Arc<Availability>;
 
     /// Includes each prepared branch whose rows are not visible yet.
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>>;
-
-    /// Includes no other. A server lists a branch for a moment after its rows have become visible.
-    fn hidden(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>>;
 }
 
 /// What is known of a transaction that has a commit, or may have one.
@@ -64,11 +66,18 @@ pub(crate) struct Entry {
 
 pub(crate) type Entries = Arc<BTreeMap<PreparedName, Entry>>;
 
+/// Branches of other transactions, in any database.
+pub(crate) type Branches = BTreeSet<(TransactionId, Branch)>;
+
+/// Branches that still hide their rows and hold their locks.
+pub(crate) type Hidden = Arc<BTreeSet<(TransactionId, BranchId)>>;
+
 /// Lets the programs of one process share their queries, and what they have learnt of each commit.
 #[derive(Debug, Default)]
 pub struct Backlog {
     looks: LookUps<(), Entries>,
     last: Mutex<Entries>,
+    hidden: LookUps<Branches, Hidden>,
 }
 
 impl Backlog {
@@ -100,6 +109,23 @@ impl Backlog {
             Ok(vec![entries; callers.len()])
         };
         self.looks.ask(&(), look).await
+    }
+
+    /// Which of these branches are hidden at some moment after this call began. The answer may name others too.
+    pub(crate) async fn hidden<A: Future<Output = Hidden>>(
+        &self,
+        branches: &Branches,
+        ask: impl Fn(Branches) -> A,
+    ) -> Hidden {
+        if branches.is_empty() {
+            return Hidden::default();
+        }
+        let look = |questions: Vec<Branches>| {
+            let callers = questions.len();
+            let answer = ask(questions.into_iter().flatten().collect());
+            async move { Ok(vec![answer.await; callers]) }
+        };
+        self.hidden.ask(branches, look).await.unwrap_or_default()
     }
 }
 

@@ -16,6 +16,9 @@ use super::begun::{BegunBranches, InProgress};
 use super::database::{Database, Finished, Local as _, refuse};
 use super::errors::BranchError;
 use super::options::BeginOptions;
+use super::waiting::in_transaction::catch_up;
+use crate::context::lessons::Lesson;
+use crate::context::sightings::Loan;
 use crate::context::{Context, WithTransaction as _};
 use crate::lone_commit::State;
 use crate::participant::{EnlistError, Enlister};
@@ -32,6 +35,8 @@ pub(super) struct Branch<D: Database> {
     global: Option<(Context, Enlister)>,
     /// Lets an outage of the database interrupt the work.
     in_use: Option<InUse>,
+    /// Tells the transaction when it turns to this database.
+    loan: Option<Loan>,
     /// `None` without strict mode. It is dropped last, when the next part can find the work.
     access: Option<Access>,
 }
@@ -53,6 +58,7 @@ impl<D: Database> Branch<D> {
         context: &Context,
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
+        context.note_task();
         let purpose = if options.separate { Purpose::SeparateWork } else { Purpose::Work };
         Self::begin_for(purpose, database, context, options).await
     }
@@ -68,6 +74,7 @@ impl<D: Database> Branch<D> {
         let begun = availability.unless_down(beginning).await;
         let mut branch = begun.map_err(|message| BranchError::NoConnection { message })??;
         branch.in_use = Some(availability.used_by(context));
+        branch.loan = Some(Loan::new(context, database.name(), Arc::<D>::clone(database)));
         Ok(branch)
     }
 
@@ -111,7 +118,7 @@ impl<D: Database> Branch<D> {
         let (begun, sibling) = (Arc::clone(database.begun()), draw());
         context.add_post_mortem(database.name(), Box::new(move || Box::pin(post_mortem(begun, sibling))));
         let global = Some((context.clone(), enlister.clone()));
-        if let Some(mut work) = Work::resume(database, context, &enlister, draw(), options).await? {
+        if let Some(mut work) = Work::resume(purpose, database, context, &enlister, draw(), options).await? {
             work.local.report(State::InUse);
             *work.local.user() = Some(context.clone());
             return Ok(Self {
@@ -119,6 +126,7 @@ impl<D: Database> Branch<D> {
                 database: Arc::clone(database),
                 global,
                 in_use: None,
+                loan: None,
                 access,
             });
         }
@@ -138,6 +146,8 @@ impl<D: Database> Branch<D> {
         let place = database.begun().begin(name.clone(), options.is_shared_writer());
         if options.read_only && options.may_write_later {
             place.only_reads();
+            context.note_reader();
+            options.is_checked_later = context.lessons().has(Lesson::ReaderSetsTransaction);
         }
         if !options.separate
             && (database.begun().overlaps(&name)
@@ -157,8 +167,12 @@ impl<D: Database> Branch<D> {
                 begun.take(&refused);
             }
         });
-        // A wait for the pool depends on the transaction's other branches.
-        let local = database.begin(name, deadline, options).with(context);
+        let local = async {
+            // This comes first, because the begin may take the snapshot.
+            catch_up(database, context).await?;
+            // A wait for the pool depends on the transaction's other branches.
+            database.begin(name, deadline, options).with(context).await
+        };
         // Wait for both: the coordinator may know the branch even if the database failed.
         let ((), local) =
             tokio::try_join!(added, async { Ok(local.await) }).map_err(BranchError::NotEnlisted)?;
@@ -207,7 +221,7 @@ impl<D: Database> Branch<D> {
             place.watch(reporter.watch());
             global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
         }
-        Self { work: Some(Work::new(local, place, None)), database, global, in_use: None, access }
+        Self { work: Some(Work::new(local, place, None)), database, global, in_use: None, loan: None, access }
     }
 
     /// Takes the work from the service.
@@ -225,6 +239,23 @@ impl<D: Database> Branch<D> {
     /// The open local transaction.
     pub(super) fn local(&mut self) -> &mut D::Local {
         &mut self.work.as_mut().expect(HELD).local
+    }
+
+    /// The same for statements that the SDK runs for the service, right after the begin.
+    pub(super) fn local_for_statements(&mut self) -> &mut D::Local {
+        if let Some(loan) = &self.loan {
+            loan.note_use(self.database.name());
+        }
+        self.local()
+    }
+
+    /// The same at any time. If the transaction has turned to this database, the next statement waits for it to catch up.
+    pub(super) fn turn_to(&mut self) -> &mut D::Local {
+        let local = &mut self.work.as_mut().expect(HELD).local;
+        if let Some(loan) = &self.loan {
+            loan.borrow(self.database.name(), |context, used| self.database.send_wait(local, context, used));
+        }
+        local
     }
 
     /// Adds the finished work to the global transaction.
@@ -320,6 +351,7 @@ impl<D: Database> Work<D> {
 
     /// Continues the transaction's finished work in this database, if there is some. `name` is a new one.
     async fn resume(
+        purpose: Purpose,
         database: &Arc<D>,
         context: &Context,
         enlister: &Enlister,
@@ -333,6 +365,9 @@ impl<D: Database> Work<D> {
             return Ok(None);
         }
         enlister.add_for_call(context, database.name()).await.map_err(BranchError::NotEnlisted)?;
+        if purpose != Purpose::KeyRow {
+            catch_up(database, context).await?;
+        }
         // Changes first: a read-only branch may be older than they are.
         let written = |earlier: &Finished<D>| fits(earlier) && !earlier.local.is_read_only();
         let surely = |earlier: &Finished<D>| {
@@ -368,7 +403,7 @@ impl<D: Database> Work<D> {
         Ok(None)
     }
 
-    /// Returns false if the local transaction has another isolation level.
+    /// Returns false if the local transaction has another isolation level, or cannot write.
     async fn begin_part(
         &mut self,
         database: &D,
@@ -381,6 +416,12 @@ impl<D: Database> Work<D> {
             return Ok(false);
         }
         if self.local.is_read_only() && !options.read_only {
+            if !self.local.takes_writer().await? {
+                return Ok(false);
+            }
+            if options.isolation.is_none() && self.local.options().may_raise_level() {
+                context.learn(Lesson::WriterInheritsLevel);
+            }
             if parts_with_reader(database.begun(), self.local.name())
                 && let Some(problem) = context.found_overlap(database.name())
             {
@@ -427,8 +468,13 @@ impl<D: Database> Work<D> {
 
 impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {
-        let Some(work) = self.take_work() else { return };
+        let Some(mut work) = self.take_work() else { return };
         match &self.global {
+            Some((context, _))
+                if context.is_in_bare_task() && !work.local.is_read_only() && work.local.is_interrupted() =>
+            {
+                context.spoil("a task that was given the transaction was aborted during a statement");
+            }
             Some((context, enlister)) if context.enlists_dropped() && !std::thread::panicking() => {
                 enlister.work_done(work.local.name());
                 work.keep();
@@ -451,14 +497,20 @@ impl<D: Database> Deref for Branch<D> {
 
     fn deref(&self) -> &D::Connection {
         self.note_use();
-        self.work.as_ref().expect(HELD).local.connection_ref()
+        let local = &self.work.as_ref().expect(HELD).local;
+        if let Some(loan) = &self.loan {
+            loan.borrow(self.database.name(), |context, used| {
+                self.database.send_wait_shared(local, context, used)
+            });
+        }
+        local.connection_ref()
     }
 }
 
 impl<D: Database> DerefMut for Branch<D> {
     fn deref_mut(&mut self) -> &mut D::Connection {
         self.note_use();
-        self.local().connection()
+        self.turn_to().connection()
     }
 }
 

@@ -15,11 +15,13 @@ use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::ages::Ages;
+use super::backlog::Listing;
 use super::begun::{BegunBranches, Unfinished, Work};
 use super::errors::BranchError;
 use super::operation::{self, Handler};
 use super::options::{BeginOptions, Isolation};
 use crate::context::Context;
+use crate::context::sightings::Used;
 use crate::lone_commit::{self, Reporter, State};
 use crate::participant::Enlister;
 use crate::session::availability::Availability;
@@ -29,7 +31,7 @@ use crate::session::resource::BranchContext;
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 /// One database, with what this process knows of its branches.
-pub(super) trait Database: Send + Sync + Sized + 'static {
+pub(super) trait Database: Listing + Sized + 'static {
     type Connection: Send;
     type Local: Local<Connection = Self::Connection>;
     /// What [`check`](Self::check) found out.
@@ -61,6 +63,15 @@ pub(super) trait Database: Send + Sync + Sized + 'static {
         deadline: Instant,
         options: BeginOptions,
     ) -> impl Future<Output = Result<Self::Local, BranchError>> + Send;
+
+    /// Makes the server hold the next statement back until the transaction has [caught up](super::waiting). Returns false if the
+    /// driver cannot send that now.
+    fn send_wait(self: &Arc<Self>, local: &mut Self::Local, context: &Context, used: Used) -> bool;
+
+    /// The same for a driver that runs statements through a shared reference.
+    fn send_wait_shared(self: &Arc<Self>, _local: &Self::Local, _context: &Context, _used: Used) -> bool {
+        false
+    }
 
     /// Cancels a statement of the branch that waits for a lock. The branch is not needed any more, but others may wait for
     /// its locks.
@@ -126,6 +137,16 @@ pub(super) trait Local: Send + 'static {
         deadline: Instant,
         options: BeginOptions,
     ) -> impl Future<Output = Result<(), AbortReason>> + Send;
+
+    /// Whether a writer can continue this reader. It cannot if the service has made the whole local transaction read-only.
+    fn takes_writer(&mut self) -> impl Future<Output = Result<bool, AbortReason>> + Send {
+        std::future::ready(Ok(true))
+    }
+
+    /// Whether the service has dropped a statement before its end. False if that is not known.
+    fn is_interrupted(&mut self) -> bool {
+        false
+    }
 
     /// Rolls back what was done since [`begin_part`](Self::begin_part).
     fn undo_part(&mut self) -> impl Future<Output = Result<(), AbortReason>> + Send;

@@ -44,6 +44,7 @@ mod names;
 mod pooler;
 mod prepare;
 mod server;
+mod server_wait;
 mod sessions;
 mod sql;
 mod state;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 /// How the local transaction of a branch begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 pub struct BeginOptions {
     pub(super) read_only: bool,
     pub(super) isolation: Option<Isolation>,
@@ -11,6 +12,8 @@ pub struct BeginOptions {
     pub(super) separate: bool,
     /// Whether `read_only` holds only for this part of the local transaction, as in strict mode.
     pub(super) may_write_later: bool,
+    /// Whether such a reader is checked for writes only afterwards, so that it can send `SET TRANSACTION`.
+    pub(super) is_checked_later: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +96,16 @@ impl BeginOptions {
     /// Whether a local transaction that begins with these options must be able to write.
     pub(super) fn may_write(self) -> bool {
         !self.read_only || self.may_write_later
+    }
+
+    /// Whether a local transaction with these options begins with a reader that a writer can continue.
+    pub(super) fn is_shared_reader(self) -> bool {
+        self.read_only && self.may_write_later
+    }
+
+    /// Whether the service has chosen a level above READ COMMITTED for this work, or may have by `SET TRANSACTION`.
+    pub(super) fn may_raise_level(self) -> bool {
+        self.is_checked_later || self.isolation.is_some_and(|level| level != Isolation::ReadCommitted)
     }
 
     /// Takes the level and the lock timeout from `other`, if these options name none.

@@ -16,6 +16,7 @@ use super::{Input, Shared};
 use crate::context::Context;
 use crate::error::Refusal;
 use crate::observe::Step;
+use crate::transport::here::Connection;
 
 /// Adds branches to global transactions. A resource gets it by
 /// [`Resource::bind`](crate::resource::Resource::bind). Cheap to clone.
@@ -200,6 +201,16 @@ impl Enlister {
 
     pub(crate) fn availability(&self, resource: &ResourceName) -> Arc<super::availability::Availability> {
         self.shared.availabilities.of(resource)
+    }
+
+    /// How long an interruption is bridged.
+    pub(crate) fn patience(&self) -> Duration {
+        self.shared.availabilities.patience.get()
+    }
+
+    /// The connections to the attached coordinators.
+    pub(crate) fn connections(&self) -> Vec<Connection> {
+        self.shared.connections.lock().values().cloned().collect()
     }
 
     pub(crate) fn is_strict(&self) -> bool {

@@ -1,6 +1,7 @@
 //! What a resource reports to an operator: the state of a branch, and the sessions that it blocks.
 //!
-//! The answers are only displayed. Pactum never concludes an outcome from them (laws 1 and 8). *Unknown* is a
+//! The answers are displayed, and a program that catches up takes a prepared branch for invisible. Pactum never concludes an
+//! outcome from them (laws 1 and 8). *Unknown* is a
 //! valid answer, and does not mean that the branch is gone (law 5).
 
 use std::time::Duration;

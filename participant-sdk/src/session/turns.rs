@@ -158,6 +158,9 @@ pub(crate) enum Purpose {
     SeparateWork,
     /// Statements of `at_commit` that wait. All other work lets them run first.
     WaitingStatements,
+    /// The row of an idempotency key. It depends on no other rows, so it waits neither for statements nor for commits.
+    #[cfg_attr(not(feature = "outbox"), expect(dead_code, reason = "keys need that feature"))]
+    KeyRow,
 }
 
 /// The right to add work to a transaction's branch at your own resource. Others wait until it is dropped, and so do the hooks of
@@ -187,6 +190,7 @@ impl Enlister {
     /// The branch was not enlisted, or the caller still holds an earlier turn. Add no work then.
     pub async fn begin(&self, context: &Context, resource: &ResourceName) -> Result<Turn, EnlistError> {
         self.apply_mode(context);
+        context.note_task();
         let held = Held::new(context);
         context.run_statements().await;
         let ticket = self.owners().ticket((context.id(), resource.clone()));
@@ -221,7 +225,7 @@ impl Enlister {
         }
         context.make_strict();
         let held = Held::new(context);
-        if purpose != Purpose::WaitingStatements {
+        if matches!(purpose, Purpose::Work | Purpose::SeparateWork) {
             context.run_statements().await;
         }
         let ticket = self.owners().ticket((context.id(), resource.clone()));

@@ -5,37 +5,39 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pactum_core::id::{PreparedName, ResourceName};
 
+use super::state::Inner;
 use super::{MysqlResource, sessions};
-use crate::resource::backlog::{Backlog, Listing};
+use crate::resource::backlog::{AsListing, Backlog, Listing};
 use crate::resource::database::Database as _;
 use crate::resource::limits::prompt;
 use crate::session::availability::Availability;
 use crate::session::resource::HookError;
 
-impl Listing for MysqlResource {
+impl Listing for Inner {
     fn resource(&self) -> &ResourceName {
-        &self.inner.name
+        &self.name
     }
 
     fn backlog(&self) -> &Backlog {
-        &self.inner.backlog
+        &self.backlog
     }
 
-    fn availability(&self) -> Arc<Availability> {
-        self.inner.availability()
+    fn reachability(&self) -> Arc<Availability> {
+        self.availability()
     }
 
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
         Box::pin(async {
-            let server = self.inner.server().await?;
-            let mut control = self.inner.looking().or(self.inner.ending()).acquire().await?;
+            let server = self.server().await?;
+            let mut control = self.looking().or(self.ending()).acquire().await?;
             let found = prompt(sessions::prepared(control.session(), &server)).await;
             Ok(control.conclude(found, "listing the prepared branches")?)
         })
     }
+}
 
-    /// The server does not tell whether a listed branch has just become visible.
-    fn hidden(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
-        Box::pin(async { Ok(Vec::new()) })
+impl AsListing for MysqlResource {
+    fn listing(&self) -> &dyn Listing {
+        &*self.inner
     }
 }

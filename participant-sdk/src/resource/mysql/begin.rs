@@ -17,12 +17,13 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::{ABANDONED_GRACE, ROLLBACK_TIME_MAX};
 use sqlx::mysql::MySqlTransactionManager;
 use sqlx::pool::PoolConnection;
-use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
+use sqlx::{Connection as _, MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::marker;
 use super::names::Xid;
 use super::server::{Kind, Server};
+use super::server_wait::ServerWait;
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
 use super::waits;
@@ -142,6 +143,8 @@ pub(super) struct LocalTransaction {
     age: Age,
     /// The sum of [`WRITES`] before the present part, if that is read-only.
     writes_before: Option<u64>,
+    /// The waits that were sent ahead of the service's statements, until they are confirmed.
+    pub(super) waits: Vec<ServerWait>,
 }
 
 impl LocalTransaction {
@@ -166,6 +169,11 @@ impl LocalTransaction {
     /// # Errors
     /// The branch must vote no.
     pub(super) async fn end_part(&mut self) -> Result<(), AbortReason> {
+        for wait in std::mem::take(&mut self.waits) {
+            let answered = bounded(self.connection().flush()).await;
+            answered.map_err(|error| abort_reason("the branch has failed", &error))?;
+            wait.confirm().await?;
+        }
         match self.writes_before.take() {
             Some(before) if self.writes().await? != before => Err(AbortReason::new(
                 AbortKind::LocalFailure,
@@ -293,6 +301,7 @@ async fn begin_on(
         options,
         age: inner.ages.begin(name),
         writes_before: None,
+        waits: Vec::new(),
         user: None,
     };
     if options.read_only && options.may_write_later {

@@ -14,7 +14,7 @@ use pactum_core::id::{Cluster, PreparedName};
 use sqlx::MySqlConnection;
 
 use super::finish::see_fate;
-use super::marker::{self, Anchor, evidence, is_locked};
+use super::marker::{self, Anchor, Key, evidence, is_locked};
 use super::server::{Kind, Server};
 use super::sessions::{Listed, after_renewal, anchor, is_denied, list};
 use super::sql::{Sql, column, count, send};
@@ -65,7 +65,12 @@ pub(super) async fn these(
         let session = control.session();
         let here = anchor(session, &server).await?;
         let asked = |name: &PreparedName| questions.iter().any(|question| question.name == *name);
-        let prepared = list(session, &server, asked).await?;
+        let mut prepared = Vec::new();
+        for (name, listed) in list(session, &server, asked).await? {
+            if !is_visible(session, &server, &name).await? {
+                prepared.push((name, listed));
+            }
+        }
         let mut found = findings(session, &server, &here, prepared).await?;
         for question in questions {
             if let Some(prepared) = found.iter_mut().find(|finding| finding.name == question.name) {
@@ -83,6 +88,18 @@ pub(super) async fn these(
     };
     let found = bounded(look).await;
     control.conclude(found, "looking at branches for an operator").map_err(HookError::from)
+}
+
+/// Whether a listed branch's marker can be read. The server lists a branch for a moment after its rows have become visible, and a
+/// program that catches up would then stop waiting too soon.
+async fn is_visible(
+    session: &mut MySqlConnection,
+    server: &Server,
+    name: &PreparedName,
+) -> Result<bool, sqlx::Error> {
+    let sql = Sql::default().text("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT 1 FROM ");
+    let sql = Key::from(name).condition(marker::table(sql, server).text(" WHERE "));
+    Ok(!send(session, sql).await?.is_empty())
 }
 
 /// The hook `examine_all`: one cluster's prepared branches, and how many the other clusters have.

@@ -11,9 +11,12 @@ use pactum_core::vote::{AbortReason, Evidence};
 use sqlx::{Connection as _, MySqlConnection};
 
 use super::begin::LocalTransaction;
+use super::server_wait::ServerWait;
 use super::sql::abort_reason;
 use super::state::{Finished, Inner};
 use super::{checks, examine, prepare, waits};
+use crate::context::Context;
+use crate::context::sightings::Used;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
@@ -66,6 +69,11 @@ impl Database for Inner {
 
     /// The server checks the branch when it is prepared. A failed statement does not matter.
     /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
+    fn send_wait(self: &Arc<Self>, local: &mut LocalTransaction, context: &Context, used: Used) -> bool {
+        let wait = ServerWait::send(self, local.connection(), context, used);
+        wait.map(|wait| local.waits.push(wait)).is_some()
+    }
+
     async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {
         let read = bounded(local.connection().flush()).await;
         read.map_err(|error| abort_reason("the last statement failed", &error))?;

@@ -6,77 +6,49 @@ use futures::future::BoxFuture;
 use pactum_core::id::{PreparedName, ResourceName};
 
 use super::driver::Driver;
-use super::recovery::listing::still_prepared;
 use super::state::Inner;
 use super::{LentResource, PostgresResource};
-use crate::resource::backlog::{Backlog, Listing};
+use crate::resource::backlog::{AsListing, Backlog, Listing};
 use crate::resource::database::Database as _;
 use crate::resource::limits::prompt;
 use crate::session::availability::Availability;
 use crate::session::resource::HookError;
 
-const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = current_database()";
+/// Most transactions run this query. The view `pg_prepared_xacts` would cost more, since it also joins the roles.
+const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xact() \
+    WHERE dbid = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database())";
 
-/// Those that this statement's snapshot takes for running.
-const HIDDEN: &str = "\
-SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = current_database()
-AND (age(transaction) <= (SELECT age(pg_snapshot_xmax(pg_current_snapshot())::xid))
-     OR transaction IN (SELECT running::xid FROM pg_snapshot_xip(pg_current_snapshot()) AS running))";
+impl Listing for Inner {
+    fn resource(&self) -> &ResourceName {
+        &self.name
+    }
 
-type Listed<'a> = BoxFuture<'a, Result<Vec<PreparedName>, HookError>>;
+    fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
 
-fn prepared(inner: &Inner) -> Listed<'_> {
-    Box::pin(async {
-        let mut control = inner.looking().or(&inner.ending().connections).acquire().await?;
-        let found = prompt(sqlx::query_scalar(PREPARED).fetch_all(control.session())).await;
-        Ok(of_pactum(control.conclude(found, "listing the prepared branches")?))
-    })
+    fn reachability(&self) -> Arc<Availability> {
+        self.availability()
+    }
+
+    fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
+        Box::pin(async {
+            let mut control = self.looking().or(&self.ending().connections).acquire().await?;
+            let found = prompt(sqlx::query_scalar(PREPARED).fetch_all(control.session())).await;
+            let names: Vec<String> = control.conclude(found, "listing the prepared branches")?;
+            Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+        })
+    }
 }
 
-fn hidden(inner: &Inner) -> Listed<'_> {
-    Box::pin(async {
-        let mut control = inner.looking().or(&inner.ending().connections).acquire_unless_down().await?;
-        let found = prompt(async {
-            let rows = sqlx::query(HIDDEN).fetch_all(control.session()).await?;
-            still_prepared(control.session(), &rows).await
-        });
-        let found = found.await;
-        Ok(of_pactum(control.conclude(found, "listing the prepared branches")?))
-    })
+impl<D: Driver> AsListing for PostgresResource<D> {
+    fn listing(&self) -> &dyn Listing {
+        &*self.inner
+    }
 }
 
-fn of_pactum(names: impl IntoIterator<Item = String>) -> Vec<PreparedName> {
-    names.into_iter().filter_map(|name| name.parse().ok()).collect()
-}
-
-macro_rules! listing {
-    () => {
-        fn resource(&self) -> &ResourceName {
-            &self.inner.name
-        }
-
-        fn backlog(&self) -> &Backlog {
-            &self.inner.backlog
-        }
-
-        fn availability(&self) -> Arc<Availability> {
-            self.inner.availability()
-        }
-
-        fn prepared(&self) -> Listed<'_> {
-            prepared(&self.inner)
-        }
-
-        fn hidden(&self) -> Listed<'_> {
-            hidden(&self.inner)
-        }
-    };
-}
-
-impl<D: Driver> Listing for PostgresResource<D> {
-    listing!();
-}
-
-impl Listing for LentResource {
-    listing!();
+impl AsListing for LentResource {
+    fn listing(&self) -> &dyn Listing {
+        &*self.inner
+    }
 }

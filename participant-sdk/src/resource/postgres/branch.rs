@@ -3,7 +3,7 @@
 //! | Step | Files |
 //! |---|---|
 //! | begin | `begin`, `same_database`; `client_session` if the session belongs to a client of the gateway |
-//! | work | `handle` is what the service holds; `guard` and `manual_end` handle a COMMIT by hand; `required` |
+//! | work | `handle` is what the service holds; `guard` and `manual_end` handle a COMMIT by hand; `required`; `server_wait` catches up |
 //! | vote | `probe` and `settings` check the work; then `prepare`, or `last` with `deciders`, or `marker` for a single branch; `early_votes` |
 //! | end | `finish`, with `end_command` and `end_limits` |
 //!
@@ -26,6 +26,7 @@
 //!
 //! | In each transaction | The fault that it prevents |
 //! |---|---|
+//! | begin: a list of the prepared branches, if another database was used | A lock there is free before the rows that it guards here are visible. |
 //! | begin: a cursor that fails at a COMMIT | The service commits one database alone. |
 //! | begin: the session becomes read-only | Statements after a ROLLBACK commit by themselves. |
 //! | begin: `application_name` | A deadlock across databases is not found, or a wait is not cancelled. |
@@ -63,4 +64,5 @@ pub(super) mod prepare;
 pub(super) mod probe;
 pub(super) mod required;
 pub(super) mod same_database;
+pub(super) mod server_wait;
 pub(super) mod settings;

@@ -11,6 +11,7 @@ use pactum_core::vote::{AbortReason, Evidence};
 
 use super::branch::begin::LocalTransaction;
 use super::branch::probe::{self, Probe};
+use super::branch::server_wait::Watcher;
 use super::branch::{early_votes, last, manual_end, marker, prepare};
 use super::declared::{execute, in_transaction};
 use super::driver::Pooled;
@@ -18,6 +19,8 @@ use super::recovery::examine;
 use super::sessions::lock_waits;
 use super::state::{Finished, Handler, Inner};
 use super::tenants::visits;
+use crate::context::Context;
+use crate::context::sightings::Used;
 use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
@@ -64,6 +67,14 @@ impl Database for Inner {
         options: BeginOptions,
     ) -> Result<LocalTransaction, BranchError> {
         LocalTransaction::begin(self, &name, deadline, options).await
+    }
+
+    fn send_wait(self: &Arc<Self>, local: &mut LocalTransaction, context: &Context, used: Used) -> bool {
+        local.send_wait(|name| Watcher::start(self, name, context, used))
+    }
+
+    fn send_wait_shared(self: &Arc<Self>, local: &LocalTransaction, context: &Context, used: Used) -> bool {
+        local.send_wait_shared(|name| Watcher::start(self, name, context, used))
     }
 
     async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {

@@ -28,6 +28,7 @@ use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, Pings, connections_for};
+use crate::resource::lookup::LookUps;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
 use crate::session::resource::HookError;
@@ -61,6 +62,8 @@ pub(super) struct Inner {
     /// Pending look-ups of prepared transactions.
     pub(super) look_ups: lookup::LookUps,
     pub(super) backlog: Backlog,
+    /// Pending questions whether a branch waits in the server. See `branch/server_wait.rs`.
+    pub(super) tickets: LookUps<String, Option<i32>>,
     pub(super) pings: Pings,
     #[cfg(feature = "outbox")]
     pub(super) key_locks: Locks,
@@ -129,6 +132,7 @@ impl Inner {
             tenant: OnceLock::new(),
             look_ups: lookup::LookUps::default(),
             backlog: Backlog::default(),
+            tickets: LookUps::default(),
             pings: Pings::default(),
             #[cfg(feature = "outbox")]
             key_locks: Locks::default(),

@@ -7,14 +7,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
 use pactum_core::id::PreparedName;
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::statistics::{PAUSE, RESUME, Tracking};
 use pactum_timers::sdk::{ABANDONED_GRACE, CANCEL_PATIENCE, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
 
 use super::guard::{AFTER_ROLLBACK, CURSOR, Cursor, Guard};
 use super::manual_end::is_busy_outside;
+use super::server_wait::{WAIT, Watcher};
 use super::settings::{Before, Limits, Usual, milliseconds, rounded, shorter};
 use crate::context::Context;
 use crate::lone_commit::{Reporter, State};
@@ -25,15 +25,20 @@ use crate::resource::limits::{bounded, limited};
 use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack};
 use crate::resource::postgres::declared::statement::Statement;
-use crate::resource::postgres::driver::{Pooled, ServicePool, Session, SqlFuture};
+use crate::resource::postgres::driver::{Pooled, ServicePool, Session};
 use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::postgres::sessions::lock_waits::cancel_abandoned;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, code, one_row, run};
 use crate::resource::postgres::state::Inner;
+use crate::resource::waiting::ahead::send_ahead;
 use crate::resource::waits::{Cancelling, SessionName};
 
 /// Follows the savepoint of a part that only reads. The setting ends with that savepoint.
 const READ_ONLY_PART: &str = "; SET LOCAL transaction_read_only = on";
+
+/// Whether a transaction has written, and whether it is read-only.
+const AFTER_READER: &str =
+    "SELECT (pg_current_xact_id_if_assigned() IS NOT NULL)::text, current_setting('transaction_read_only')";
 
 /// The statements that begin a branch.
 fn statement(
@@ -62,16 +67,11 @@ fn statement(
     let by_query = with_cursor && tracking.is_some() && !before.may_pause_tracking;
     let sql = name_and_limit(sql, by_query, options, name, left, before.limits);
     let sql = if_allowed(sql, RESUME);
-    if options.read_only && options.may_write_later {
+    if options.is_shared_reader() && !options.is_checked_later {
         sql.text("; SAVEPOINT pactum_part").text(READ_ONLY_PART)
     } else {
         sql
     }
-}
-
-/// Sends a command without waiting for its answer. If it fails, so does the transaction.
-fn send_ahead(command: SqlFuture<'_, ()>) {
-    tokio::task::unconstrained(command).now_or_never();
 }
 
 /// Gives the transaction the name and the time limits of its branch.
@@ -138,11 +138,22 @@ pub(crate) struct LocalTransaction {
     pub(crate) is_placeholder: bool,
     /// Whether the savepoint of a part is set.
     in_part: bool,
+    /// Whether its first part only reads, and the server does not enforce that.
+    is_unchecked_reader: bool,
     keeps_snapshot: bool,
     /// Some drivers run statements through a shared reference.
-    cursor: Mutex<Cursor>,
+    ahead: Mutex<Ahead>,
     user: Option<Context>,
     _age: Age,
+}
+
+/// What is sent ahead of the service's statements.
+#[derive(Debug)]
+struct Ahead {
+    cursor: Cursor,
+    /// The commands that began the transaction, for as long as it has no snapshot and nothing else was sent.
+    untouched_since: Option<Sql>,
+    watcher: Option<Watcher>,
 }
 
 impl LocalTransaction {
@@ -166,8 +177,28 @@ impl LocalTransaction {
         if let Some(reason) = &self.unmet {
             return Err(reason.clone());
         }
+        if self.is_unchecked_reader {
+            Box::pin(self.check_reader()).await?;
+        }
         // Work that has only read stays read-only for its vote.
         if self.is_read_only() { Ok(()) } else { self.release_part().await }
+    }
+
+    /// Refuses a reader that has written. Otherwise makes it read-only now, as other readers are from their begin.
+    async fn check_reader(&mut self) -> Result<(), AbortReason> {
+        const DOING: &str = "the read-only branch cannot be checked";
+        let row = limited(self.statement_time_max(), one_row(self.session(), AFTER_READER, &[])).await;
+        let row = row.map_err(|error| abort_reason(DOING, &error))?;
+        if row.is(0, "true") {
+            return Err(AbortReason::new(
+                AbortKind::LocalFailure,
+                "a branch that was begun read-only has written",
+            ));
+        }
+
+        self.options.may_write_later = !row.is(1, "on");
+        (self.is_unchecked_reader, self.in_part) = (false, true);
+        self.send(Sql::default().text("SAVEPOINT pactum_part").text(READ_ONLY_PART), DOING).await
     }
 
     async fn release_part(&mut self) -> Result<(), AbortReason> {
@@ -178,13 +209,13 @@ impl LocalTransaction {
         Ok(())
     }
 
-    fn cursor(&self) -> MutexGuard<'_, Cursor> {
-        self.cursor.lock().unwrap_or_else(PoisonError::into_inner)
+    fn ahead(&self) -> MutexGuard<'_, Ahead> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns false, and changes nothing, if the cursor is in another state than `from`.
     fn move_cursor(&self, from: Cursor, to: Cursor) -> bool {
-        let mut cursor = self.cursor();
+        let cursor = &mut self.ahead().cursor;
         let is_there = *cursor == from;
         if is_there {
             *cursor = to;
@@ -199,8 +230,62 @@ impl LocalTransaction {
         }
     }
 
+    /// Sends the [wait](super::server_wait) ahead of the next statement. Returns false if the driver cannot.
+    pub(crate) fn send_wait(&mut self, watch: impl FnOnce(&PreparedName) -> Watcher) -> bool {
+        let limit = self.statement_time_max();
+        let connection = self.session.connection();
+        if !connection.sends_at_once() || !connection.clear_the_way(limit) {
+            return false;
+        }
+        let commands = self.wait_commands(&self.ahead());
+        self.note_wait(&mut self.ahead(), watch);
+        send_ahead(self.session().execute(&commands));
+        true
+    }
+
+    /// The same through a shared reference.
+    pub(crate) fn send_wait_shared(&self, watch: impl FnOnce(&PreparedName) -> Watcher) -> bool {
+        let (connection, mut ahead) = (self.session.connection_ref(), self.ahead());
+        let commands = self.wait_commands(&ahead);
+        let Some(sending) = connection.execute_shared(&commands).filter(|_| connection.sends_at_once())
+        else {
+            return false;
+        };
+        self.note_wait(&mut ahead, watch);
+        send_ahead(sending);
+        true
+    }
+
+    /// One message, since sqlx sends no second one before the answer.
+    fn wait_commands(&self, ahead: &Ahead) -> String {
+        let mut commands = vec![WAIT];
+        // The wait takes a snapshot that lacks the awaited rows. So a transaction that has done nothing yet begins again.
+        if let Some((_begin, set_up)) =
+            ahead.untouched_since.as_ref().and_then(|sql| sql.as_str().split_once("; "))
+        {
+            // The chained transaction would inherit that a part is read-only.
+            commands.extend(self.in_part.then_some("RELEASE pactum_part"));
+            commands.extend(["ROLLBACK AND CHAIN", set_up]);
+        }
+        commands.extend(self.is_guard_due(ahead).then_some(CURSOR));
+        commands.join("; ")
+    }
+
+    fn note_wait(&self, ahead: &mut Ahead, watch: impl FnOnce(&PreparedName) -> Watcher) {
+        if self.is_guard_due(ahead) {
+            ahead.cursor = Cursor::InPart;
+        }
+        ahead.untouched_since = None;
+        ahead.watcher = Some(watch(&self.name));
+    }
+
+    fn is_guard_due(&self, ahead: &Ahead) -> bool {
+        !self.is_read_only() && ahead.cursor == Cursor::Due
+    }
+
     /// The connection, for the rules.
     pub(crate) fn session(&mut self) -> &mut dyn Session {
+        self.ahead().untouched_since = None;
         &mut **self.session.connection()
     }
 
@@ -310,6 +395,15 @@ impl Local for LocalTransaction {
         self.send(sql, "the earlier work cannot be continued").await
     }
 
+    async fn takes_writer(&mut self) -> Result<bool, AbortReason> {
+        self.end_part().await?;
+        Ok(self.options.may_write())
+    }
+
+    fn is_interrupted(&mut self) -> bool {
+        self.session.connection().is_interrupted()
+    }
+
     async fn undo_part(&mut self) -> Result<(), AbortReason> {
         self.send(Sql::default().text("ROLLBACK TO pactum_part"), "the work cannot be left").await?;
         self.unmet = None;
@@ -318,7 +412,7 @@ impl Local for LocalTransaction {
     }
 
     fn refuses_writes(&self) -> bool {
-        true
+        !self.is_unchecked_reader
     }
 
     fn keeps_snapshot(&self) -> bool {
@@ -326,24 +420,25 @@ impl Local for LocalTransaction {
     }
 
     fn has_early_snapshot(&self) -> bool {
-        self.session.how.guard.commit && *self.cursor() != Cursor::Due
+        self.session.how.guard.commit && self.ahead().cursor != Cursor::Due
     }
 
     fn connection(&mut self) -> &mut Box<dyn Pooled> {
         self.send_guard();
+        self.ahead().untouched_since = None;
         self.session.connection()
     }
 
     fn connection_ref(&self) -> &Box<dyn Pooled> {
         let connection = self.session.connection_ref();
         // Held until the cursor is sent, so that no statement of another thread comes first.
-        let mut cursor = self.cursor();
-        if !self.is_read_only()
-            && *cursor == Cursor::Due
+        let mut ahead = self.ahead();
+        ahead.untouched_since = None;
+        if self.is_guard_due(&ahead)
             && let Some(command) = connection.execute_shared(CURSOR)
         {
             send_ahead(command);
-            *cursor = Cursor::InPart;
+            ahead.cursor = Cursor::InPart;
         }
         connection
     }
@@ -376,7 +471,8 @@ pub(crate) async fn begin_on(
     };
     let Before { settings, limits, keeps_snapshot, writes_by_default, .. } = before;
     let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
-    let keeps_snapshot = options.isolation.map_or(keeps_snapshot, |level| level != Isolation::ReadCommitted);
+    let keeps_snapshot = options.is_checked_later
+        || options.isolation.map_or(keeps_snapshot, |level| level != Isolation::ReadCommitted);
     let is_cursor_due =
         guard.commit && keeps_snapshot && (options.read_only || beginning.session().sends_at_once());
     let with_cursor = guard.commit && !is_cursor_due;
@@ -384,19 +480,22 @@ pub(crate) async fn begin_on(
     let commands = |before| statement(options, guard, with_cursor, &name, left, before, tracking);
     let session = beginning.session();
     let sending = async {
-        let begun = session.begin(commands(before).as_str()).await.map_err(sqlx::Error::from);
+        let sql = commands(before);
+        let begun = session.begin(sql.as_str()).await.map_err(sqlx::Error::from);
         let is_denied = begun.as_ref().is_err_and(|error| code(error).as_deref() == Some("42501"));
         if !(is_denied && before.may_pause_tracking) {
-            return begun;
+            return begun.map(|()| sql);
         }
         // This connection has another role than the usual one, or the right was revoked.
         inner.usual.doubt();
         session.execute("ROLLBACK").await?;
-        Ok(session.begin(commands(Before { may_pause_tracking: false, ..before }).as_str()).await?)
+        let sql = commands(Before { may_pause_tracking: false, ..before });
+        session.begin(sql.as_str()).await?;
+        Ok(sql)
     };
     let begun = tokio::time::timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await;
     let message = match begun {
-        Ok(Ok(())) => {
+        Ok(Ok(sql)) => {
             let how = PlainRollback {
                 pool: inner.pool.clone(),
                 looking: inner.looking().clone(),
@@ -419,8 +518,13 @@ pub(crate) async fn begin_on(
                 declared: Vec::new(),
                 is_placeholder: false,
                 keeps_snapshot,
-                in_part: options.read_only && options.may_write_later,
-                cursor: Mutex::new(if is_cursor_due { Cursor::Due } else { Cursor::Settled }),
+                in_part: options.is_shared_reader() && !options.is_checked_later,
+                is_unchecked_reader: options.is_checked_later,
+                ahead: Mutex::new(Ahead {
+                    cursor: if is_cursor_due { Cursor::Due } else { Cursor::Settled },
+                    untouched_since: (!with_cursor).then_some(sql),
+                    watcher: None,
+                }),
                 user: None,
                 _age: age,
             });

@@ -98,9 +98,9 @@ impl<D: Driver> PostgresBranch<D> {
         leave(self.0).await;
     }
 
-    /// The open local transaction.
+    /// The open local transaction, for a statement that the service has asked for.
     pub(crate) fn local(&mut self) -> &mut LocalTransaction {
-        self.0.local()
+        self.0.turn_to()
     }
 
     /// Enlists the work without checking it.

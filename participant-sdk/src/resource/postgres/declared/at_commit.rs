@@ -18,6 +18,7 @@ use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::state::{Handler, Inner};
+use crate::resource::waiting::in_transaction::catch_up;
 use crate::session::turns::Purpose;
 
 impl<D: Driver> PostgresResource<D> {
@@ -80,11 +81,14 @@ fn declare<'a>(
         if enlister.is_draining() {
             return Err(BranchError::NotEnlisted(EnlistError::Draining));
         }
+        context.note_task();
         if !enlister.is_strict() {
+            catch_up(inner, context).await?;
             let key = enlist(inner, context, &enlister).await?;
             return inner.declared.add(&key, statements).then_some(()).ok_or_else(BranchError::ended);
         }
         if may_wait(inner, context).await? {
+            catch_up(inner, context).await?;
             let key = enlist(inner, context, &enlister).await?;
             let resource = Arc::clone(inner);
             let run = Box::new(move |context| run_waiting(resource, context));
@@ -135,7 +139,7 @@ async fn run_now(
         begun => begun?,
     };
     branch.local().declared = statements();
-    match run_declared(branch.local()).await {
+    match run_declared(branch.local_for_statements()).await {
         Ok(()) => branch.keep(),
         Err(reason) => branch.fail(reason).await,
     }

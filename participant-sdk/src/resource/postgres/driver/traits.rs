@@ -5,6 +5,7 @@ use std::future::Future;
 use std::ops::DerefMut;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 
@@ -59,8 +60,15 @@ pub trait Pooled: Session + Any + Sync {
 
     /// Whether [`execute`](Session::execute) sends its commands when it is first polled, and the connection skips their answer if
     /// the future is then dropped. The guard against `COMMIT` then takes no snapshot until the service borrows the connection.
+    /// Without this, a transaction [catches up](crate::catch_up) only at a `begin` and after a call, and not at a borrow.
     fn sends_at_once(&self) -> bool {
         false
+    }
+
+    /// Makes sure that the next command is [sent at once](Self::sends_at_once), within this time. Write this if the library first
+    /// reads the answers to earlier statements. Returns false if some are still missing.
+    fn clear_the_way(&mut self, _limit: Duration) -> bool {
+        true
     }
 
     /// The same as [`execute`](Session::execute). A connection that [sends at once](Self::sends_at_once) must have this if a

@@ -1,5 +1,7 @@
 //! The adapter for sqlx.
 
+use std::time::Duration;
+
 use futures::{FutureExt as _, TryStreamExt as _};
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgRow, PgTransactionManager};
@@ -13,6 +15,7 @@ use super::message::{Answer, Message, Row};
 use super::traits::{Driver, Pooled, Session, SqlFuture};
 use crate::resource::pool::{Closable, PoolStatus, Source, again_if_moved};
 use crate::resource::postgres::sessions::notices;
+use crate::resource::waiting::ahead;
 
 impl Driver for PgPool {
     type Pooled = PoolConnection<Postgres>;
@@ -51,6 +54,10 @@ impl Pooled for PoolConnection<Postgres> {
 
     fn sends_at_once(&self) -> bool {
         true
+    }
+
+    fn clear_the_way(&mut self, limit: Duration) -> bool {
+        ahead::clear_the_way(&mut **self, limit)
     }
 
     fn queue_roll_back(&mut self) -> bool {

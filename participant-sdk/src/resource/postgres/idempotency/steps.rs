@@ -251,7 +251,7 @@ impl<'a> Call<'a> {
     ) -> BoxFuture<'a, Result<(), BranchError>> {
         Box::pin(async move {
             // Statements for other databases go on waiting for their votes.
-            let continued = (Purpose::WaitingStatements, BeginOptions::new());
+            let continued = (Purpose::KeyRow, BeginOptions::new());
             // This is for work that has sent SET TRANSACTION READ ONLY, which cannot be taken back.
             let separate = (Purpose::SeparateWork, BeginOptions::new().separate());
             for (purpose, options) in [continued, separate] {

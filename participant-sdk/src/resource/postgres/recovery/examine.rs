@@ -46,6 +46,11 @@ const PREPARED: &str = "SELECT gid, transaction::text, (SELECT pg_snapshot_xmax(
    FROM pg_catalog.pg_prepared_xacts \
   WHERE database = current_database() AND ";
 
+/// Whether this statement's snapshot takes a prepared transaction for running. The server lists one for a moment after its rows
+/// have become visible, and a program that catches up would then stop waiting too soon.
+const IS_HIDDEN: &str = "(age(transaction) <= (SELECT age(pg_snapshot_xmax(pg_current_snapshot())::xid)) \
+    OR transaction IN (SELECT running::xid FROM pg_snapshot_xip(pg_current_snapshot()) AS running))";
+
 /// Counts the prepared transactions of other clusters than the one with the prefix `$2`. Considers only names that
 /// Pactum writes.
 const OTHERS: &str = "SELECT split_part(gid, ':', 2), count(*), \
@@ -114,7 +119,7 @@ pub(crate) async fn these(
     let look = async {
         let session = control.session();
         let names: Vec<String> = questions.iter().map(|question| question.name.to_string()).collect();
-        let sql = Sql::default().text(PREPARED).text("gid = ANY($1)");
+        let sql = Sql::default().text(PREPARED).text("gid = ANY($1) AND ").text(IS_HIDDEN);
         let rows = sqlx::query(sql.trusted()).bind(names).fetch_all(&mut *session).await?;
         let prepared = held(session, &rows).await?;
         let mut found = findings(session, prepared).await?;

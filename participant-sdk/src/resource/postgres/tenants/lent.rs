@@ -8,7 +8,7 @@ use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
 use super::servers::Servers;
 use super::tenant::Tenant;
-use crate::resource::backlog::Listing as _;
+use crate::resource::database::Database as _;
 use crate::resource::postgres::branch::client_session::LentResource;
 use crate::resource::postgres::sessions::lock_waits::behind_prepared;
 use crate::session::resource::HookError;
@@ -77,20 +77,20 @@ impl LentResource {
 
     /// Fails if the database is known to be down.
     pub fn check_available(&self) -> BoxFuture<'static, Result<(), Arc<str>>> {
-        let availability = self.availability();
+        let availability = self.inner.availability();
         Box::pin(async move { availability.check().await })
     }
 
     /// Returns the database's outage, once there is one.
     pub fn outage(&self) -> BoxFuture<'static, Arc<str>> {
-        let availability = self.availability();
+        let availability = self.inner.availability();
         Box::pin(async move { availability.outage().await })
     }
 
     /// The server processes that wait for a lock of a prepared branch, each with that branch's transaction.
     pub fn waiting_for_prepared(&self) -> BoxFuture<'_, Vec<(i32, Gid)>> {
         Box::pin(async move {
-            let listed = self.availability().unless_down(behind_prepared(&self.inner)).await;
+            let listed = self.inner.availability().unless_down(behind_prepared(&self.inner)).await;
             listed.ok().and_then(Result::ok).unwrap_or_default()
         })
     }

@@ -1,0 +1,41 @@
+//! The coordinators that an application asks about transactions of others.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use pactum_core::id::{Cluster, TransactionId};
+
+use super::{Pactum, Shared};
+use crate::error::Unreachable;
+use crate::resource::waiting::coordinators::Coordinators;
+use crate::transport::ask_any::Candidates;
+
+impl Shared {
+    /// The owner of this transaction, and then the other connected coordinators.
+    pub(super) fn candidates(&self, id: &TransactionId) -> Result<Candidates, Unreachable> {
+        let connected = self.pipelines().iter().filter(|pipeline| pipeline.is_up()).count();
+        let candidates: Candidates = (0..connected)
+            .filter_map(|skipped| self.choose(id, skipped))
+            .filter_map(|pipeline| Some((pipeline.address().to_owned(), pipeline.connection()?)))
+            .collect();
+        if candidates.is_empty() { Err(self.unreachable()) } else { Ok(candidates) }
+    }
+}
+
+impl Coordinators for Pactum {
+    fn cluster(&self) -> Option<Cluster> {
+        Pactum::cluster(self)
+    }
+
+    fn patience(&self) -> Duration {
+        Pactum::patience(self)
+    }
+
+    fn candidates(&self, id: &TransactionId) -> Result<Candidates, Unreachable> {
+        self.shared.candidates(id)
+    }
+
+    fn stalled_by(&self, id: TransactionId) -> BoxFuture<'_, Option<String>> {
+        Pactum::stalled_by(self, id)
+    }
+}

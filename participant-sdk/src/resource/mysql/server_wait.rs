@@ -1,0 +1,116 @@
+//! Lets a transaction catch up when it borrows a connection. A borrow cannot await, so the server waits instead.
+//!
+//! A loop is sent ahead of the service's statement. No expression can list the prepared branches, so a task applies the
+//! [rule](crate::resource::waiting) and then ends the loop. The two sessions signal with user locks that have a random name:
+//!
+//! ```text
+//! the branch:  takes "waits" ── sleeps until "go" is taken ───────── frees "waits" ── runs the statement
+//! the task:    catches up ── sees "waits", takes "go", asks for "waits" ── gets it, frees both
+//! ```
+//!
+//! A time limit or `KILL QUERY` can end the loop early without an error. So the branch votes yes only if the task has seen it end.
+
+use std::sync::Arc;
+
+use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_timers::sdk::CATCH_UP_ANSWER;
+use sqlx::MySqlConnection;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::sql::{Sql, is_on, send};
+use super::state::Inner;
+use crate::context::Context;
+use crate::context::sightings::Used;
+use crate::resource::limits::prompt;
+use crate::resource::waiting::ahead::{clear_the_way, send_ahead};
+use crate::resource::waiting::in_transaction::wait_or_abort;
+use crate::resource::waiting::pause;
+use crate::session::resource::HookError;
+
+/// Each sleep takes a quarter of the time so far, from half a millisecond to 0.1 s. The loop has 1000 rounds.
+const SLEEP: &str = "SLEEP(LEAST(0.1, 0.0005 + ABS(TIMESTAMPDIFF(MICROSECOND, NOW(6), SYSDATE(6))) / 4e6))";
+
+/// A loop that was sent.
+#[derive(Debug)]
+pub(super) struct ServerWait(oneshot::Receiver<()>);
+
+impl ServerWait {
+    /// Returns `None` if the loop cannot be sent now.
+    pub(super) fn send(
+        inner: &Arc<Inner>,
+        connection: &mut MySqlConnection,
+        context: &Context,
+        used: Used,
+    ) -> Option<Self> {
+        let runtime = Handle::try_current().ok()?;
+        if !clear_the_way(connection, context.time_left()) {
+            return None;
+        }
+
+        let ticket: u64 = rand::random();
+        let sql =
+            waits(Sql::default().text("DO GET_LOCK("), ticket).text(", 0), BENCHMARK(1000, IF(IS_FREE_LOCK(");
+        let sql = go(sql, ticket).text("), ").text(SLEEP).text(", 0)), RELEASE_LOCK(");
+        send_ahead(send(connection, waits(sql, ticket).text(")")));
+
+        let (ended, has_ended) = oneshot::channel();
+        runtime.spawn(end_when_caught_up(Arc::clone(inner), context.clone(), used, ticket, ended));
+        Some(Self(has_ended))
+    }
+
+    /// Call this once the server has answered the loop.
+    ///
+    /// # Errors
+    /// The loop may have ended before the transaction had caught up. The branch must vote no.
+    pub(super) async fn confirm(self) -> Result<(), AbortReason> {
+        match timeout(CATCH_UP_ANSWER.get(), self.0).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(AbortReason::new(
+                AbortKind::LockTimeout,
+                "its wait for the commits of others was interrupted",
+            )),
+        }
+    }
+}
+
+async fn end_when_caught_up(
+    inner: Arc<Inner>,
+    context: Context,
+    used: Used,
+    ticket: u64,
+    ended: oneshot::Sender<()>,
+) {
+    wait_or_abort(&inner, &context, used).await;
+
+    // The loop may not have reached the server yet.
+    let began = Instant::now();
+    while !signal(&inner, ticket).await.unwrap_or(false) {
+        if ended.is_closed() && began.elapsed() >= CATCH_UP_ANSWER.get() {
+            return;
+        }
+        pause(began).await;
+    }
+    ended.send(()).ok();
+}
+
+/// Returns whether the loop was running, and has ended.
+async fn signal(inner: &Inner, ticket: u64) -> Result<bool, HookError> {
+    let sql = waits(Sql::default().text("SELECT IF(IS_FREE_LOCK("), ticket).text("), 0, IF(GET_LOCK(");
+    let sql = waits(go(sql, ticket).text(", 0), GET_LOCK("), ticket).text(", 1), 0)); DO RELEASE_LOCK(");
+    let sql = waits(go(sql, ticket).text("), RELEASE_LOCK("), ticket).text(")");
+
+    let mut control = inner.looking().or(inner.ending()).acquire().await?;
+    let rows = prompt(send(control.session(), sql)).await;
+    let has_ended = rows.and_then(|rows| is_on(rows.first().ok_or(sqlx::Error::RowNotFound)?, 0));
+    Ok(control.conclude(has_ended, "ending the wait of a branch")?)
+}
+
+fn waits(sql: Sql, ticket: u64) -> Sql {
+    sql.text("'pactum:waits:").splice(&ticket).text("'")
+}
+
+fn go(sql: Sql, ticket: u64) -> Sql {
+    sql.text("'pactum:go:").splice(&ticket).text("'")
+}

@@ -1,0 +1,193 @@
+//! The [waiting rule](pactum_core::catch_up), for every kind of database and every caller.
+//!
+//! | Question | Where |
+//! |---|---|
+//! | When must a transaction wait? | `context/sightings.rs` |
+//! | For which branches, and how long? | this file, with `backlog.rs` and `waiting/coordinators.rs` |
+//! | What does a failed wait mean for a transaction? | `waiting/in_transaction.rs` |
+//! | How does a borrow wait, which cannot await? | `waiting/ahead.rs`, and `server_wait.rs` of each database |
+
+pub(super) mod ahead;
+pub(crate) mod coordinators;
+pub(super) mod in_transaction;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use pactum_core::catch_up::{Sight, must_wait};
+use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
+use pactum_core::snapshot::Standing;
+use pactum_timers::sdk::{CATCH_UP, CATCH_UP_ANSWER, CATCH_UP_LINGERS};
+use tokio::time::{Instant, sleep};
+
+use self::coordinators::{Coordinators, decided, enlisted, hidden};
+use super::backlog::{Branches, Decided, Entries, Entry, Listing};
+use crate::context::sightings::Used;
+use crate::session::resource::HookError;
+
+/// A database may lack rows of a transaction that the program has seen elsewhere. Write nothing that depends on them.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CatchUpError {
+    /// A branch waits for a part that is down, or has not ended within 10 s.
+    #[error("{resource} is behind: the branch {branch} is still prepared, and {problem}. See `pactum tx show {}`", branch.id.gid)]
+    Behind {
+        /// The database.
+        resource: ResourceName,
+        /// The name under which it is prepared.
+        branch: Box<PreparedName>,
+        /// What is known of its transaction, for people.
+        problem: String,
+    },
+    /// The database is down, or did not list its branches within that time.
+    #[error("{resource} may be behind, and does not list its prepared branches: {problem}")]
+    Database {
+        /// Its name.
+        resource: ResourceName,
+        /// The cause, for people.
+        problem: String,
+    },
+}
+
+type Awaited = BTreeMap<PreparedName, Entry>;
+
+/// One wait of one program.
+pub(crate) struct Wait<'a> {
+    pub(crate) coordinators: &'a dyn Coordinators,
+    pub(crate) database: &'a dyn Listing,
+    /// `None` if the program waits for all decided branches.
+    pub(crate) used: Option<Used>,
+}
+
+impl Wait<'_> {
+    /// Returns how long it has waited for branches, which is usually zero.
+    pub(crate) async fn run(self) -> Result<Duration, CatchUpError> {
+        let began = Instant::now();
+        let mut awaited = Awaited::clone(&*self.look(began).await?);
+        let (mut waited, mut next_review) = (Duration::ZERO, began);
+        loop {
+            // Most commits end sooner than a review would.
+            if Instant::now() >= next_review && awaited.values().any(lingers) {
+                Box::pin(self.review(&mut awaited, began)).await?;
+                next_review = Instant::now() + CATCH_UP_LINGERS.get();
+            }
+            if awaited.is_empty() {
+                return Ok(waited);
+            }
+
+            pause(began).await;
+            let entries = self.look(began).await?;
+            awaited = awaited
+                .into_keys()
+                .filter_map(|name| entries.get(&name).cloned().map(|entry| (name, entry)))
+                .collect();
+            waited = began.elapsed();
+        }
+    }
+
+    /// Stops waiting for the commits that the program cannot have seen. Fails if another one will not end in time.
+    async fn review(&self, awaited: &mut Awaited, began: Instant) -> Result<(), CatchUpError> {
+        if let Some(used) = &self.used {
+            self.forget_unseen(awaited, self.databases_of(used).await).await;
+        }
+        let oldest = awaited.iter().filter(|(_, entry)| lingers(entry)).min_by_key(|(_, entry)| entry.since);
+        let Some((name, entry)) = oldest else { return Ok(()) };
+
+        // The limit counts from the first program's wait. Otherwise each request would occupy a worker for that long.
+        let problem = if entry.since.min(began).elapsed() >= self.limit() {
+            Some(entry.decided.describe())
+        } else {
+            self.coordinators.stalled_by(name.id).await
+        };
+        let Some(problem) = problem else { return Ok(()) };
+        Err(CatchUpError::Behind {
+            resource: self.database.resource().clone(),
+            branch: Box::new(name.clone()),
+            problem,
+        })
+    }
+
+    /// `None` if they are not known, so that the program may have used any.
+    async fn databases_of(&self, used: &Used) -> Option<BTreeSet<ResourceName>> {
+        let mut databases = used.databases.clone();
+        if let Some(id) = used.services {
+            let of_services = enlisted(self.coordinators, id).await?;
+            databases.extend(of_services.into_iter().filter(|name| name != self.database.resource()));
+        }
+        Some(databases)
+    }
+
+    async fn forget_unseen(&self, awaited: &mut Awaited, used: Option<BTreeSet<ResourceName>>) {
+        // The caller of this service turns out to have used no other database.
+        if used.as_ref().is_some_and(BTreeSet::is_empty) {
+            return awaited.clear();
+        }
+
+        let is_used = |branch: &Branch| used.as_ref().is_none_or(|used| used.contains(&branch.resource));
+        let mut in_used = Branches::new();
+        for (name, entry) in &*awaited {
+            let branches =
+                entry.decided.branches().unwrap_or_default().iter().filter(|branch| is_used(branch));
+            in_used.extend(branches.map(|branch| (name.id, branch.clone())));
+        }
+        let hidden =
+            self.database.backlog().hidden(&in_used, |branches| hidden(self.coordinators, branches)).await;
+
+        awaited.retain(|name, entry| {
+            let sight = |branch: &Branch| match branch {
+                _ if !is_used(branch) => Sight::NotUsed,
+                _ if hidden.contains(&(name.id, branch.id)) => Sight::Hidden,
+                _ => Sight::Possible,
+            };
+            let sights: Option<Vec<Sight>> =
+                entry.decided.branches().map(|all| all.iter().map(sight).collect());
+            let standing = match entry.decided {
+                Decided::Commit(_) => Standing::Committed,
+                Decided::Perhaps(_) => Standing::Unclear,
+            };
+            must_wait(standing, sights.as_deref())
+        });
+    }
+
+    async fn look(&self, began: Instant) -> Result<Entries, CatchUpError> {
+        let ask = |ids: Vec<TransactionId>, with_branches| async move {
+            decided(self.coordinators, &ids, with_branches).await
+        };
+        let availability = self.database.reachability();
+        let problem = loop {
+            let looking = Box::pin(self.database.backlog().look(|| self.prepared(), ask));
+            match availability.unless_down(looking).await {
+                Ok(Ok(entries)) => return Ok(entries),
+                Ok(Err(_)) if began.elapsed() < self.limit() => pause(began).await,
+                Ok(Err(error)) => break error.to_string(),
+                Err(outage) => break outage.to_string(),
+            }
+        };
+        Err(CatchUpError::Database { resource: self.database.resource().clone(), problem })
+    }
+
+    /// How long to wait while no part is known to be down.
+    fn limit(&self) -> Duration {
+        CATCH_UP.get().max(self.coordinators.patience())
+    }
+
+    /// Without the branches of other clusters, of which our log knows nothing.
+    async fn prepared(&self) -> Result<Vec<PreparedName>, HookError> {
+        let mut prepared = self.database.prepared().await?;
+        if let Some(cluster) = self.coordinators.cluster() {
+            prepared.retain(|name| name.cluster == cluster);
+        }
+        Ok(prepared)
+    }
+}
+
+/// Whether a branch is worth a review. Until its branches are known, a commit may turn out to be of no concern to the program.
+fn lingers(entry: &Entry) -> bool {
+    !matches!(entry.decided, Decided::Commit(None))
+        || entry.since.elapsed() >= CATCH_UP_ANSWER.get().min(CATCH_UP.get())
+}
+
+/// The longer a wait has lasted, the less often it looks.
+pub(super) async fn pause(began: Instant) {
+    sleep((began.elapsed() / 4).clamp(Duration::from_millis(1), Duration::from_millis(100))).await;
+}

@@ -1,0 +1,87 @@
+//! The waits that a transaction makes by itself.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
+use tokio::time::timeout_at;
+
+use super::{CatchUpError, Wait};
+use crate::context::Context;
+use crate::context::sightings::{HeldDatabase, Used, WaitPoint};
+use crate::resource::database::Database;
+use crate::resource::errors::BranchError;
+
+/// Waits before work in this database, if the transaction has turned to it.
+///
+/// # Errors
+/// The work must not begin. The transaction has read no old rows, so it may go on without that work.
+pub(in crate::resource) async fn catch_up<D: Database>(
+    database: &Arc<D>,
+    context: &Context,
+) -> Result<(), BranchError> {
+    let clock = context.sightings_clock();
+    let Some(used) = context.unseen(database.name(), WaitPoint::Await) else { return Ok(()) };
+
+    // Other programs share the queries of this wait. In a task, these go on even if this future is dropped or no longer polled.
+    let waiting = tokio::spawn(wait(Arc::clone(database), context, used));
+    let stopped = || BranchError::NoConnection { message: Arc::from("the runtime is shutting down") };
+    waiting.await.unwrap_or_else(|_| Err(stopped()))?;
+    context.caught_up(database.name(), clock);
+    Ok(())
+}
+
+/// Waits for a statement that the server holds back. That statement runs afterwards in any case, so a failed wait aborts the
+/// transaction.
+pub(in crate::resource) async fn wait_or_abort<D: Database>(
+    database: &Arc<D>,
+    context: &Context,
+    used: Used,
+) {
+    if let Err(error) = wait(Arc::clone(database), context, used).await {
+        abort(context, &error);
+    }
+}
+
+impl<D: Database> HeldDatabase for D {
+    fn catch_up_or_abort(self: Arc<Self>, context: Context) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            if let Err(error) = catch_up(&self, &context).await {
+                abort(&context, &error);
+            }
+        })
+    }
+}
+
+fn wait<D: Database>(
+    database: Arc<D>,
+    context: &Context,
+    used: Used,
+) -> BoxFuture<'static, Result<(), BranchError>> {
+    let deadline = context.deadline().into();
+    Box::pin(async move {
+        let enlister = database.enlister().ok_or(BranchError::NotStarted)?;
+        let wait = Wait { coordinators: &enlister, database: &*database, used: Some(used) };
+        match timeout_at(deadline, wait.run()).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(CatchUpError::Database { problem, .. })) => {
+                Err(BranchError::NoConnection { message: problem.into() })
+            }
+            Ok(Err(behind)) => {
+                Err(BranchError::Ended(AbortReason::caused_by(AbortCause::Outage, &behind.to_string())))
+            }
+            Err(_elapsed) => Err(BranchError::DeadlinePassed),
+        }
+    })
+}
+
+fn abort(context: &Context, error: &BranchError) {
+    context.interrupt_for(match error {
+        BranchError::Ended(reason) => reason.clone(),
+        BranchError::NoConnection { message } => AbortReason::caused_by(AbortCause::Outage, message),
+        BranchError::DeadlinePassed => error.reason(AbortKind::Deadline),
+        BranchError::NotStarted | BranchError::NotBegun { .. } | BranchError::NotEnlisted(_) => {
+            error.reason(AbortKind::LocalFailure)
+        }
+    });
+}
