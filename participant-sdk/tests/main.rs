@@ -23,3 +23,5 @@ mod proxy;
 mod released_interface;
 mod released_names;
 mod script;
+#[cfg(feature = "all-tests")]
+mod waiting;

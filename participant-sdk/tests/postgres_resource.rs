@@ -2,7 +2,7 @@
 
 #[cfg(feature = "embedded")]
 mod at_commit;
-mod bank;
+pub(crate) mod bank;
 mod begin;
 mod checks;
 mod contract;

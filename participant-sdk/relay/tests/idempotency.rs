@@ -81,7 +81,9 @@ async fn a_key_belongs_to_one_scope_and_one_request_until_it_expires() {
 #[tokio::test]
 async fn what_fails_or_is_over_a_limit_stores_nothing() {
     let (shop, a) = (open().await, key("a"));
-    for key in [key(""), key("\0"), key(&"x".repeat(257)), key("a").keep(std::time::Duration::ZERO)] {
+    for key in
+        [key(""), key("\"\""), key("\0"), key(&"x".repeat(257)), key("a").keep(std::time::Duration::ZERO)]
+    {
         let error = order(&shop, key).await.unwrap_err();
         assert!(matches!(error.downcast_ref(), Some(KeyError::Invalid(_))), "{error:?}");
     }
@@ -92,7 +94,13 @@ async fn what_fails_or_is_over_a_limit_stores_nothing() {
     assert_eq!(failed.await.unwrap_err().to_string(), "sold out");
     let claim = "SELECT pactum_participant.claim_key('me', 'a', '');";
     let store = "SELECT pactum_participant.store_result('me', 'a', '')";
-    for (sql, words) in [(claim, "has no result"), (&claim.repeat(2), "already"), (store, "not claimed")] {
+    let quoted = r#"SELECT pactum_participant.claim_key('me', '""', '')"#;
+    for (sql, words) in [
+        (quoted, "is refused"),
+        (claim, "has no result"),
+        (&claim.repeat(2), "already"),
+        (store, "not claimed"),
+    ] {
         assert!(shop.sql(sql).await.unwrap_err().to_string().contains(words), "{sql}");
     }
     order(&shop, a).await.unwrap();

@@ -1,5 +1,5 @@
 //! Notices a task that was given a clone of a closure's context, has begun work, and still runs when the closure returns. That
-//! happens if the closure gives the task up at a timeout. The first half of the task's work must not commit.
+//! happens if the closure gives the task up at a timeout. The first half of the task's work must not commit in strict mode.
 //!
 //! A task that is wrapped in `with` needs none of this, since `running.rs` sees its end. Of any other task, only its clone of the
 //! context can be seen. So such a task counts as running for as long as that clone exists.
@@ -83,7 +83,7 @@ impl Enlisted {
     /// The closure has returned. This counts as a conflict, because a task that sends its result through a channel ends a moment
     /// after the closure has got that result, and will probably be in time in the next run.
     pub(super) fn refuse_running_tasks(&mut self) {
-        if self.broken.is_none() && self.tasks.iter().any(Exists::get) {
+        if self.uses.is_strict && self.broken.is_none() && self.tasks.iter().any(Exists::get) {
             self.spoilt = true;
             self.break_for(AbortReason::new(AbortKind::LockTimeout, STILL_RUNNING));
         }

@@ -471,7 +471,10 @@ impl<D: Database> Drop for Branch<D> {
         let Some(mut work) = self.take_work() else { return };
         match &self.global {
             Some((context, _))
-                if context.is_in_bare_task() && !work.local.is_read_only() && work.local.is_interrupted() =>
+                if self.access.is_some()
+                    && context.is_in_bare_task()
+                    && !work.local.is_read_only()
+                    && work.local.is_interrupted() =>
             {
                 context.spoil("a task that was given the transaction was aborted during a statement");
             }

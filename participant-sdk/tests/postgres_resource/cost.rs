@@ -110,12 +110,12 @@ async fn cost_of_a_transfer(at_commit: bool) -> Cost {
 }
 
 /// Each branch has a round trip for its begin, its work, its check, its PREPARE or COMMIT, and its return to the pool. The
-/// eleventh is the COMMIT PREPARED.
+/// eleventh is the COMMIT PREPARED, and the twelfth lists the prepared branches at the turn to the second database.
 #[tokio::test]
 async fn a_transfer_on_connections_of_sqlx() {
     assert_eq!(
         cost_of_a_transfer(false).await,
-        Cost { round_trips: 11, statements: 37, unprepared_queries: 3 }
+        Cost { round_trips: 12, statements: 38, unprepared_queries: 3 }
     );
 }
 

@@ -2,11 +2,13 @@
 
 mod handlers;
 mod late;
+mod lessons;
 mod notify;
 mod order;
 mod owner;
 mod runs;
 mod strict;
+mod tasks;
 
 use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource};
 use sqlx::Executor as _;

@@ -102,8 +102,13 @@ impl Stage {
         let mut how = String::new();
         for serial in program.serial_orders() {
             self.rival.reset(program).await?;
-            let local = self.nested.run(&serial).await?;
-            let expected = self.rival.effect().await?;
+            let mut local = self.nested.run(&serial, false).await?;
+            let mut expected = self.rival.effect().await?;
+            if local.may_run_again && effect != expected {
+                self.rival.reset(program).await?;
+                local = self.nested.run(&serial, true).await?;
+                expected = self.rival.effect().await?;
+            }
             match &answer {
                 Answer::Committed if local.commits && effect == expected => {
                     return Ok(Verdict::Right("combined_committed"));

@@ -22,6 +22,8 @@ pub(super) struct Ending {
     pub(super) commits: bool,
     /// It does something that the guide lists as refused in strict mode.
     pub(super) may_be_refused: bool,
+    /// A call with the program's own headers gets past statements that wait, so Pactum may abort the first run.
+    pub(super) may_run_again: bool,
 }
 
 /// Why a run ends early.
@@ -61,6 +63,7 @@ struct Run {
     is_called: bool,
     /// With Pactum, statements of `at_commit` would not have run yet.
     statements_wait: bool,
+    overtakes_statements: bool,
     may_be_refused: bool,
 }
 
@@ -75,13 +78,19 @@ impl Nested {
         Ok(Self { connections, rival })
     }
 
-    pub(super) async fn run(&mut self, program: &Program) -> anyhow::Result<Ending> {
+    /// With `aborts_first`, the first run is rolled back at its end, as after a conflict.
+    pub(super) async fn run(&mut self, program: &Program, mut aborts_first: bool) -> anyhow::Result<Ending> {
         loop {
             self.rival.note_run().await?;
             let mut run = Run::default();
             let worked = self.perform(program, &program.steps, &mut run).await;
-            let ending =
-                Ending { commits: worked.is_ok() && !program.fails, may_be_refused: run.may_be_refused };
+            let worked =
+                if std::mem::take(&mut aborts_first) { worked.and(Err(Stop::Conflict)) } else { worked };
+            let ending = Ending {
+                commits: worked.is_ok() && !program.fails,
+                may_be_refused: run.may_be_refused,
+                may_run_again: run.overtakes_statements,
+            };
             self.end(run, ending.commits).await?;
             match worked {
                 Ok(()) | Err(Stop::WriteInReader) => return Ok(ending),
@@ -177,7 +186,7 @@ impl Run {
     /// Follows the list of refusals in `docs/sdk.md`.
     fn look_for_refusal(&mut self, program: &Program, step: &Step) {
         // Only a call with the program's own headers gets past statements that wait.
-        self.may_be_refused |= self.is_called && self.statements_wait;
+        self.overtakes_statements |= self.is_called && self.statements_wait;
         match *step {
             Step::Begin { database, .. } => {
                 self.may_be_refused |= self.branch(database).is_some();

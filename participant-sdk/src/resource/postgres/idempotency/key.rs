@@ -33,7 +33,11 @@ impl Key {
         let mut request = serde_json::to_value(request).map_err(KeyError::json)?;
         // A hash map has another order each time.
         request.sort_all_objects();
-        let (scope, name) = (scope.to_string(), key.to_string());
+        let (scope, mut name) = (scope.to_string(), key.to_string());
+        // An empty header may arrive quoted or repeated. Functions that older versions have installed refuse only an empty key.
+        if name.trim_matches(['"', '\'', '\\', ',', ' ', '\t']).is_empty() {
+            name.clear();
+        }
         Ok(Self { scope, name, request: request.to_string(), keep: None, options: BeginOptions::new() })
     }
 

@@ -26,6 +26,7 @@ DECLARE
     earlier pactum_participant.inbox;
     problem text := CASE
         WHEN (octet_length(key) BETWEEN 1 AND 256) IS NOT TRUE THEN 'it must have 1 to 256 bytes'
+        WHEN btrim(key, E'"''\\, \t') = '' THEN 'it must have more than quotes, commas and blanks'
         WHEN (octet_length(scope) BETWEEN 1 AND 256) IS NOT TRUE THEN 'its scope must have 1 to 256 bytes'
         WHEN request IS NULL THEN 'its request must not be NULL'
         WHEN keep NOT BETWEEN '1 second' AND '366 days' THEN 'it can be kept for 1 second to 366 days'

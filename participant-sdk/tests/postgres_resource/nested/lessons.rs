@@ -1,0 +1,79 @@
+//! Closures whose first run shows that the SDK must begin their work in another way.
+
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use pactum::resource::BeginOptions;
+use pactum::{Statement, WithTransaction as _};
+
+use super::*;
+
+const SET_LEVEL: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+
+impl Shop {
+    async fn read(&self, tx: &Context, options: BeginOptions, statements: &[&'static str]) -> Done {
+        let mut reader = self.resources[OUTER].begin_with(tx, options.read_only()).await?;
+        for sql in statements {
+            reader.execute(*sql).await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the work as a closure of the application, and then as one of a called service.
+    async fn here_and_called(&self, work: impl AsyncFn(Context) -> Done) {
+        self.pactum.atomic(|tx| work(tx)).await.unwrap();
+        self.pactum.atomic(|_| self.call(500, self.pactum.participate(|tx| work(tx)))).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_reader_can_set_its_transaction_and_a_writer_can_follow() {
+    let shop = Shop::strict().await;
+    shop.banks[OUTER].run(INSERT).await;
+    for set in [SET_LEVEL, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE"] {
+        for writes_in in [INNER, OUTER] {
+            let work = async |tx| {
+                shop.read(&tx, BeginOptions::new(), &[set, "TABLE ledger"]).await?;
+                shop.helper(writes_in, &tx, ADD).await
+            };
+            shop.here_and_called(work).await;
+        }
+    }
+    assert_eq!(shop.amounts(OUTER).await, [4]);
+}
+
+#[tokio::test]
+async fn such_a_reader_still_cannot_write() {
+    let shop = Shop::strict().await;
+    let done = shop.pactum.atomic(async |tx| shop.read(&tx, BeginOptions::new(), &[SET_LEVEL, INSERT]).await);
+    shop.assert_refused(done.await, "read-only has written").await;
+}
+
+#[tokio::test]
+async fn a_writer_that_inherits_a_level_outlasts_many_conflicts() {
+    let shop = Shop::strict().await;
+    shop.banks[OUTER].run(INSERT).await;
+    let runs = AtomicU32::new(0);
+    let work = async |tx| {
+        shop.read(&tx, BeginOptions::new().repeatable_read(), &["TABLE ledger"]).await?;
+        if runs.fetch_add(1, Relaxed) % 8 < 7 {
+            shop.banks[OUTER].run(ADD).await;
+        }
+        shop.helper(OUTER, &tx, ADD).await
+    };
+    shop.here_and_called(work).await;
+    assert_eq!(shop.amounts(OUTER).await, [16]);
+}
+
+#[tokio::test]
+async fn a_call_with_a_header_by_hand_sees_the_statements_of_at_commit() {
+    let shop = Shop::strict().await;
+    let done = shop.pactum.atomic(async |tx| -> Done {
+        shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
+        let called = Context::parse(&tx.header_value())?;
+        shop.joined(ADD).with(&called).await?;
+        tx.record_response(&called.response_headers());
+        Ok(())
+    });
+    done.await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [1]);
+}

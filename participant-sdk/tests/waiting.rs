@@ -1,0 +1,312 @@
+//! The waiting rule at each point where a transaction can turn to another database. A rival adds a row to `counter` and to
+//! `locks`, and is stopped in the middle of its commit. A program then uses `locks`, and must find the row in `counter`.
+
+mod gate;
+
+use std::time::Duration;
+
+use diesel_async::SimpleAsyncConnection as _;
+use diesel_async::pooled_connection::AsyncDieselConnectionManager;
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use pactum::resource::BeginOptions;
+use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource, Statement};
+use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_timers::NEVER;
+use pactum_timers::sdk::CATCH_UP;
+use sea_orm::ConnectionTrait as _;
+use sqlx::{Connection as _, Executor as _};
+use tower::{Layer as _, ServiceExt as _};
+
+use self::gate::{Gate, State};
+use crate::postgres_resource::bank::{Bank, pool};
+
+const TABLE: &str = "CREATE TABLE marks (mark INT)";
+const MARK: &str = "INSERT INTO marks VALUES (1)";
+const CLEAR: &str = "DELETE FROM marks";
+const TOUCH: &str = "SELECT 1";
+
+/// Fails in every kind of database unless the rival's row is visible, because its subquery then has two rows.
+const FIND: &str =
+    "SELECT (SELECT 1 UNION ALL SELECT 2 FROM (SELECT count(*) AS n FROM marks) AS found WHERE n = 0)";
+
+/// A program that does not wait has this long to show it.
+const HEAD_START: Duration = Duration::from_millis(120);
+
+type Done = Result<(), BoxError>;
+
+/// Runs a statement in a branch of its own in `counter`.
+type Helper = Box<dyn Fn(Context, &'static str) -> LocalBoxFuture<'static, Done>>;
+
+/// Where the rival is stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rival {
+    Undecided,
+    DecidedAndHidden,
+    CommittedInLocks,
+}
+
+struct Stage {
+    pactum: Pactum,
+    locks: PostgresResource,
+    gate: Gate,
+    in_counter: Helper,
+}
+
+impl Stage {
+    async fn start() -> Self {
+        CATCH_UP.set(NEVER);
+        let pactum = Pactum::embedded_strict(Bank::open().await.url).await.unwrap();
+        let locks = pactum.postgres("locks", pool(&database().await, 4)).await.unwrap();
+        let gate = Gate::new();
+        pactum.attach(gate.clone()).await.unwrap();
+        Self { pactum, locks, gate, in_counter: Box::new(|_, _| unreachable!("each test adds its counter")) }
+    }
+
+    async fn in_locks(&self, tx: &Context, sql: &'static str) -> Done {
+        self.locks.begin(tx).await?.execute(sql).await?;
+        Ok(())
+    }
+
+    /// Runs `meanwhile` while the rival is stopped.
+    async fn beside(&self, rival: Rival, meanwhile: LocalBoxFuture<'_, Done>) -> Done {
+        self.pactum.atomic(|tx| (self.in_counter)(tx, CLEAR)).await?;
+        self.gate.state.send_replace(if rival == Rival::Undecided {
+            State::StopsVote
+        } else {
+            State::StopsCommit
+        });
+        let commit = self.pactum.atomic(async |tx| -> Done {
+            (self.in_counter)(tx.clone(), MARK).await?;
+            if rival == Rival::CommittedInLocks {
+                self.gate.enlist(&tx).await;
+            }
+            self.in_locks(&tx, MARK).await?;
+            self.gate.enlist(&tx).await;
+            Ok(())
+        });
+        let disturbed = async {
+            self.gate.until(State::Reached).await;
+            let done = meanwhile.await;
+            self.gate.state.send_replace(State::Open);
+            done
+        };
+        let (committed, done) = tokio::join!(commit, disturbed);
+        committed.unwrap();
+        done
+    }
+
+    /// The program's last statement, which it gets as an argument, waits only for a rival that it can have seen.
+    async fn check(&self, what: &str, program: impl AsyncFn(Context, &'static str) -> Done) {
+        self.check_boxed(what, &|tx, sql| program(tx, sql).boxed_local()).await;
+    }
+
+    async fn check_boxed<'a>(
+        &self,
+        what: &str,
+        program: &dyn Fn(Context, &'static str) -> LocalBoxFuture<'a, Done>,
+    ) {
+        let run = |sql| self.pactum.atomic(move |tx| program(tx, sql));
+        let open_soon = async {
+            tokio::time::sleep(HEAD_START).await;
+            self.gate.state.send_replace(State::Open);
+        };
+        let finding = async { tokio::join!(run(FIND), open_soon).0 };
+        self.beside(Rival::CommittedInLocks, finding.boxed_local()).await.expect(what);
+
+        for rival in [Rival::Undecided, Rival::DecidedAndHidden] {
+            let done = self.beside(rival, run(TOUCH).boxed_local()).await;
+            done.unwrap_or_else(|error| panic!("{what}, beside {rival:?}: {error}"));
+        }
+    }
+}
+
+async fn database() -> String {
+    let bank = Bank::open().await;
+    bank.run(TABLE).await;
+    bank.url
+}
+
+/// Calls a handler through both layers.
+async fn call(handler: impl Future<Output = Done>) -> Done {
+    let mut handler = Some(Box::pin(handler));
+    let service = tower::service_fn(|_: http::Request<()>| {
+        handler.take().unwrap().map(|done| done.map(http::Response::new))
+    });
+    ContextLayer::client()
+        .layer(ContextLayer::server().layer(service))
+        .oneshot(http::Request::new(()))
+        .await?;
+    Ok(())
+}
+
+/// Makes a resource the stage's counter. `$send` is its driver's method for a statement.
+macro_rules! set_counter {
+    ($stage:ident, $counter:ident, $send:ident) => {
+        let resource = $counter.clone();
+        $stage.in_counter = Box::new(move |tx, sql| {
+            let resource = resource.clone();
+            Box::pin(async move { Ok(resource.begin(&tx).await?.$send(sql).await.map(drop)?) })
+        });
+    };
+}
+
+/// The turns whose wait depends on the driver.
+macro_rules! check_borrows {
+    ($stage:ident, $counter:ident, $send:ident) => {
+        set_counter!($stage, $counter, $send);
+        let usual = BeginOptions::new();
+        for (what, options, is_used_before) in [
+            ("back to a connection at hand", usual, true),
+            ("to a connection without a snapshot", usual.repeatable_read(), false),
+            ("to a reader without a snapshot", usual.repeatable_read().read_only(), false),
+        ] {
+            let program = async |tx, sql| -> Done {
+                let branch = &mut $counter.begin_with(&tx, options).await?;
+                if is_used_before {
+                    branch.$send(TOUCH).await?;
+                }
+                $stage.in_locks(&tx, TOUCH).await?;
+                Ok(branch.$send(sql).await.map(drop)?)
+            };
+            $stage.check(what, program).await;
+        }
+    };
+}
+
+async fn with_sqlx() -> (Stage, PostgresResource) {
+    let mut stage = Stage::start().await;
+    let counter = stage.pactum.postgres("counter", pool(&database().await, 4)).await.unwrap();
+    set_counter!(stage, counter, execute);
+    (stage, counter)
+}
+
+#[tokio::test]
+async fn a_borrow_waits_with_sqlx() {
+    let (mut stage, counter) = with_sqlx().await;
+    check_borrows!(stage, counter, execute);
+}
+
+#[tokio::test]
+async fn a_borrow_waits_with_tokio_postgres() {
+    let (mut stage, url) = (Stage::start().await, database().await);
+    let manager = deadpool_postgres::Manager::new(url.parse().unwrap(), tokio_postgres::NoTls);
+    let pool = deadpool_postgres::Pool::builder(manager).build().unwrap();
+    let counter = stage.pactum.postgres_with("counter", pool, &url).await.unwrap();
+    check_borrows!(stage, counter, batch_execute);
+}
+
+#[tokio::test]
+async fn a_borrow_waits_with_diesel() {
+    let (mut stage, url) = (Stage::start().await, database().await);
+    let manager = AsyncDieselConnectionManager::<diesel_async::AsyncPgConnection>::new(&url);
+    let pool = diesel_async::pooled_connection::deadpool::Pool::builder(manager).build().unwrap();
+    let counter = stage.pactum.postgres_with("counter", pool, &url).await.unwrap();
+    check_borrows!(stage, counter, batch_execute);
+}
+
+#[tokio::test]
+async fn a_borrow_waits_with_sea_orm() {
+    let mut stage = Stage::start().await;
+    let connection = sea_orm::Database::connect(database().await).await.unwrap();
+    let counter = stage.pactum.sea_orm("counter", connection).await.unwrap();
+    check_borrows!(stage, counter, execute_unprepared);
+}
+
+#[tokio::test]
+async fn a_borrow_waits_with_mysql() {
+    for kind in MysqlKind::under_test() {
+        let (mut stage, server) = (Stage::start().await, MysqlServer::start(kind).unwrap());
+        sqlx::MySqlConnection::connect(&server.url(""))
+            .await
+            .unwrap()
+            .execute("CREATE DATABASE counter")
+            .await
+            .unwrap();
+        let pool = sqlx::MySqlPool::connect(&server.url("counter")).await.unwrap();
+        pool.execute(TABLE).await.unwrap();
+        let counter = stage.pactum.mysql("counter", pool).await.unwrap();
+        check_borrows!(stage, counter, execute);
+    }
+}
+
+#[tokio::test]
+async fn helpers_and_declared_statements_wait() {
+    let (stage, counter) = with_sqlx().await;
+    let first = async |tx, sql| {
+        stage.in_locks(&tx, TOUCH).await?;
+        (stage.in_counter)(tx, sql).await
+    };
+    stage.check("a first begin", first).await;
+
+    let after_reader = async |tx, sql| {
+        counter.begin_with(&tx, BeginOptions::new().read_only()).await?.execute(TOUCH).await?;
+        first(tx, sql).await
+    };
+    stage.check("a writer after a reader", after_reader).await;
+
+    let declared = async |tx, sql| -> Done {
+        stage.in_locks(&tx, TOUCH).await?;
+        Ok(counter.at_commit(&tx, Statement::new(sql)).await?)
+    };
+    stage.check("at_commit", declared).await;
+}
+
+#[tokio::test]
+async fn both_sides_of_a_call_wait() {
+    let (stage, counter) = with_sqlx().await;
+    let service = async |tx, sql| {
+        stage.in_locks(&tx, TOUCH).await?;
+        call(stage.pactum.participate(|tx| (stage.in_counter)(tx, sql))).await
+    };
+    stage.check("the called service", service).await;
+
+    let caller = async |tx, sql| -> Done {
+        let mut branch = counter.begin(&tx).await?;
+        let borrowed = &mut *branch;
+        call(stage.pactum.participate(async |tx| stage.in_locks(&tx, TOUCH).await)).await?;
+        Ok(borrowed.execute(sql).await.map(drop)?)
+    };
+    stage.check("a caller with a borrowed connection", caller).await;
+}
+
+#[tokio::test]
+async fn work_in_one_database_never_waits() {
+    let (stage, _) = with_sqlx().await;
+    let touch = |tx| (stage.in_counter)(tx, TOUCH);
+    let here_and_in_a_service = async {
+        stage.pactum.atomic(touch).await?;
+        stage.pactum.atomic(|_| call(stage.pactum.participate(touch))).await
+    };
+    stage.beside(Rival::CommittedInLocks, here_and_in_a_service.boxed_local()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_borrow_waits_behind_the_rollback_of_a_dropped_savepoint() {
+    let (stage, counter) = with_sqlx().await;
+    let program = async |tx, sql| -> Done {
+        let mut branch = counter.begin(&tx).await?;
+        branch.begin().await?.execute("SELECT 1 / 0").await.unwrap_err();
+        stage.in_locks(&tx, TOUCH).await?;
+        Ok(branch.execute(sql).await.map(drop)?)
+    };
+    stage.check("a dropped savepoint", program).await;
+}
+
+#[tokio::test]
+async fn after_a_wait_that_cannot_end_nothing_commits() {
+    let (stage, counter) = with_sqlx().await;
+    CATCH_UP.set(Duration::from_millis(100));
+    let ignores_errors = async {
+        let tx = stage.pactum.begin().await?;
+        let mut branch = counter.begin(tx.context()).await?;
+        let mut other = stage.locks.begin(tx.context()).await?;
+        other.execute(TOUCH).await?;
+        other.enlist().await?;
+        branch.execute(MARK).await.ok();
+        branch.enlist().await.ok();
+        Ok(tx.commit().or_fail().await?)
+    };
+    let error = stage.beside(Rival::CommittedInLocks, ignores_errors.boxed_local()).await.unwrap_err();
+    assert!(error.to_string().contains("counter is behind"), "{error}");
+}
