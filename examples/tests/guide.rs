@@ -182,8 +182,8 @@ fn the_guide_quotes_code_that_runs() {
         include_str!("guide.rs"),
         include_str!("../src/transfer/application.rs"),
         include_str!("../src/transfer/inventory.rs"),
-        include_str!("custom_resource.rs"),
-        include_str!("../src/custom_resource/resource.rs")
+        include_str!("full_resource.rs"),
+        include_str!("../src/full_resource/resource.rs")
     );
     crate::assert_quotes(include_str!("../../docs/sdk.md"), sources);
 }

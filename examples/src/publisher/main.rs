@@ -14,7 +14,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use pactum::{Pactum, Participant, Tls};
-use pactum_examples::custom_resource::FileResource;
+use pactum_examples::full_resource::FileResource;
 
 /// The file that is published.
 const FILE: &str = "menu.txt";

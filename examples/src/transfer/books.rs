@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use pactum_examples::custom_resource::FileResource;
+use pactum_examples::full_resource::FileResource;
 use sqlx::PgPool;
 
 use crate::application::{Answer, Order, PRICE};

@@ -1,10 +1,10 @@
 //! The ledger service, which charges accounts in its own database, and publishes invoices as files. The directory is a
-//! resource of our own, whose hooks are in `custom_resource`.
+//! resource of our own, whose hooks are in `full_resource`.
 
 use std::path::Path;
 
 use pactum::{Pactum, PostgresResource};
-use pactum_examples::custom_resource::FileResource;
+use pactum_examples::full_resource::FileResource;
 use sqlx::PgPool;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use pactum::resource::{BranchContext, Operation};
 use pactum::testing::{Fixture, contract};
-use pactum_examples::custom_resource::{FileResource, Publication};
+use pactum_examples::full_resource::{FileResource, Publication};
 
 /// The refused operation is larger than this.
 const CONTENT_BYTES_MAX: usize = 64;
@@ -134,7 +134,7 @@ fn a_name_that_leads_out_of_the_directory_is_refused() {
 
 #[test]
 fn the_example_shows_what_it_says() {
-    let output = Command::new(env!("CARGO_BIN_EXE_custom_resource")).output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_full_resource")).output().unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{}:\n{out}\n{err}", output.status);
     for line in [

@@ -3,7 +3,7 @@
 use pactum::resource::BranchContext;
 use pactum::{BranchId, CommitOrder, Pactum, Participant, Resource as _};
 use pactum_coordinator::{Config, Coordinator, Listeners, open_log};
-use pactum_examples::custom_resource::{FileResource, Publication};
+use pactum_examples::full_resource::{FileResource, Publication};
 
 const VERSIONS: [&str; 4] = ["notes", "draft", "proof", "final"];
 

@@ -1,5 +1,5 @@
 //! Publishes a file in two directories, or in neither. It shows how to write hooks for something that is not
-//! a database. Run it with `cargo run -p pactum-examples --bin custom_resource`.
+//! a database. Run it with `cargo run -p pactum-examples --bin full_resource`.
 //!
 //! Everything runs in this process: a coordinator with its log in a SQLite file, a participant for each
 //! directory, and the application. The hooks are in `resource.rs` and `store.rs`.
@@ -18,7 +18,7 @@ use anyhow::{Context as _, ensure};
 use pactum::observe::{Observer, Step};
 use pactum::{Gid, Outcome, Pactum, Participant, Transaction};
 use pactum_coordinator::{Config, Coordinator, Listeners, observe, open_log};
-use pactum_examples::custom_resource::FileResource;
+use pactum_examples::full_resource::FileResource;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
