@@ -60,6 +60,9 @@ LAYERS = {
     "repetitions": Layer("the variants, rounds and seeds that tests/run leaves out", "tests/checks/repetitions"),
     "ways_mutant": Layer("the suite finds faults that are put in", "tests/checks/ways_mutant"),
     "combined_mutant": Layer("its random programs find faults between features", "tests/checks/combined_mutant"),
+    "serial": Layer("concurrent programs with locks in any database", "tests/checks/serial --seed $SEED --rounds 200"),
+    "serial_mutant": Layer("those programs leave wrong rows without the waiting rule", "tests/checks/serial_mutant"),
+    "serial_released": Layer("what released SDKs got right stays right", "tests/checks/serial_released --seed $SEED"),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} --seed $SEED -o json"),
     "last_branch_gauntlet": Layer(
         "the same with the log in a bank's database", f"{GAUNTLET} last-branch --seed $SEED -o json"
@@ -122,6 +125,7 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages", "provider")},
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
+    **{name: LAYERS[name] for name in ("serial", "serial_released")},
     # At full size, a single gauntlet takes up to an hour.
     **{name: layer.shortened() for name, layer in LAYERS.items() if name.endswith("gauntlet")},
 }

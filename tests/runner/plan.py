@@ -29,7 +29,7 @@ GROUPS = {
     "conformance": ["*/conformance", "conformance/*"],
     "bench": ["cli/bench_*", "bench/*"],
     "cli": ["cli/*", "demo/*", "documents/*", "terminal/*"],
-    "ways": ["system/ways"],
+    "ways": ["system/ways", "system/serial"],
     "gauntlet": ["system/*gauntlet", "system/rolling_kill"],
     "system": ["system/*"],
     "examples": ["examples/*"],
@@ -50,7 +50,7 @@ SPLIT = ["cli/runbooks"]
 
 #: The tests of two lanes. All others wait.
 COMPUTES = ["checks/*", "relay/unit", "simulation/full_stack"]
-LOADS = [*GROUPS["gauntlet"], "cli/bench_floors", "cli/bench_transfer"]
+LOADS = [*GROUPS["gauntlet"], "cli/bench_floors", "cli/bench_transfer", "system/serial"]
 
 #: Variants of the gauntlet that only tests/full runs. Their small minimums in tests/gate.txt are for `--for-release`.
 ONLY_IN_FULL = ["gateway_gauntlet", "last_branch_gauntlet", "majority_gauntlet"]

@@ -34,6 +34,7 @@ class Writer:
         self.level = dice.choice(LEVELS) if is_daring else LEVELS[0]
         self.begun: set[str] = set()
         self.has_declared = False
+        self.reported: str | None = None
 
         # One process does all the work in a database, because two processes would split that work.
         stays_at_home = site.is_embedded or dice.random() < 0.5
@@ -58,10 +59,11 @@ class Writer:
         if not (self.is_daring and self.front.is_rust and own and self.dice.random() < 0.4):
             return
 
-        name = self.dice.choice(own)
-        by_sql = self.front.drivers[name] != "mysql" and self.dice.random() < 0.4
+        name = self.reported = self.dice.choice(own)
+        by_sql = self.dice.random() < 0.4
         yield {"do": "begin", "database": name, "options": [READ_ONLY] if by_sql else [READ_ONLY, self.level]}
-        if by_sql:
+        # MariaDB cannot change the level in a transaction, and has REPEATABLE READ by default.
+        if by_sql and name not in self.site.mariadb:
             yield _set_level(name, self.level)
         yield {"do": "execute", "database": name, "sql": "SELECT count(*) FROM counters"}
         yield {"do": "end", "database": name}
@@ -113,7 +115,9 @@ class Handler:
             yield from self._end(name)
         steps = [{"do": "read" if action.kind == "read" else "execute", "database": name, "sql": action.sql}]
         if name not in self.held:
-            steps[:0] = self._begin(name, only_reads and self.service.is_rust and self.dice.random() < 0.4)
+            # In every version a second reader continues the report, whose snapshot is older than the locks.
+            may_be_reader = only_reads and self.service.is_rust and name != self.writer.reported
+            steps[:0] = self._begin(name, may_be_reader and self.dice.random() < 0.4)
             if self.dice.random() < 0.1:
                 yield {"do": "task", "inherits": self.dice.random() < 0.5, "steps": [*steps, *self._end(name)]}
                 return

@@ -45,6 +45,7 @@ mod recovery;
 mod requests;
 mod resource_restore;
 mod rolling_kill;
+mod serial;
 mod service_tests;
 mod several_hosts;
 mod snapshots;

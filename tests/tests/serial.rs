@@ -1,0 +1,19 @@
+//! Starts the random programs of `tests/serial`, in which a lock in any database must guard all of them.
+
+use std::path::Path;
+use std::process::Command;
+
+use pactum_tests::python::{installed, run};
+
+#[test]
+fn concurrent_programs_have_the_effect_of_a_serial_run() {
+    let service = Path::new(env!("CARGO_BIN_EXE_pactum-tests-serial"));
+    let pactum = service.with_file_name("pactum");
+    assert!(pactum.exists(), "{} is missing: cargo build -p pactum-cli", pactum.display());
+
+    run(Command::new(installed().join("python"))
+        .args(["-B", "-m", "serial", "--logs", concat!(env!("CARGO_TARGET_TMPDIR"), "/serial")])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .env("PACTUM", pactum)
+        .env("PACTUM_SERIAL", service));
+}
