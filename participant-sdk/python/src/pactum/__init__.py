@@ -27,6 +27,8 @@ from ._http import AsgiMiddleware, WsgiMiddleware, carry
 from ._idempotency import idempotent, idempotent_async
 from ._postgres import Postgres
 from ._snapshot import Snapshot
+from ._store import Store
+from ._store_hooks import StoreHooks
 from .errors import (
     Aborted,
     DatabaseBehind,
@@ -57,6 +59,8 @@ __all__ = [
     "Postgres",
     "Refused",
     "Snapshot",
+    "Store",
+    "StoreHooks",
     "Tls",
     "Transaction",
     "WsgiMiddleware",

@@ -12,20 +12,16 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, NamedTuple
 
-from ._control import ANSWER_WAIT
 from ._decisions import Decided
-from ._exchange import exchange
-from ._postgres import _NAME, Postgres, branch_of
+from ._postgres import _NAME, branch_of
 from ._threads import Threads
 from .v1.types_pb2 import TransactionId
 
 if TYPE_CHECKING:
-    from ._participant import Participant
+    from ._participant import Participant, Resource
 
 #: A decided branch usually ends within this time. Only afterwards are the costly questions about it asked.
 LINGERS = 0.05
-
-_LISTING = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = current_database()"
 
 
 class Entry(NamedTuple):
@@ -56,7 +52,7 @@ Entries = Mapping[str, Entry]
 class Backlog:
     """Lets the programs of one process share their listings, and what they have learnt of each commit."""
 
-    def __init__(self, participant: Participant, database: Postgres) -> None:
+    def __init__(self, participant: Participant, database: Resource) -> None:
         self._participant, self._database = participant, database
         self.thread = Threads(1, "pactum-backlog")
         self._lock = threading.Lock()
@@ -91,11 +87,8 @@ class Backlog:
 
     def _list(self) -> list[str]:
         """Leaves out the branches of other clusters, of which our log knows nothing."""
-        with self._database.control() as connection:
-            (result,) = exchange(connection, _LISTING, ANSWER_WAIT)
-
+        names = self._database.prepared_names()
         prefix = self._participant._prefix() if self._participant.cluster else ""
-        names = ((result.get_value(row, 0) or b"").decode("latin-1") for row in range(result.ntuples))
         return [name for name in names if name.startswith(prefix) and _NAME.fullmatch(name)]
 
 

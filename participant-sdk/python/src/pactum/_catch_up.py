@@ -12,13 +12,14 @@ import asyncio
 import time
 from collections.abc import Iterable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from uuid import UUID
 
 import psycopg
 
 from ._control import HookError
 from ._decisions import ANSWER_WAIT
+from ._store import Store
 from ._threads import complete, is_done_within
 from ._uses import Used
 from .errors import DatabaseBehind, Refused
@@ -26,8 +27,9 @@ from .v1.decisions_pb2 import DecidedTransaction
 
 if TYPE_CHECKING:
     from ._backlog import Entries, Entry
-    from ._local import LocalWork
+    from ._participant import Resource
     from ._postgres import Postgres
+    from ._work import Work
 
 T = TypeVar("T")
 
@@ -41,9 +43,9 @@ class DatabaseUnlisted(DatabaseBehind, psycopg.OperationalError):
 
 
 class CatchUp:
-    """One wait, for the statement of `work` or outside a transaction. For threads its coroutines block."""
+    """One wait, for a statement or the vote of `work`, or outside a transaction. For threads it blocks."""
 
-    def __init__(self, database: Postgres, used: Used, work: LocalWork | None, *, in_loop: bool) -> None:
+    def __init__(self, database: Resource, used: Used, work: Work[Any] | None, *, in_loop: bool) -> None:
         if (participant := database._participant) is None:
             raise Refused(f"database {database.name} takes no part: pass it to pactum.connect(..., databases=[...])")
         self._participant, self._database = participant, database
@@ -166,14 +168,18 @@ class CatchUp:
         return DatabaseUnlisted(f"{self._database.name} may be behind, and does not list its branches: {cause}")
 
 
-def _used(after: Iterable[Postgres | str]) -> Used:
+def _resource(database: Postgres | Store[Any], *, blocks: bool) -> Resource:
+    return database._connected(blocks=blocks)[0] if isinstance(database, Store) else database
+
+
+def _used(after: Iterable[Postgres | Store[Any] | str]) -> Used:
     # A lone name must not be read as a list of letters, which would match no database.
     given = [after] if isinstance(after, str) else after
     names = frozenset(used if isinstance(used, str) else used.name for used in given)
     return Used(names, has_unnamed=not names)
 
 
-def catch_up(database: Postgres, *, after: Iterable[Postgres | str] = ()) -> None:
+def catch_up(database: Postgres | Store[Any], *, after: Iterable[Postgres | Store[Any] | str] = ()) -> None:
     """Waits until ``database`` shows each transaction of which this program may have seen a part.
 
     A transaction does this by itself. Call this function for work on other connections, before it turns to
@@ -184,9 +190,9 @@ def catch_up(database: Postgres, *, after: Iterable[Postgres | str] = ()) -> Non
 
     Raises :class:`DatabaseBehind`. The program may then read old rows, and must write nothing that depends on them.
     """
-    complete(CatchUp(database, _used(after), None, in_loop=False).wait())
+    complete(CatchUp(_resource(database, blocks=True), _used(after), None, in_loop=False).wait())
 
 
-async def catch_up_async(database: Postgres, *, after: Iterable[Postgres | str] = ()) -> None:
+async def catch_up_async(database: Postgres | Store[Any], *, after: Iterable[Postgres | Store[Any] | str] = ()) -> None:
     """:func:`catch_up` for asyncio."""
-    await CatchUp(database, _used(after), None, in_loop=True).wait()
+    await CatchUp(_resource(database, blocks=False), _used(after), None, in_loop=True).wait()

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextvars import Token
 from pathlib import Path
 from types import TracebackType
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 from weakref import WeakSet
 
 import psycopg
@@ -31,6 +31,8 @@ from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_h
 from ._snapshot import Snapshot
 from ._spelling import ORDER_LABEL, is_about_labels, is_lone_commit, is_outage
 from ._stalls import stalled_by
+from ._store import Store
+from ._store_resource import StoreResource
 from ._threads import Threads, result_of
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
@@ -71,7 +73,7 @@ class Pactum:
         self,
         addresses: Sequence[str],
         *,
-        databases: Sequence[Postgres] = (),
+        databases: Sequence[Postgres | Store[Any]] = (),
         tls: Tls | None = None,
         token_file: str | Path | None = None,
         strict: bool = False,
@@ -85,9 +87,10 @@ class Pactum:
         if not strict:
             _warn_once_of_lax_mode()
         self._threads = Threads(64, "pactum-transaction")
-        self._participant = Participant(self._targets, databases) if databases else None
-        for database in databases:
-            database._is_strict = strict
+        resources = [each._new_resource() if isinstance(each, Store) else each for each in databases]
+        self._participant = Participant(self._targets, resources) if resources else None
+        for resource in resources:
+            resource._is_strict = strict
         self._coordinators = Coordinators(self._targets, self._participant.targets if self._participant else None)
         self._closed, self._process = False, os.getpid()
         if self._participant is not None:
@@ -121,13 +124,22 @@ class Pactum:
 
         Call it before a migration: ``ALTER TABLE`` would wait for their locks, and block all readers meanwhile.
         """
+        if stores := self._stores_of_this_loop():
+            raise Refused(
+                f"this would block the event loop, which the hooks of store {stores[0].name} need: "
+                "use `await asyncio.to_thread(connection.wait_for_recovery)`"
+            )
         return self._participant is None or self._participant.wait_for_prepared(timeout, own=False)
+
+    def _stores_of_this_loop(self) -> list[StoreResource]:
+        stores = self._participant.stores if self._participant else []
+        return [store for store in stores if store.hooks.needs_this_thread()]
 
     def close(self) -> None:
         """Refuses new work, waits for the work that has begun, and stops taking part.
 
         Open work gets 10 s, and then aborts. Prepared work gets 5 s more, and is then left to another process.
-        With asyncio, use ``async with`` instead: this blocks.
+        With asyncio, use ``async with`` instead: this blocks, so a store with async hooks can finish nothing.
         """
         global _default
         if _default is self:
@@ -135,6 +147,8 @@ class Pactum:
         if self._process != os.getpid():
             return  # Its threads and connections are those of the parent.
         self._closed = True
+        for store in self._stores_of_this_loop():
+            store.hooks.close()
         if self._participant is not None:
             self._participant.finish(for_good=True)
 
@@ -154,6 +168,12 @@ class Pactum:
         self.close()
 
     async def __aenter__(self) -> Pactum:
+        if self._participant is not None and self._participant.stores:
+            try:
+                await result_of(self._threads.submit(self._participant.check_async_stores))
+            except BaseException:
+                await self.__aexit__()
+                raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -459,7 +479,7 @@ _participants: WeakSet[Participant] = WeakSet()
 
 def connect(
     *addresses: str,
-    databases: Sequence[Postgres] = (),
+    databases: Sequence[Postgres | Store[Any]] = (),
     tls: Tls | None = None,
     token_file: str | Path | None = None,
     strict: bool = False,
@@ -471,7 +491,7 @@ def connect(
     and not before the fork.
 
     ``addresses`` look like ``http://127.0.0.1:7600``, or ``https://…`` with TLS. ``databases`` are those of this
-    service that take part. ``token_file`` has a token, and is read again for each call.
+    service that take part, including each :class:`Store`. ``token_file`` has a token, and is read again for each call.
 
     A database that is down takes part once it is back. If all are down, or one refuses the login, this raises.
 

@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Iterable
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from . import _spelling as spelling
@@ -22,8 +22,9 @@ from .v1.types_pb2 import Branch, TransactionId
 
 if TYPE_CHECKING:
     from ._branch import BranchWork
-    from ._local import LocalWork
+    from ._store_work import Addition
     from ._stream import LateEnlistment
+    from ._work import Work
 
 
 #: The limits of coordinators: for branches with work, and for calls that continue such work.
@@ -72,8 +73,8 @@ class Context:
         self._is_origin = False
         #: Whether it was begun by `with`, so that its commit blocks this thread.
         self._blocks = False
-        #: The blocks of `begin()` that have not ended.
-        self._open: set[BranchWork] = set()
+        #: The blocks of `begin()` and the calls of `add` that have not ended.
+        self._open: set[BranchWork | Addition] = set()
         #: The blocks with `join=True` that have not ended.
         self._joined: set[object] = set()
         #: Which block was still open when its own block ended.
@@ -83,8 +84,8 @@ class Context:
         #: Whether its block has ended, or its response is complete.
         self._ended = False
         #: The local transactions that its blocks use, and those of them for which it has enlisted a branch.
-        self._work: set[LocalWork] = set()
-        self._enlisted_work: set[LocalWork] = set()
+        self._work: set[Work[Any]] = set()
+        self._enlisted_work: set[Work[Any]] = set()
         #: Why the transaction must abort.
         self._failure: Failure | None = None
         #: The resources in which two processes have worked, and whether the transaction then aborts.
@@ -267,7 +268,7 @@ class Context:
             )
             self._fail(Failure(problem))
 
-    def _enter(self, block: BranchWork, work: LocalWork) -> None:
+    def _enter(self, block: BranchWork | Addition, work: Work[Any]) -> None:
         """Notes that a block of `begin()` starts. Raises if the transaction cannot have its work."""
         with self._lock:
             is_late, failure = self._answered or self._ended, self._failure

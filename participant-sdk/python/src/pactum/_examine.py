@@ -9,6 +9,7 @@ import psycopg
 from ._channel import short
 from ._control import HookError, ask
 from ._postgres import Postgres, Prepared, branch_name, branch_of
+from ._store_resource import StoreResource
 from .errors import PactumError
 from .v1 import participants_pb2 as p
 
@@ -58,10 +59,7 @@ def examine(database: Postgres, prefix: str, asked: p.Examine) -> p.Examined:
     answer = p.Examined(call_id=asked.call_id, resource=asked.resource)
     try:
         found = {one.name: one for one in database.prepared(prefix)}
-        if asked.branches:
-            names = [branch_name(prefix, question.id, question.branch.id) for question in asked.branches]
-        else:
-            names, answer.more = list(found)[: asked.limit], len(found) > asked.limit
+        names, answer.more = _select(found, prefix, asked)
         with database.control() as connection:
             xids = {found[name].evidence.execution: name for name in names if name in found}
             prepared = [xids[xid] for (xid,) in ask(connection, _HIDDEN, [list(xids)])] if xids else []
@@ -84,6 +82,31 @@ def examine(database: Postgres, prefix: str, asked: p.Examine) -> p.Examined:
     for cluster, count, seconds in others:
         answer.others.add(cluster=cluster, count=count).oldest.FromMilliseconds(int(seconds * 1000))
     return answer
+
+
+def examine_store(store: StoreResource, prefix: str, asked: p.Examine) -> p.Examined:
+    """A store has no locks, and cannot tell how a branch has ended."""
+    answer = p.Examined(call_id=asked.call_id, resource=asked.resource)
+    try:
+        found = {one.name: one for one in store.prepared(prefix)}
+    except HookError as error:
+        answer.problem = short(error)
+        return answer
+
+    names, answer.more = _select(found, prefix, asked)
+    for name in names:
+        id, number = branch_of(name)
+        finding = answer.findings.add(id=id, branch=number, presence=p.BRANCH_PRESENCE_UNKNOWN)
+        if name in found:
+            _describe(finding, found[name], locks=0, pinned=0, tables=None, waiting=None)
+    return answer
+
+
+def _select(found: dict[str, Prepared], prefix: str, asked: p.Examine) -> tuple[list[str], bool]:
+    """Returns the names of the branches to describe, and whether the limit leaves some out."""
+    if asked.branches:
+        return [branch_name(prefix, question.id, question.branch.id) for question in asked.branches], False
+    return list(found)[: asked.limit], len(found) > asked.limit
 
 
 def _describe(

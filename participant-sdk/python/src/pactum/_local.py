@@ -6,11 +6,9 @@ All blocks of `begin()` in this process share it, so that each sees what the ear
 from __future__ import annotations
 
 import threading
-import time
 from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING
-from weakref import ref
 
 import psycopg
 from psycopg.pq import TransactionStatus
@@ -23,11 +21,12 @@ from ._failure import Failure, is_conflict
 from ._guard import ADVICE, Guard
 from ._log import log
 from ._session import Found, Session
-from ._tasks import Tasks
 from ._threads import Threads, result_of
 from ._turn import Turn
 from ._uses import Uses
-from .errors import Aborted, PactumError
+from ._work import Work
+from .errors import PactumError
+from .v1.types_pb2 import Evidence
 
 if TYPE_CHECKING:
     from ._postgres import Postgres
@@ -45,41 +44,27 @@ def _limits(lock: float, statement: float) -> dict[str, object]:
     return {"lock_timeout": _milliseconds(lock), "statement_timeout": _milliseconds(statement)}
 
 
-class LocalWork:
+class LocalWork(Work[Session]):
     """The methods that use the connection block."""
 
+    database: Postgres
+
     def __init__(self, database: Postgres, context: Context, threads: Threads) -> None:
-        self.database, self._deadline, self._threads = database, context._deadline, threads
-        self.id = context._id
+        super().__init__(database, context)
+        self._threads = threads
         #: The uses of the latest block's context. They count if the service keeps the connection after that block.
         self._latest_uses = context._uses
-        self._lock = threading.Lock()
         #: Taken while failed work is rolled back.
         self._rolling_back = threading.Lock()
         self._inside: set[Turn] = set()
         self._waiting: list[Turn] = []
-        #: The tasks of the requests that have worked here in strict mode. They may outlast their requests.
-        self._tasks: set[Tasks] = set()
         #: Whether a statement was cancelled. The cancellation may still be on its way.
         self._cancelled = False
-        #: The contexts whose blocks have had the connection.
-        self._users: set[ref[Context]] = set()
         #: Whether it was stopped from outside while the service's code ran on, which may still use the connection.
         self._interrupted = False
         #: psycopg warns if an object is deleted while its connection is open.
         self._replaced: list[Session] = []
         self.session: Session | None = None
-        #: The name under which it is prepared.
-        self.name = ""
-        #: Whether the coordinator is known to have the branch of that name.
-        self.is_enlisted = False
-        #: Why it takes no more work.
-        self.failure: Failure | None = None
-
-    @property
-    def time_left(self) -> float:
-        """Seconds until the transaction's deadline."""
-        return max(0.0, self._deadline - time.monotonic())
 
     @property
     def answer_wait(self) -> float:
@@ -91,19 +76,14 @@ class LocalWork:
     def ask(self, turn: Turn, context: Context) -> None:
         """Adds a block to the queue. It must call `leave` later."""
         with self._lock:
-            self._users.add(ref(context))
+            self._note_user(context)
             self._latest_uses = context._uses
-            if context._is_strict and not context._is_origin:
-                self._tasks.add(context._tasks)
             # A block that stops its event loop goes first, since those ahead of it may need that loop.
             self._waiting.insert(0 if turn.stops_loop else len(self._waiting), turn)
             self._admit()
             if turn in self._waiting:
                 turn.come = Future()
                 turn.come.set_running_or_notify_cancel()
-
-    def _living_users(self) -> list[Context]:
-        return [user for weak in self._users if (user := weak()) is not None]
 
     def _admit(self) -> None:
         for turn in list(self._waiting):
@@ -157,14 +137,6 @@ class LocalWork:
         """Ends the row streams that the outermost block has left open."""
         if len(self._inside) == 1 and self.session is not None and self.session.guard is not None:
             await self.session.guard.close_streams()
-
-    def ensure_open(self) -> None:
-        """Raises if the work can no longer be committed."""
-        if (failure := self.failure) is not None:
-            raise Aborted(
-                f"the transaction ended before the work in {self.database.name} did: {failure.problem}",
-                can_retry=failure.is_conflict,
-            )
 
     async def begin(self, session: Session, patience: float | None) -> None:
         """Begins the local transaction. With `patience`, a connection that is dead or not at the primary is closed."""
@@ -351,20 +323,22 @@ class LocalWork:
 
     # ---- for the participant -------------------------------------------------------------------
 
-    def take(self) -> Session | Failure:
-        """Takes the connection, to prepare the work. If it cannot be prepared, returns why. It then never commits."""
-        for tasks in list(self._tasks):
-            for pause in tasks.pauses():
-                time.sleep(pause)
-            if objection := tasks.objection():
-                return self.stop(objection.problem)
-        with self._lock:
-            is_done = not self._inside and not any(user._joined for user in self._living_users())
-            if self.failure is None and is_done and self.session is not None:
-                self.failure = Failure("commit was requested")
-                session, self.session = self.session, None
-                return session
-        return self.stop("commit was requested before its work was done")
+    def _take_if_done(self) -> Session | None:
+        if self._inside:
+            return None
+        session, self.session = self.session, None
+        return session
+
+    def prepare(self) -> Evidence | Failure:
+        session, close = self.take(), True
+        if isinstance(session, Failure):
+            return session
+        try:
+            evidence = self.database.prepare(self.name, session, self.answer_wait)
+            close = False
+            return evidence
+        finally:
+            session.release(close=close)
 
     def stop(self, problem: str) -> Failure:
         """Makes sure that the work never commits, and ends its running statement. Returns why."""

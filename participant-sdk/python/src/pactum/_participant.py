@@ -11,10 +11,10 @@ import secrets
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import cast
+from typing import Any, cast
 from weakref import WeakValueDictionary
 
 import psycopg
@@ -24,22 +24,28 @@ from ._channel import PATIENCE_MIN, Target, short
 from ._context import Context, active
 from ._control import HookError
 from ._decisions import Decisions
-from ._examine import examine
+from ._examine import examine, examine_store
 from ._exit import has_request_from_before
 from ._failure import Failure, is_conflict
 from ._local import LocalWork
 from ._log import log
-from ._pings import Pinger
+from ._pings import PostgresPinger, StorePinger
 from ._postgres import Postgres, branch_name, branch_of
 from ._process import ensure_real_threads
 from ._spelling import BranchKind
 from ._stalls import StalledLocks, stalled
+from ._store_resource import StoreResource
+from ._store_work import StoreWork
 from ._stream import ENLIST_WAIT, Stream
 from ._threads import Threads, keep_running
+from ._work import Work
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
 from .v1 import types_pb2 as types
 from .v1.transactions_pb2 import Welcome
+
+#: Where this package speaks of a participant's databases, its stores are included.
+Resource = Postgres | StoreResource
 
 #: A transaction, the number of a branch, and its database.
 Key = tuple[bytes, int, str]
@@ -73,9 +79,9 @@ class Branch:
     """What this process knows of a branch."""
 
     id: types.TransactionId
-    database: Postgres
+    database: Resource
     lock: threading.Lock = field(default_factory=threading.Lock)
-    work: LocalWork | None = None
+    work: Work[Any] | None = None
     #: Whether it stands for a request that continued the work of another branch. That one prepares the work. This one
     #: makes the transaction abort if the request's response is lost, since the application then does not name it.
     continues: bool = False
@@ -97,18 +103,22 @@ class Branch:
 class Participant:
     """The participant of this process."""
 
-    def __init__(self, targets: Sequence[Target], databases: Sequence[Postgres]) -> None:
+    def __init__(self, targets: Sequence[Target], databases: Sequence[Resource]) -> None:
         self.databases = {database.name: database for database in databases}
         if len(self.databases) < len(databases):
             raise Refused("two databases have the same name")
         ensure_real_threads()
+        self.stores = [store for store in databases if isinstance(store, StoreResource)]
+        #: The stores that `connect` could not check, because it has blocked their event loop.
+        self._unchecked = [store for store in self.stores if store.hooks.needs_this_thread()]
         #: The branches that were prepared before this process started, as long as they can be expected to end.
         self._inherited: dict[str, set[str]] = {}
-        #: The databases that have been down since the start, so that their inherited branches are not known.
-        self._unlisted: set[str] = set()
+        #: The databases that have not answered since the start, so that their inherited branches are not known.
+        self._unlisted = {store.name for store in self._unchecked}
+        self._down_at_start: set[str] = set()
         try:
             for database in databases:
-                self._inherited[database.name] = self._first_look(database)
+                self._inherited[database.name] = set() if database in self._unchecked else self._first_look(database)
         except BaseException:
             for database in databases:
                 if database._participant is None:
@@ -141,6 +151,7 @@ class Participant:
         self._ended: deque[Key] = deque()
         #: For each transaction and database.
         self._work: WeakValueDictionary[tuple[bytes, str], LocalWork] = WeakValueDictionary()
+        self._changes: WeakValueDictionary[tuple[bytes, str], StoreWork] = WeakValueDictionary()
         #: For each stream and transaction, the messages that are being handled.
         self._handling: dict[tuple[Stream | None, bytes], set[tuple[int, str, str]]] = {}
         #: For each database, the branches that were asked for, and what is prepared.
@@ -157,8 +168,11 @@ class Participant:
         for database in databases:
             database._participant = self
             keep_running("pactum-scan", partial(self._scan, database))
-            keep_running("pactum-pings", Pinger(self, database).run)
-            keep_running("pactum-stalls", StalledLocks(self, database).run)
+            if isinstance(database, Postgres):
+                keep_running("pactum-pings", PostgresPinger(self, database).run)
+                keep_running("pactum-stalls", StalledLocks(self, database).run)
+            else:
+                keep_running("pactum-pings", StorePinger(self, database).run)
         for target in targets:
             self.follow(target, learned=False)
 
@@ -166,36 +180,44 @@ class Participant:
         listing = [backlog.thread for backlog in self.backlogs.values()]
         return [*self._preparing.values(), *self._ending.values(), self.threads, self.questions, *listing]
 
-    def _first_look(self, database: Postgres) -> set[str]:
+    def _first_look(self, database: Resource) -> set[str]:
         """Checks a database, and lists its branches. One that is down must not keep those of the others prepared."""
-        database.own.keeps = True
-        database._markers.are_usable = None
-        database.own.survey.start()
+        if isinstance(database, Postgres):
+            database.own.keeps = True
+            database._markers.are_usable = None
+            database.own.survey.start()
         try:
             database.check()
             return {one.name for one in database.prepared("pactum:")}
-        except psycopg.OperationalError as error:
+        except (psycopg.OperationalError, HookError) as error:
             self._unlisted.add(database.name)
-            if len(self._unlisted) == len(self.databases):
-                raise
-            if not isinstance(error, psycopg.errors.ConnectionTimeout) and not database.own.is_down():
+            self._down_at_start.add(database.name)
+            are_all_down = len(self._down_at_start) == len(self.databases)
+            if isinstance(database, StoreResource):
+                if are_all_down:
+                    raise Refused(f"store {database.name} cannot take part: {error}") from error
+            elif are_all_down or not (isinstance(error, psycopg.errors.ConnectionTimeout) or database.own.is_down()):
                 raise
             log.warning("database %s is down, and takes part once it is back: %s", database.name, error)
             return set()
 
+    def check_async_stores(self) -> None:
+        """Makes up for the checks that `connect` had to leave out. The scans find the inherited branches."""
+        while self._unchecked:
+            self._first_look(self._unchecked.pop())
+
     def wait_for_prepared(self, seconds: float, *, own: bool) -> bool:
         """Waits for the inherited branches, and for its own if `own`. Returns whether they have ended."""
 
-        def have_ended() -> bool:
+        def have_ended(databases: Iterable[Resource]) -> bool:
             if self._unlisted and not own:
                 return False
-            return not any(self._inherited.values()) and not (
-                own and any(map(self._undecided, self.databases.values()))
-            )
+            return not any(self._inherited[one.name] or (own and self._undecided(one)) for one in databases)
 
+        every = self.databases.values()
         with self.changed:
-            self.changed.wait_for(lambda: self.stopping.is_set() or have_ended(), seconds)
-            return have_ended()
+            self.changed.wait_for(lambda: self.stopping.is_set() or have_ended(filter(can_work, every)), seconds)
+            return have_ended(every)
 
     def note_transaction(self, context: Context) -> None:
         """This process has begun a transaction. A stop waits for it, although it may have no branch yet."""
@@ -231,7 +253,7 @@ class Participant:
             time.sleep(max(0, self._last_end + LAST_ANSWERS - time.monotonic()))
         self._leaving.remove(since)
 
-    def _open_work(self) -> list[tuple[bytes, LocalWork]]:
+    def _open_work(self) -> list[tuple[bytes, Work[Any]]]:
         """The work that has not voted, each with its gid."""
         with self._lock:
             return [(gid, work) for (gid, _, _), branch in self._branches.items() if (work := branch.work) is not None]
@@ -243,7 +265,7 @@ class Participant:
             return True
         with self._lock:
             gids = [gid for gid, context in self._transactions.items() if context._since <= since and context.time_left]
-            gids += [gid for gid, work in self._open_work() if work.time_left]
+            gids += [gid for gid, work in self._open_work() if work.time_left and can_work(work.database)]
         return any(gid != own for gid in gids)
 
     def _is_too_late(self, context: Context) -> bool:
@@ -360,7 +382,13 @@ class Participant:
             key = (context._id.gid, database.name)
             return self._work.get(key) or self._work.setdefault(key, LocalWork(database, context, self.threads))
 
-    def enlist(self, work: LocalWork, context: Context, *, may_block: bool) -> bool:
+    def changes(self, store: StoreResource, context: Context) -> StoreWork:
+        """The changes of this transaction for this store."""
+        with self._lock:
+            key = (context._id.gid, store.name)
+            return self._changes.get(key) or self._changes.setdefault(key, StoreWork(store, context, self))
+
+    def enlist(self, work: Work[Any], context: Context, *, may_block: bool) -> bool:
         """Adds a branch to the transaction. The first one gives the work its name. False if it would have to block."""
         id, until = context._id, time.monotonic() + context.time_left
         if not context.time_left:
@@ -381,7 +409,7 @@ class Participant:
         if self.draining:
             raise Refused("an operator has told this service to take no new work")
         kind = BranchKind.CALL if work.name else BranchKind.PLAIN
-        marker = bool(work.database._markers.are_usable)
+        marker = isinstance(work, LocalWork) and bool(work.database._markers.are_usable)
         wire = types.Branch(id=kind.draw(), resource=work.database.name, instance=self.instance, marker=marker)
         key = (id.gid, wire.id, wire.resource)
         # Known before the coordinator hears of it, because Prepare may follow at once.
@@ -438,6 +466,13 @@ class Participant:
         stream.hold(vote=vote)
         if vote.HasField("abort"):
             stream.flush()
+            self._renew_label(branch.database)
+
+    def _renew_label(self, store: Resource) -> None:
+        """Coordinators must know a store's new label, or its copies could not end each other's branches."""
+        if isinstance(store, StoreResource):
+            for stream in self._attached(b""):
+                stream.renew(store.name, store.labels)
 
     def _vote(self, branch: Branch, asked: p.Prepare) -> p.Vote:
         if asked.HasField("operation"):
@@ -447,21 +482,17 @@ class Participant:
         if branch.continues:
             # If the work has failed, its first branch votes no.
             return p.Vote(id=asked.id, branch=asked.branch, read_only=True)
-        session = branch.work.take()
-        if isinstance(session, Failure):
-            return no(asked, session.problem, kind_of(session.is_conflict, types.ABORT_KIND_LOCAL_FAILURE))
-        name, close = self._name(asked.id, asked.branch.id), True
         try:
-            branch.evidence = branch.database.prepare(name, session, branch.work.answer_wait)
-            close = False
-            return p.Vote(id=asked.id, branch=asked.branch, commit=branch.evidence)
+            prepared = branch.work.prepare()
         except (psycopg.Error, HookError, PactumError) as error:
             # If it was prepared nevertheless, the next scan finds it, and the coordinator has it rolled back.
             kind = kind_of(is_conflict(error), types.ABORT_KIND_VOTED_NO)
             return no(asked, f"its work could not be prepared: {error}", kind)
-        finally:
-            branch.work = None
-            session.release(close=close)
+
+        if isinstance(prepared, Failure):
+            return no(asked, prepared.problem, kind_of(prepared.is_conflict, types.ABORT_KIND_LOCAL_FAILURE))
+        branch.evidence, branch.work = prepared, None
+        return p.Vote(id=asked.id, branch=asked.branch, commit=prepared)
 
     # ---- one phase -----------------------------------------------------------------------------
 
@@ -478,7 +509,7 @@ class Participant:
     def _commit_work(self, branch: Branch, asked: p.Prepare) -> types.AbortReason | None:
         """Returns why the work may not have committed."""
         work = branch.work
-        if work is None or branch.continues or asked.HasField("operation"):
+        if not isinstance(work, LocalWork) or branch.continues or asked.HasField("operation"):
             return reason_of("the participant has no open work of this branch")
         session = work.take()
         if isinstance(session, Failure):
@@ -486,7 +517,7 @@ class Participant:
 
         branch.may_have_committed, close = True, True
         try:
-            branch.database.commit_in_one_phase(self._name(asked.id, asked.branch.id), session, work.answer_wait)
+            work.database.commit_in_one_phase(self._name(asked.id, asked.branch.id), session, work.answer_wait)
             close = False
             return None
         except (psycopg.Error, HookError, PactumError) as error:
@@ -510,8 +541,9 @@ class Participant:
             work.stop(reason.message)
 
         is_prepared = branch.evidence is not None and branch.outcome is None
-        if branch.register is None and not is_prepared and not branch.database._availability.outage:
-            found = branch.database._markers.settle(self._name(id, wire.id), reason)
+        database, is_open = branch.database, branch.register is None and not is_prepared
+        if is_open and isinstance(database, Postgres) and not database._availability.outage:
+            found = database._markers.settle(self._name(id, wire.id), reason)
             if not found.unknown:
                 branch.register = branch.register or found
 
@@ -547,7 +579,9 @@ class Participant:
             if not known or (stream is None and time.monotonic() - branch.changed >= SCAN_INTERVAL / 2):
                 name = self._name(id, wire.id)
                 try:
-                    if decided is None:
+                    if decided is None and isinstance(branch.work, StoreWork):
+                        outcome = types.BRANCH_OUTCOME_ABORTED  # The changes have never left the memory.
+                    elif decided is None:
                         found = self._asked[wire.resource].get((id.gid, wire.id))
                         outcome = branch.database.abort(name, branch.evidence or found)
                     else:
@@ -586,7 +620,7 @@ class Participant:
 
     # ---- recovery ------------------------------------------------------------------------------
 
-    def _scan(self, database: Postgres) -> None:
+    def _scan(self, database: Resource) -> None:
         """Lists what is prepared after each attach and regularly, and asks for missing decisions."""
         attached: set[bytes] = set()
         turn, failed = 0, False
@@ -611,7 +645,8 @@ class Participant:
                     # Another process has the young ones, unless this one was just started.
                     found = {one.name: one.evidence for one in prepared if news or one.seconds > SCAN_INTERVAL / 2}
                     self._inquire(database, self._undecided(database) | found, turn)
-                    self._report_lost(database)
+                    if isinstance(database, Postgres):
+                        self._report_lost(database)
                     failed = False
                 except Exception as error:
                     if not failed:
@@ -619,6 +654,7 @@ class Participant:
                     failed = True
                 for stream in streams:
                     stream.add_missing(database)
+                self._renew_label(database)
             with self.changed:
                 interval = ASK_INTERVAL if self._asked[database.name] else SCAN_INTERVAL
                 self.changed.wait_for(partial(self._has_news, attached), interval)
@@ -636,7 +672,7 @@ class Participant:
             stream.incarnation and stream.incarnation not in attached for stream in self.streams
         )
 
-    def _give_up(self, database: Postgres) -> None:
+    def _give_up(self, database: Resource) -> None:
         """Rolls back work that nobody asked for until its deadline: its coordinator may have stopped."""
         with self._lock:
             late = [
@@ -667,9 +703,10 @@ class Participant:
                 branch = self._branches.get((id.gid, wire.id, wire.resource))
             if branch is not None and (work := branch.work) is not None and self._drop(branch, wire.id):
                 work.stop("the transaction was aborted")
-                work.wait_for_rollback()
+                if isinstance(work, LocalWork):
+                    work.wait_for_rollback()
 
-    def _undecided(self, database: Postgres) -> dict[str, types.Evidence]:
+    def _undecided(self, database: Resource) -> dict[str, types.Evidence]:
         """The branches that voted yes here. Somebody may have ended them by hand, and a coordinator must know."""
         with self._lock:
             return {
@@ -678,7 +715,7 @@ class Participant:
                 if branch.database is database and branch.evidence is not None and branch.outcome is None
             }
 
-    def _inquire(self, database: Postgres, prepared: dict[str, types.Evidence], turn: int) -> None:
+    def _inquire(self, database: Resource, prepared: dict[str, types.Evidence], turn: int) -> None:
         asked = self._asked[database.name] = {}
         for name, evidence in prepared.items():
             id, number = branch_of(name)
@@ -798,7 +835,16 @@ class Participant:
 
     def _examine(self, stream: Stream, asked: p.Examine) -> None:
         """Tells operators what is prepared."""
-        stream.send(examined=examine(self.databases[asked.resource], self._prefix(), asked))
+        database = self.databases[asked.resource]
+        if isinstance(database, Postgres):
+            stream.send(examined=examine(database, self._prefix(), asked))
+        else:
+            stream.send(examined=examine_store(database, self._prefix(), asked))
+
+
+def can_work(database: Resource) -> bool:
+    """A wait for a store is futile once its hooks can no longer run."""
+    return isinstance(database, Postgres) or not database.hooks.has_stopped()
 
 
 def same_execution(one: types.Evidence | None, other: types.Evidence) -> bool:

@@ -1,4 +1,4 @@
-"""Pings one database. When it has been away for the patience, this tells the requests and all coordinators.
+"""Pings one database or store. When it has been away for the patience, this tells the requests and all coordinators.
 
 A server that is full, or refuses our login, is not away. A kept connection may be dead while the server is well, so
 only a failed login counts.
@@ -7,6 +7,7 @@ only a failed login counts.
 from __future__ import annotations
 
 import time
+from abc import ABC, abstractmethod
 from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING
 
@@ -14,13 +15,15 @@ import psycopg
 
 from ._availability import PING_USUAL
 from ._channel import short
+from ._control import HookError
 from ._log import log
 from ._threads import Threads
 from .v1.outages_pb2 import ReportOutageRequest, ReportOutageResponse
 
 if TYPE_CHECKING:
-    from ._participant import Participant
+    from ._participant import Participant, Resource
     from ._postgres import Postgres
+    from ._store_resource import StoreResource
 
 #: The pause after an answer, and after a refused login, which the server logs.
 _INTERVAL, _AFTER_REFUSAL = 0.5, 5.0
@@ -36,14 +39,12 @@ _LOGIN_WAIT = 2
 _NO_ANSWER = "it does not answer"
 
 
-class Pinger:
-    def __init__(self, participant: Participant, database: Postgres) -> None:
+class Pinger(ABC):
+    def __init__(self, participant: Participant, database: Resource) -> None:
         self._participant, self._database, self._state = participant, database, database._availability
         self._threads = Threads(16, "pactum-ping")
-        #: The ping on a kept connection. It may outlast a login, so that a slow server does not cost the connection.
-        self._kept: Future[bool] | None = None
         self._problem = _NO_ANSWER
-        self._login_began = self._refused_until = 0.0
+        self._probe_began = 0.0
 
     def run(self) -> None:
         """Runs until the participant stops."""
@@ -65,7 +66,7 @@ class Pinger:
             if self._participant.stopping.is_set():
                 return
             steps += 1
-            state.is_silent |= time.monotonic() - self._login_began > PING_USUAL
+            state.is_silent |= time.monotonic() - self._probe_began > PING_USUAL
             if steps * _STEP >= self._participant.patience() and steps >= report_at:
                 self._declare()
                 report_at = steps + _REPORT_STEPS
@@ -100,10 +101,11 @@ class Pinger:
         state, self._problem = self._state, _NO_ANSWER
         head_start = PING_USUAL
         while not self._kept_answers(head_start) and not self._participant.stopping.is_set():
-            if (problem := self._log_in()) is None:
+            self._probe_began = time.monotonic()
+            if (problem := self._probe()) is None:
                 return
             self._problem, head_start = problem, 0
-            state.is_silent = time.monotonic() - self._login_began > PING_USUAL
+            state.is_silent = time.monotonic() - self._probe_began > PING_USUAL
             state.failed_pings += 1
 
             if not state.is_silent:
@@ -112,16 +114,45 @@ class Pinger:
                 state.ping_wanted.clear()
 
     def _kept_answers(self, seconds: float) -> bool:
+        """Whether a kept connection answers, which saves the probe."""
+        return False
+
+    @abstractmethod
+    def _probe(self) -> str | None:
+        """Returns the problem, if the resource is away."""
+
+
+class StorePinger(Pinger):
+    _database: StoreResource
+
+    def _probe(self) -> str | None:
+        try:
+            self._database.contents()
+        except HookError as error:
+            return short(error).partition("\n")[0]
+        return None
+
+
+class PostgresPinger(Pinger):
+    _database: Postgres
+
+    def __init__(self, participant: Participant, database: Postgres) -> None:
+        super().__init__(participant, database)
+        #: The ping on a kept connection. It may outlast a login, so that a slow server does not cost the connection.
+        self._kept: Future[bool] | None = None
+        self._refused_until = 0.0
+
+    def _kept_answers(self, seconds: float) -> bool:
         kept = self._kept = self._kept or self._threads.submit(self._database.own.ping)
         if not wait([kept], seconds).done:
             return False
         self._kept = None
         return kept.result()
 
-    def _log_in(self) -> str | None:
-        """Returns the problem, if the server is away."""
-        own, self._login_began = self._database.own, time.monotonic()
-        if self._login_began < self._refused_until:
+    def _probe(self) -> str | None:
+        """Logs in."""
+        own = self._database.own
+        if self._probe_began < self._refused_until:
             return None
 
         try:
@@ -130,7 +161,7 @@ class Pinger:
             return _NO_ANSWER
         except psycopg.OperationalError as error:
             # A failed login has no SQLSTATE. libpq's own ping can tell, but may stop all threads while it waits.
-            is_prompt = time.monotonic() - self._login_began < PING_USUAL
+            is_prompt = time.monotonic() - self._probe_began < PING_USUAL
             if own.is_down() if is_prompt else "FATAL" not in str(error):
                 return short(error).partition("\n")[0]
             self._refused_until = time.monotonic() + _AFTER_REFUSAL

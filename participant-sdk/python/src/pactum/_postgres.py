@@ -26,6 +26,7 @@ from ._lost import COMMITS_MAX, Commits
 from ._markers import Markers, install_sql
 from ._session import AsyncPool, Pool, Session
 from .errors import Refused
+from .v1.participants_pb2 import Registration
 from .v1.types_pb2 import (
     BRANCH_OUTCOME_ABORTED,
     BRANCH_OUTCOME_COMMITTED,
@@ -78,6 +79,8 @@ SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync
        current_setting('default_transaction_read_only')::bool, current_setting('server_version'),
        lower(current_setting('pactum.durable_storage', true)) IN ('on', 'true', 'yes', '1'),
        to_regnamespace('pactum_unfinished_restore') IS NOT NULL"""
+
+_LISTING = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = current_database()"
 
 # The server lists the names first, and reads each xid only when it returns the row. If the transaction has ended in
 # between, the row shows the xid of another one. So the names are read twice.
@@ -295,6 +298,13 @@ class Postgres:
             settings["pg_stat_statements"] = cure
         return f"postgresql:{system}/{database}", settings
 
+    def registration(self) -> Registration:
+        """Checks the database, and describes it for a coordinator."""
+        identity, settings = self.check()
+        replaces = [f"postgresql:{system}/" for system in self._replaces]
+        marker = bool(self._markers.are_usable)
+        return Registration(resource=self.name, identity=identity, marker=marker, settings=settings, replaces=replaces)
+
     def prepare(self, name: str, session: Session, wait: float) -> Evidence:
         """Prepares a branch. Raises if it is not certainly prepared and durable."""
         query = _PREPARE.format(name=literal(name), leaving=session.leaving())
@@ -434,6 +444,12 @@ class Postgres:
         """Lists the branches that are prepared in this database, the oldest first."""
         with self.control() as connection:
             return self._find(connection, prefix)
+
+    def prepared_names(self) -> list[str]:
+        """Lists only the names of all prepared transactions, which is cheaper."""
+        with self.control() as connection:
+            (result,) = exchange(connection, _LISTING, ANSWER_WAIT)
+        return [(result.get_value(row, 0) or b"").decode("latin-1") for row in range(result.ntuples)]
 
     def _find(self, connection: psycopg.Connection[Any], prefix: str) -> list[Prepared]:
         rows = ask(connection, _PREPARED, [prefix])

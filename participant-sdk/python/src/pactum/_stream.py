@@ -18,16 +18,17 @@ import grpc
 import psycopg
 
 from ._channel import Target, describe, jitter
+from ._control import HookError
 from ._log import log
-from ._postgres import Postgres
+from ._postgres import _REPLACES_MAX
 from ._threads import is_done_within
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
 from .v1 import types_pb2 as types
 
 if TYPE_CHECKING:
-    from ._local import LocalWork
-    from ._participant import Participant
+    from ._participant import Participant, Resource
+    from ._work import Work
 
 
 #: How long to wait for the coordinator of a transaction.
@@ -53,7 +54,7 @@ class LateEnlistment:
     enlisted before a call, so that it keeps its place in the commit order.
     """
 
-    def __init__(self, stream: Stream, id: types.TransactionId, branch: types.Branch, work: LocalWork) -> None:
+    def __init__(self, stream: Stream, id: types.TransactionId, branch: types.Branch, work: Work[Any]) -> None:
         self.due = time.monotonic() + HOLD
         self._stream = stream
         self._ask = partial(stream._ask_to_enlist, id, branch)
@@ -104,7 +105,8 @@ class Stream:
         self.problem = ""
         #: When the coordinator first answered on the last stream.
         self._opened: float | None = None
-        self._registered: set[str] = set()
+        #: What the last Hello has said of each resource.
+        self._registered: dict[str, p.Registration] = {}
         self._outbox: deque[p.ParticipantMessage] = deque()
         #: True to send what is in the outbox, and false to end the stream after that.
         self._orders: queue.SimpleQueue[bool] = queue.SimpleQueue()
@@ -142,7 +144,7 @@ class Stream:
         except FutureTimeout:
             raise Aborted("the transaction's coordinator did not answer", can_retry=True) from None
 
-    def enlist_later(self, id: types.TransactionId, branch: types.Branch, work: LocalWork) -> LateEnlistment:
+    def enlist_later(self, id: types.TransactionId, branch: types.Branch, work: Work[Any]) -> LateEnlistment:
         """For a branch of the process that has begun the transaction."""
         late = LateEnlistment(self, id, branch, work)
         self._later.append(late)
@@ -175,13 +177,21 @@ class Stream:
         elif call is not None:
             call.set_result(None)
 
-    def add_missing(self, database: Postgres) -> None:
+    def add_missing(self, database: Resource) -> None:
         """Attaches again if a database was left out and is back."""
         if self.incarnation and database.name not in self._registered:
             try:
                 database.check()
-            except (psycopg.Error, PactumError):
+            except (psycopg.Error, HookError, PactumError):
                 return
+            self.end()
+
+    def renew(self, resource: str, identities: list[str]) -> None:
+        """Attaches again if a resource has an identity of which the coordinator was not told."""
+        told = self._registered.get(resource)
+        if told is None or (told.identity == identities[0] and len(told.replaces) == _REPLACES_MAX):
+            return  # It is not registered, or its registration has no room for more.
+        if not {told.identity, *told.replaces}.issuperset(identities):
             self.end()
 
     def run(self) -> None:
@@ -260,22 +270,16 @@ class Stream:
             if database._availability.outage and database._availability.is_silent:
                 continue  # Its check would hang, and keep the other databases from attaching.
             try:
-                identity, settings = database.check()
-            except (psycopg.Error, PactumError) as error:
+                hello.resources.append(database.registration())
+            except (psycopg.Error, HookError, PactumError) as error:
                 log.warning("database %s takes no part for now: %s", database.name, error)
-                continue
-            replaces = [f"postgresql:{system}/" for system in database._replaces]
-            marker = bool(database._markers.are_usable)
-            hello.resources.add(
-                resource=database.name, identity=identity, marker=marker, settings=settings, replaces=replaces
-            )
         if not hello.resources:
             raise Refused("no database can be reached")
         return hello
 
     def _serve(self) -> None:
         hello = self._hello()
-        self._registered = {registration.resource for registration in hello.resources}
+        self._registered = {registration.resource: registration for registration in hello.resources}
         outbox, orders = self._outbox, self._orders = deque[p.ParticipantMessage](), queue.SimpleQueue[bool]()
         if self.participant.stopping.is_set():
             return  # It may have called `end` for the queue before this one.

@@ -1,0 +1,148 @@
+"""A store as a participant: prepares branches and ends them, with the user's hooks.
+
+A store keeps no evidence of finished branches, so a branch that is gone counts as committed. That holds only in the
+store that has prepared the branch, and a copy of the service may have another disk. So each store gets a random
+*label*, each vote names that label, and only a store with the same label acknowledges a branch that it does not list.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from ._availability import Availability
+from ._control import ANSWER_WAIT, HookError
+from ._log import log
+from ._postgres import _REPLACES_MAX, Prepared
+from ._store_hooks import HookCaller
+from ._store_ids import Contents, id_of, new_label
+from .errors import Refused
+from .v1 import types_pb2 as types
+from .v1.participants_pb2 import Registration
+
+if TYPE_CHECKING:
+    from ._participant import Participant
+
+#: A branch is prepared at most once, since its changes are taken from memory. So executions need no names of their own.
+_EXECUTION = "store"
+
+
+class StoreResource:
+    """A store during one connection to the coordinators. The methods block."""
+
+    def __init__(self, name: str, hooks: HookCaller, replaces: Sequence[str]) -> None:
+        self.name, self.hooks, self._replaces = name, hooks, replaces
+        self._participant: Participant | None = None
+        self._availability = Availability()
+        self._is_strict = False
+        #: The labels at the last check, of which the first is the store's identity.
+        self.labels: list[str] = []
+        #: This lock is held during a check, so that this process writes only one label.
+        self._checking = threading.Lock()
+        #: When this process first saw each branch. A store does not tell a branch's age.
+        self._seen: dict[str, float] = {}
+
+    def forget(self) -> None:
+        """Leaves everything to the parent process, after a fork."""
+        self._participant = None
+
+    def close(self) -> None:
+        self._participant = None
+        self.hooks.close()
+
+    def contents(self) -> Contents:
+        contents, now = Contents.of(self.hooks.recover()), time.monotonic()
+        self._seen = {name: self._seen.get(name, now) for name in contents.branches}
+        return contents
+
+    def check(self) -> None:
+        """Labels a store that has no label. Raises `HookError` if it is down, and `Refused` if it cannot take part."""
+        with self._checking:
+            labels = self.contents().labels or self._write_label()
+            if self.labels and self.labels[0] not in labels:
+                log.error("store %s has lost its label %s, and probably its data", self.name, self.labels[0])
+            self.labels = labels
+
+    def _write_label(self) -> list[str]:
+        label = new_label()
+        try:
+            self.hooks.call("prepare", label, [], seconds=ANSWER_WAIT)
+        except HookError as error:
+            raise Refused(f"store {self.name} cannot save its label, an id with no changes: {error}") from error
+        if labels := self.contents().labels:
+            return labels
+
+        with contextlib.suppress(HookError):
+            self.hooks.call("abort", label, seconds=ANSWER_WAIT)
+        raise Refused(
+            f"store {self.name} cannot take part: `recover` does not list {label}, which was just prepared. `prepare` "
+            "must also save an id that has no changes, and `recover` must return each id unchanged"
+        )
+
+    def registration(self) -> Registration:
+        self.check()
+        # Another copy may have registered with one of the later labels.
+        label, *later = self.labels
+        replaces = [*self._replaces, *later][:_REPLACES_MAX]
+        return Registration(resource=self.name, identity=label, settings={"commits": "oldest-first"}, replaces=replaces)
+
+    def prepare(self, name: str, changes: list[object], label: str) -> types.Evidence:
+        """Prepares a branch that has begun in the store with this label."""
+        labels = self.contents().labels
+        if label not in labels:
+            self.check()
+            raise HookError(f"the store has lost its label {label}, so it was wiped or replaced")
+
+        try:
+            self.hooks.call("prepare", id_of(name), changes)
+        except HookError:
+            # If the abort fails too, the next scan finds what is left.
+            with contextlib.suppress(HookError):
+                self.hooks.call("abort", id_of(name))
+            raise
+        return types.Evidence(execution=_EXECUTION, anchor=labels[0])
+
+    def commit(self, name: str, decided: types.Evidence, own: bool) -> types.BranchOutcome:
+        """Even an `own` branch is looked for first, because the store may have been wiped since the vote."""
+        contents = self.contents()
+        if name in contents.branches:
+            self.hooks.call("commit", id_of(name))
+        elif decided.anchor in contents.labels:
+            # The last attempt may have crashed after it removed the id, and before that was durable.
+            with contextlib.suppress(HookError):
+                self.hooks.call("commit", id_of(name))
+        elif decided.anchor in self._replaces:
+            return types.BRANCH_OUTCOME_HEURISTIC_HAZARD
+        else:
+            raise HookError(
+                "the branch was prepared in another store: start a process that has that store, or, if it is lost for "
+                f'good, pass replaces=["{decided.anchor}"] to pactum.Store'
+            )
+        return types.BRANCH_OUTCOME_COMMITTED
+
+    def abort(self, name: str, prepared: types.Evidence | None) -> types.BranchOutcome:
+        try:
+            self.hooks.call("abort", id_of(name))
+        except HookError:
+            if name in self.contents().branches:
+                raise
+        return types.BRANCH_OUTCOME_ABORTED
+
+    def prepared(self, prefix: str) -> list[Prepared]:
+        """Lists the branches that are prepared in this store, the oldest first."""
+        contents = self.contents()
+        if contents.labels and contents.labels != self.labels:
+            # Another copy has labelled the store, and this process must be able to end that copy's branches.
+            self.check()
+
+        evidence = types.Evidence(execution=_EXECUTION, anchor=min(contents.labels, default=""))
+        seen, now = self._seen, time.monotonic()
+        names = {name for name in contents.branches if name.startswith(prefix)}
+        found = [Prepared(name, evidence, now - seen.get(name, now)) for name in names]
+        return sorted(found, key=lambda one: (-one.seconds, one.name))
+
+    def prepared_names(self) -> list[str]:
+        return self.contents().branches

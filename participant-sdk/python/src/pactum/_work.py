@@ -1,0 +1,93 @@
+"""The rules that hold for a transaction's work in any resource, until the coordinator asks for the vote."""
+
+from __future__ import annotations
+
+import threading
+import time
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, Generic, TypeVar
+from weakref import ref
+
+from ._context import Context
+from ._failure import Failure
+from ._tasks import Tasks
+from .errors import Aborted
+from .v1.types_pb2 import Evidence
+
+if TYPE_CHECKING:
+    from ._participant import Resource
+
+#: What the resource needs to prepare the work.
+T = TypeVar("T")
+
+
+class Work(ABC, Generic[T]):
+    """What all requests of one transaction have done in one resource and in this process."""
+
+    def __init__(self, database: Resource, context: Context) -> None:
+        self.database, self._deadline = database, context._deadline
+        self.id = context._id
+        self._lock = threading.Lock()
+        #: The tasks of the requests that have worked here in strict mode. They may outlast their requests.
+        self._tasks: set[Tasks] = set()
+        #: The contexts that have worked here.
+        self._users: set[ref[Context]] = set()
+        #: The name under which it is prepared.
+        self.name = ""
+        #: Whether the coordinator is known to have the branch of that name.
+        self.is_enlisted = False
+        #: Why it takes no more work.
+        self.failure: Failure | None = None
+
+    @property
+    def time_left(self) -> float:
+        """Seconds until the transaction's deadline."""
+        return max(0.0, self._deadline - time.monotonic())
+
+    def ensure_open(self) -> None:
+        """Raises if the work can no longer be committed."""
+        if (failure := self.failure) is not None:
+            raise Aborted(
+                f"the transaction ended before the work in {self.database.name} did: {failure.problem}",
+                can_retry=failure.is_conflict,
+            )
+
+    @abstractmethod
+    def fail(self, cause: Failure) -> None:
+        """Makes sure that the work never commits. Does not block."""
+
+    @abstractmethod
+    def stop(self, problem: str) -> Failure:
+        """Makes sure that the work never commits, and interrupts it. Returns why."""
+
+    @abstractmethod
+    def prepare(self) -> Evidence | Failure:
+        """Returns a failure if the work itself has failed. Raises if it is not certainly prepared."""
+
+    def _note_user(self, context: Context) -> None:
+        """The caller has the lock."""
+        self._users.add(ref(context))
+        if context._is_strict and not context._is_origin:
+            self._tasks.add(context._tasks)
+
+    def _living_users(self) -> list[Context]:
+        return [user for weak in self._users if (user := weak()) is not None]
+
+    def take(self) -> T | Failure:
+        """Takes the work, to prepare it. If it cannot be prepared, returns why. It then never commits."""
+        for tasks in list(self._tasks):
+            for pause in tasks.pauses():
+                time.sleep(pause)
+            if objection := tasks.objection():
+                return self.stop(objection.problem)
+
+        with self._lock:
+            is_joined = any(user._joined for user in self._living_users())
+            if self.failure is None and not is_joined and (taken := self._take_if_done()) is not None:
+                self.failure = Failure("commit was requested")
+                return taken
+        return self.stop("commit was requested before its work was done")
+
+    @abstractmethod
+    def _take_if_done(self) -> T | None:
+        """Returns `None` while the service is still working. The caller has the lock."""

@@ -1,0 +1,87 @@
+"""Stops a hook half-way, as if its process hung or crashed.
+
+A step is a line of the user's code, or a call that this code makes. What a library does in one call counts as atomic.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import site
+import sys
+import sysconfig
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from pathlib import Path
+from types import FrameType
+from typing import Any
+
+_LIBRARIES = ("<frozen", str(Path(__file__).parents[1]), sysconfig.get_path("stdlib"), *site.getsitepackages())
+#: A real crash frees the locks of its process, so a simulated one must not skip these calls.
+_RELEASES = ("__exit__", "__aexit__", "__del__", "release", "close", "aclose")
+#: Later rounds of a loop are not interrupted, so that a long loop does not make the test long.
+_ROUNDS_MAX = 2
+
+
+class Crash(BaseException):
+    """A hook's `except Exception` does not catch this."""
+
+
+class Interruption:
+    """Lets a hook take some steps. Then the hook crashes, or hangs until `resume` is set."""
+
+    def __init__(self, hook: Callable[..., object], steps: int, *, crashes: bool) -> None:
+        self._file = getattr(getattr(inspect.unwrap(hook), "__code__", None), "co_filename", "")
+        self._steps_left, self._crashes = steps, crashes
+        self._rounds: Counter[object] = Counter()
+        self._begun: set[FrameType] = set()
+        #: The file and line at which the hook was interrupted.
+        self.place: Future[str] = Future()
+        self.resume = threading.Event()
+
+    @contextlib.contextmanager
+    def watching(self) -> Iterator[None]:
+        """Counts the steps of the current thread."""
+        trace, profile = sys.gettrace(), sys.getprofile()
+        # An exception at the start of a line can skip the exit of a `with`, so a crash comes only at a call.
+        if not self._crashes:
+            sys.settrace(self._at_line)
+        sys.setprofile(self._at_call)
+        try:
+            yield
+        finally:
+            sys.setprofile(profile)
+            sys.settrace(trace)
+            self._begun.clear()
+
+    def _is_users(self, frame: FrameType) -> bool:
+        return frame.f_code.co_filename == self._file or not frame.f_code.co_filename.startswith(_LIBRARIES)
+
+    def _at_line(self, frame: FrameType, event: str, _: object) -> Any:
+        if event == "line":
+            self._step(frame)
+        return self._at_line if self._is_users(frame) else None
+
+    def _at_call(self, frame: FrameType, event: str, function: Any) -> None:
+        if event == "c_call" and self._is_users(frame) and function.__name__ not in _RELEASES:
+            self._step(frame)
+        # A coroutine is reported again each time that it is resumed.
+        elif event == "call" and frame.f_back and self._is_users(frame.f_back) and frame not in self._begun:
+            self._begun.add(frame)
+            if frame.f_code.co_name not in _RELEASES:
+                self._step(frame.f_back)
+
+    def _step(self, frame: FrameType) -> None:
+        instruction = frame.f_code, frame.f_lasti, frame.f_back and frame.f_back.f_lasti
+        self._rounds[instruction] += 1
+        if self._rounds[instruction] > _ROUNDS_MAX:
+            return
+
+        self._steps_left -= 1
+        if self._steps_left == -1:
+            self.place.set_result(f"{Path(frame.f_code.co_filename).name}:{frame.f_lineno}")
+            if self._crashes:
+                raise Crash
+            self.resume.wait()
