@@ -4,6 +4,7 @@ import argparse
 import multiprocessing
 import os
 import sys
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from runbooks.support import postgres
@@ -43,8 +44,9 @@ def main() -> int:
     os.environ.setdefault("TEST_SERVER_TEMPLATES", str(postgres.temporary_directory()))
 
     failed = []
-    with multiprocessing.get_context("spawn").Pool(min(arguments.jobs, len(runs))) as pool:
-        results = pool.imap(perform, runs)
+    # A `multiprocessing.Pool` would end its workers with SIGTERM, which an idle worker can miss.
+    with ProcessPoolExecutor(arguments.jobs, multiprocessing.get_context("spawn")) as pool:
+        results = pool.map(perform, runs)
         for site in sites:
             rounds = next(results)
             earlier = {release.name: next(results) for release in releases}
