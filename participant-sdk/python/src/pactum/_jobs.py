@@ -22,7 +22,13 @@ class Job(NamedTuple):
     def is_running(self) -> bool:
         """Any thread may ask."""
         if isinstance(self.runner, asyncio.Task):
-            return self.frame in _awaited(self.runner.get_coro())
+            # An executing coroutine is on its thread's stack, and awaits nothing. It may suspend between two looks.
+            coroutine = self.runner.get_coro()
+            return (
+                self.frame in _awaited(coroutine)
+                or any(self.frame in _callers(top) for top in sys._current_frames().values())
+                or self.frame in _awaited(coroutine)
+            )
         return self.frame in _callers(sys._current_frames().get(self.runner.ident or 0))
 
     def was_cancelled(self) -> bool:

@@ -76,11 +76,11 @@ class LateEnlistment:
                 self._answer.add_done_callback(self._answered)
 
     async def settle(self, *, in_loop: bool) -> bool:
-        """Enlists it now. Returns false if the message may still be on its way."""
+        """Enlists it now. Returns false if the message could not be sent, or may still be on its way."""
         self.start()
         answer = self._answer
         if answer is None:
-            return True
+            return not self._was_started
         if not answer.done() and not await is_done_within(answer, ENLIST_WAIT, in_loop=in_loop):
             return False
         error = answer.exception()
