@@ -6,8 +6,8 @@
 //! * `cargo run -p pactum-examples --bin job`: a job that must not run twice, and whose process is paused
 //! * `cargo run -p pactum-examples --bin transfer`: an application orders goods from two tonic services, which change two
 //!   databases and a directory of files. Each service and the coordinator is killed in the middle of a commit
-//! * `cargo run -p pactum-examples --bin full_resource`: hooks for something that is not a database, here a
-//!   directory of files ([`full_resource`])
+//! * `cargo run -p pactum-examples --bin custom_resource`: four hooks let a folder of files take part
+//! * `cargo run -p pactum-examples --bin full_resource`: the same with the full trait, which keeps evidence ([`full_resource`])
 //! * `messages` and `payments`, each with the feature of its name: an order with a message to NATS, and one with a hold at a
 //!   payment service
 //! * `bank`: a bank account as an HTTP service, in Rust and in Python, for an application that uses curl (see

@@ -1,5 +1,6 @@
 //! Runs the example with a directory of files, and checks its hooks against the contract.
 
+mod evidence;
 mod writes;
 
 use std::path::PathBuf;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use pactum::resource::BranchError;
 use pactum::testing::{self, Fault};
 use pactum::{
-    BoxError, Certainty, CommitError, Context, Pactum, PostgresResource, Standing, Statement,
+    BoxError, Certainty, CommitError, Context, Pactum, PactumError, PostgresResource, Standing, Statement,
     TransactionError,
 };
 use pactum_postgres_server::PostgresServer;
@@ -43,10 +42,9 @@ enum OrderError {
     #[error(transparent)]
     Database(#[from] sqlx::Error),
     #[error(transparent)]
-    Branch(#[from] BranchError),
-    #[error(transparent)]
-    Pactum(#[from] TransactionError),
+    Pactum(PactumError),
 }
+pactum::errors_into!(OrderError::Pactum);
 
 async fn buy(shop: &Shop, id: i64, item: &str) -> Result<(), OrderError> {
     let bought = shop.pactum.atomic(async |tx| -> Result<(), OrderError> {
@@ -87,7 +85,7 @@ async fn order(shop: &Shop, id: i64, item: &str) -> Result<(), OrderError> {
 async fn answer(shop: &Shop, id: i64, item: &str) -> &'static str {
     let error = match order(shop, id, item).await {
         Ok(()) => return "ordered",
-        Err(OrderError::Pactum(error)) => error,
+        Err(OrderError::Pactum(PactumError::Transaction(error))) => error,
         Err(_) => return "try again",
     };
     if error.sql_error().is_some_and(|error| error.constraint() == Some("items_pieces_check")) {

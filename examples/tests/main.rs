@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
+mod custom_resource;
 mod full_resource;
 mod guide;
 mod locks;

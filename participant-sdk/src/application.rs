@@ -10,8 +10,7 @@
 //! `async |tx| -> Result<_, OrderError> { … }`.
 //!
 //! ```no_run
-//! use pactum::resource::BranchError;
-//! use pactum::{Certainty, Pactum, PostgresResource, TransactionError};
+//! use pactum::{Certainty, Pactum, PactumError, PostgresResource};
 //!
 //! #[derive(Debug, thiserror::Error)]
 //! enum OrderError {
@@ -20,10 +19,9 @@
 //!     #[error("the database has failed")]
 //!     Database(#[from] sqlx::Error),
 //!     #[error(transparent)]
-//!     Branch(#[from] BranchError),
-//!     #[error(transparent)]
-//!     Pactum(#[from] TransactionError),
+//!     Pactum(PactumError),
 //! }
+//! pactum::errors_into!(OrderError::Pactum);
 //!
 //! async fn order(pactum: Pactum, stock: PostgresResource, item: String) -> &'static str {
 //!     let ordered = pactum.atomic(async move |tx| {
@@ -78,6 +76,7 @@ mod members;
 pub(crate) mod mode;
 mod outages;
 mod pipeline;
+mod repeatable;
 mod runs;
 mod snapshot;
 mod submit;
@@ -112,6 +111,7 @@ use self::losers::Losers;
 use self::members::Follower;
 use self::mode::{Mode, mode_options};
 use self::pipeline::{Hold, Pipeline, State, TakesNew};
+pub use self::repeatable::Repeatable;
 pub use self::submit::Submit;
 pub use self::transaction::{Abort, Begin, BoxFuture, Commit, Transaction};
 use crate::context::Context;

@@ -26,7 +26,7 @@ use crate::resource::backlog::AsListing;
 pub use crate::resource::waiting::CatchUpError;
 use crate::resource::waiting::Wait;
 
-/// A resource for PostgreSQL or MySQL.
+/// A resource for PostgreSQL, MySQL or a [`Store`](crate::Store).
 pub trait Database: AsListing {}
 
 impl<T: AsListing> Database for T {}

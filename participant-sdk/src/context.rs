@@ -43,7 +43,7 @@ use self::answer::Answer;
 pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
-use self::lessons::Lessons;
+use self::lessons::{Lesson, Lessons};
 use self::running::Running;
 use self::sightings::Sightings;
 use self::split::Splits;
@@ -415,6 +415,38 @@ impl Context {
         for then in all {
             then();
         }
+    }
+
+    pub(crate) fn lessons(&self) -> Lessons {
+        self.lock().lessons
+    }
+
+    /// Gives a new run the lessons of the earlier ones.
+    pub(crate) fn set_lessons(&self, lessons: Lessons) {
+        self.lock().lessons = lessons;
+    }
+
+    pub(crate) fn learn(&self, lesson: Lesson) {
+        self.lock().lessons.add(lesson);
+    }
+
+    /// A local transaction has begun with a reader that a writer could continue.
+    pub(crate) fn note_reader(&self) {
+        self.lock().has_reader = true;
+    }
+
+    /// A closure has failed because of a statement with this SQLSTATE.
+    pub(crate) fn learn_from_error(&self, sqlstate: Option<&str>) {
+        const ACTIVE_SQL_TRANSACTION: &str = "25001";
+        let mut enlisted = self.lock();
+        if enlisted.has_reader && sqlstate == Some(ACTIVE_SQL_TRANSACTION) {
+            enlisted.lessons.add(Lesson::ReaderSetsTransaction);
+        }
+    }
+
+    /// A clone for the SDK's own use. Further clones of it are cheaper, since they stand for no task of the program.
+    pub(crate) fn untracked(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner), closure: self.closure.clone(), lineage: None }
     }
 
     fn lock_end(&self) -> MutexGuard<'_, End> {

@@ -98,12 +98,13 @@
 //! # Where to look
 //!
 //! * [`resource`] has MySQL and MariaDB (with the feature `mysql`), [drivers](resource::postgres::driver) other than sqlx, and
-//!   the trait for a resource of your own.
+//!   the four hooks of a [`Store`] of your own.
 //! * [`testing`] has a Pactum for the tests of your service.
 //! * The feature `outbox` adds messages and idempotency keys, and `journal` adds remote systems such as a payment provider.
 //! * Before migrations, wait for [`Pactum::recovered`].
 
 // `ARCHITECTURE.md` describes the layers of these modules.
+mod any_error;
 pub mod application;
 mod blocked;
 pub mod catch_up;
@@ -125,6 +126,7 @@ mod statuses;
 pub mod testing;
 mod transport;
 
+pub use crate::any_error::PactumError;
 #[doc(inline)]
 pub use crate::application::Pactum;
 #[doc(inline)]

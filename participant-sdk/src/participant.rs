@@ -57,7 +57,7 @@ pub use crate::session::status::{Quarantined, SessionState, SessionStatus};
 use crate::session::tasks::Tasks;
 pub use crate::session::turns::Turn;
 use crate::session::wire::Clock;
-use crate::session::{Input, Shared, check, pings, scan, waits};
+use crate::session::{Input, Shared, check, forgetting, pings, scan, waits};
 use crate::transport::connector::Connector;
 use crate::transport::endpoint;
 use crate::transport::endpoint::Tls;
@@ -512,6 +512,7 @@ impl ParticipantBuilder {
         }
         for resource in &*resources {
             tasks.spawn(pings::run(Arc::clone(resource), Arc::clone(&shared)));
+            tasks.spawn(forgetting::run(Arc::clone(resource), Arc::clone(&shared)));
             tasks.spawn(waits::run(Arc::clone(resource), Arc::clone(&shared)));
             let scan = scan::run(
                 Arc::clone(resource),

@@ -1,7 +1,7 @@
 //! The hooks that the SDK calls to prepare, commit and abort a branch.
 //!
 //! A [`Resource`] is a database, or anything else that can promise a change and later apply or undo it. Use
-//! [`PostgresResource`], or implement the trait yourself.
+//! [`PostgresResource`], write the four hooks of a [`Store`], or implement the trait yourself.
 //!
 //! In a healthy system, each hook runs once for a branch, however many copies of the service run. A hook may run again after
 //! an error, a crash, a lost answer or a restart. The SDK never asks to undo a decision. A panic in `prepare` is a no vote.
@@ -37,6 +37,8 @@ mod pooler;
 pub mod postgres;
 mod register;
 mod sql;
+pub mod store;
+mod transaction_view;
 pub(crate) mod waiting;
 mod waits;
 
@@ -49,6 +51,8 @@ pub use self::options::BeginOptions;
 pub use self::postgres::{
     Lease, LeaseError, Parameter, PostgresBranch, PostgresResource, SqlError, Statement,
 };
+pub use self::store::{Store, StoreResource};
+pub use self::transaction_view::TransactionView;
 pub use crate::session::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
     OtherCluster, PreparedFindings,

@@ -16,7 +16,9 @@ pub use crate::participant::Participant;
 #[doc(no_inline)]
 pub use crate::resource::postgres::follow_primary;
 #[doc(no_inline)]
-pub use crate::resource::{BranchError, Lease, LeaseError, PostgresBranch, Resource, SqlError, Statement};
+pub use crate::resource::{
+    BranchError, Lease, LeaseError, PostgresBranch, Resource, SqlError, Statement, Store, StoreResource,
+};
 #[cfg(feature = "mysql")]
 #[doc(no_inline)]
 pub use crate::resource::{MysqlBranch, MysqlResource};

@@ -4,6 +4,9 @@
 //! `start_strict` (with the feature `embedded-lean`) returns a [`Pactum`](crate::Pactum) that accepts throw-away databases, and
 //! [`Faults`] that make its next commit abort or end unknown.
 //!
+//! # A store
+//! [`check_store`] tests the four hooks of a [`Store`](crate::Store).
+//!
 //! # A resource
 //! Implement [`Fixture`] for your resource and call [`contract`] in a test. It returns the rules that it
 //! checked, or the first broken rule. It never panics.
@@ -19,6 +22,8 @@
 mod contract;
 #[cfg(feature = "embedded-lean")]
 mod service;
+mod steps;
+mod store;
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -31,6 +36,7 @@ pub use self::contract::{ContractBroken, contract};
 #[cfg(feature = "embedded-lean")]
 #[expect(deprecated, reason = "released programs use `start`")]
 pub use self::service::{start, start_strict};
+pub use self::store::{StoreFault, check_store};
 pub use crate::application::faults::{Fault, Faults};
 use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};
 #[cfg(feature = "mysql")]

@@ -23,5 +23,7 @@ mod proxy;
 mod released_interface;
 mod released_names;
 mod script;
+#[cfg(feature = "embedded")]
+mod store;
 #[cfg(feature = "all-tests")]
 mod waiting;

@@ -10,7 +10,7 @@ use diesel_async::pooled_connection::AsyncDieselConnectionManager;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use pactum::resource::BeginOptions;
-use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource, Statement};
+use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource, Statement, WithTransaction as _};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 use pactum_timers::NEVER;
 use pactum_timers::sdk::CATCH_UP;
@@ -268,6 +268,19 @@ async fn both_sides_of_a_call_wait() {
         Ok(borrowed.execute(sql).await.map(drop)?)
     };
     stage.check("a caller with a borrowed connection", caller).await;
+}
+
+#[tokio::test]
+async fn a_call_by_hand_waits_for_a_borrowed_connection() {
+    let (stage, counter) = with_sqlx().await;
+    let program = async |tx: Context, sql| -> Done {
+        let mut branch = counter.begin(&tx).await?;
+        let (borrowed, called) = (&mut *branch, Context::parse(&tx.header_value())?);
+        stage.pactum.participate(async |tx| stage.in_locks(&tx, TOUCH).await).with(&called).await?;
+        tx.receive_response(&called.response_headers()).await;
+        Ok(borrowed.execute(sql).await.map(drop)?)
+    };
+    stage.check("a call by hand", program).await;
 }
 
 #[tokio::test]

@@ -10,12 +10,13 @@ use prost::Message as _;
 use prost_types::{MethodDescriptorProto, ServiceDescriptorProto};
 use tonic_build::manual::{Builder, Method, Service};
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "pactum/v1/types.proto",
     "pactum/v1/transactions.proto",
     "pactum/v1/participants.proto",
     "pactum/v1/admin.proto",
     "pactum/v1/decisions.proto",
+    "pactum/v1/evidence.proto",
     "pactum/v1/outages.proto",
     "pactum/v1/relays.proto",
     "pactum/v1/reports.proto",

@@ -93,6 +93,7 @@ LAYERS = {
     "gateway_clients": Layer("the gateway's helpers for six frameworks", "tests/checks/gateway_clients"),
     "gateway_django": Layer("a Django shop through restarts and kills of two gateways", "tests/checks/gateway_django"),
     "django_packages": Layer("Wagtail, allauth, tenants, queues and Django's tests", "tests/checks/django_packages"),
+    "waiting_speed": Layer("what the waiting rule costs in Rust, beside 0.3.0", "tests/checks/waiting_speed"),
     "django_speed": Layer("Django's views beside those of the last release", "tests/checks/django_speed"),
     "tenants": Layer("a gateway with 5, 50 and 500 databases of one server", "tests/checks/tenants"),
     "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),

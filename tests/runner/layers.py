@@ -20,7 +20,7 @@ LAYERS = {
     "participant": ["observe", "session", "participant"],
     "resources": ["resource"],
     "application": ["application"],
-    "additions": ["catch_up", "embedded", "statuses", "testing", "short_paths"],
+    "additions": ["catch_up", "any_error", "embedded", "statuses", "testing", "short_paths"],
 }
 ORDER = [module for layer in LAYERS.values() for module in layer]
 
@@ -41,7 +41,9 @@ def problems(sources: dict[Module, str], order: Sequence[str]) -> Iterator[str]:
         if not module or module[0] not in order:
             continue
         above = order[order.index(module[0]) + 1 :]
-        for path in sorted(set(paths(shipped_code(text)))):
+        # An exported macro expands in the user's crate, so it must name public paths.
+        code = shipped_code(text).replace("$crate::", "pactum::")
+        for path in sorted(set(paths(code))):
             needed = top_module(module, path)
             if needed in above:
                 yield f"{'::'.join(module)} uses {path}, which is above it: move the item down, or its user up"

@@ -10,6 +10,7 @@ use pactum_core::time::Timestamp;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::decisions_service_server::DecisionsServiceServer;
+use pactum_proto::v1::evidence_service_server::EvidenceServiceServer;
 use pactum_proto::v1::outages_service_server::OutagesServiceServer;
 use pactum_proto::v1::relays_service_server::RelaysServiceServer;
 use pactum_proto::v1::reports_service_server::ReportsServiceServer;
@@ -222,7 +223,7 @@ impl Parts {
         )
     }
 
-    /// These services, and those for decisions, outages, relays, reports, snapshots and visibility.
+    /// These services, and those for decisions, evidence, outages, relays, reports, snapshots and visibility.
     pub(super) fn routes(&self, config: &Config) -> Routes {
         let (transactions, participants) = self.calls(config);
         let decisions =
@@ -233,6 +234,7 @@ impl Parts {
             lifecycle: Arc::clone(&self.lifecycle),
             log: Arc::clone(&self.journal.log),
         };
+        let evidence = EvidenceServiceServer::new(relays.clone()).max_decoding_message_size(UNARY_BYTES_MAX);
         let relays = RelaysServiceServer::new(relays).max_decoding_message_size(UNARY_BYTES_MAX);
         let reports =
             Reports { registry: Arc::clone(&self.registry), lifecycle: Arc::clone(&self.lifecycle) };
@@ -248,6 +250,7 @@ impl Parts {
             .add_service(participants)
             .add_service(decisions)
             .add_service(OutagesServiceServer::new(self.stalls()).max_decoding_message_size(UNARY_BYTES_MAX))
+            .add_service(evidence)
             .add_service(relays)
             .add_service(reports)
             .add_service(snapshots)

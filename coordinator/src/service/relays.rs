@@ -1,4 +1,4 @@
-//! The service for relays: which transactions may have a branch that has not ended.
+//! Which transactions may have a branch that has not ended: for relays, and for participants that want to delete evidence.
 //!
 //! An owner keeps a transaction open until all of its branches have ended. Other coordinators ask the log.
 
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use pactum_core::id::TransactionId;
 use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;
+use pactum_proto::v1::evidence_service_server::EvidenceService;
 use pactum_proto::v1::relays_service_server::RelaysService;
 use tonic::{Request, Response, Status};
 
@@ -17,7 +18,7 @@ use crate::error::ServiceError;
 use crate::lifecycle::Lifecycle;
 use crate::shard::{Inspect, Selection, Shards};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Relays {
     pub(crate) shards: Arc<Shards>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -30,13 +31,36 @@ impl RelaysService for Relays {
         &self,
         request: Request<v1::GetUnfinishedRequest>,
     ) -> Result<Response<v1::GetUnfinishedResponse>, Status> {
-        let unfinished = self.unfinished(request.into_inner().ids).await?;
+        let unfinished = self.unfinished(request.into_inner().ids, Proof::OwnerOrLog).await?;
         Ok(Response::new(v1::GetUnfinishedResponse { ids: unfinished.into_iter().map(Into::into).collect() }))
     }
 }
 
+#[tonic::async_trait]
+impl EvidenceService for Relays {
+    async fn get_needed(
+        &self,
+        request: Request<v1::GetNeededRequest>,
+    ) -> Result<Response<v1::GetNeededResponse>, Status> {
+        let needed = self.unfinished(request.into_inner().ids, Proof::Log).await?;
+        Ok(Response::new(v1::GetNeededResponse { ids: needed.into_iter().map(Into::into).collect() }))
+    }
+}
+
+/// Who must know that a transaction has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    OwnerOrLog,
+    /// Until the log knows it, a takeover sends the commits again.
+    Log,
+}
+
 impl Relays {
-    async fn unfinished(&self, ids: Vec<v1::TransactionId>) -> Result<BTreeSet<TransactionId>, ServiceError> {
+    async fn unfinished(
+        &self,
+        ids: Vec<v1::TransactionId>,
+        proof: Proof,
+    ) -> Result<BTreeSet<TransactionId>, ServiceError> {
         self.lifecycle.serves()?;
         if ids.len() > BATCH_MESSAGES_MAX {
             return Err(ServiceError::malformed("ids", format!("there are more than {BATCH_MESSAGES_MAX}")));
@@ -47,7 +71,7 @@ impl Relays {
         let mut unfinished: BTreeSet<_> =
             open.iter().flatten().filter_map(|view| ids.take(&view.id)).collect();
         // Read after the shards: when an incarnation has ended, they may drop its transactions.
-        let own = self.lifecycle.own();
+        let own = self.lifecycle.own().filter(|_| proof == Proof::OwnerOrLog);
         ids.retain(|id| Some(id.incarnation) != own);
         let stored = unfinished_of(&*self.log, &ids).await;
         unfinished.extend(stored.map_err(|error| ServiceError::LogFailed { why: chain(&error) })?);

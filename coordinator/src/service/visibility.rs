@@ -10,6 +10,8 @@ use pactum_core::id::{Branch, ResourceName, TransactionId};
 use pactum_proto::limits::DECIDED_IDS_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::visibility_service_server::VisibilityService;
+use pactum_timers::sdk::CATCH_UP_ANSWER;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use crate::error::ServiceError;
@@ -52,8 +54,9 @@ impl VisibilityService for Visibility {
         let id = read_id(request.into_inner().id)?;
         let views = self.shards.inspect(|reply| Inspect::Transactions(Selection::One(id.gid), reply)).await?;
 
-        // Only the owner's active transaction is sure to list all branches.
-        let is_open = |view: &TransactionView| view.id == id && view.phase == Phase::Active;
+        // Only the owner's undecided transaction is sure to list all branches.
+        let is_open =
+            |view: &TransactionView| view.id == id && matches!(view.phase, Phase::Active | Phase::Preparing);
         let Some(view) = views.into_iter().flatten().find(is_open) else {
             return Err(Status::not_found("the transaction is not open at this coordinator"));
         };
@@ -80,9 +83,13 @@ impl Visibility {
             }
         }
 
-        let asking: Vec<_> =
-            questions.into_iter().map(|(resource, all)| self.examiner.each(resource, all)).collect();
-        let findings = join_all(asking).await.into_iter().flatten();
+        // One slow resource must not cost the caller the answers of the others.
+        let limit = CATCH_UP_ANSWER.get() * 3 / 4;
+        let asking: Vec<_> = questions
+            .into_iter()
+            .map(|(resource, all)| timeout(limit, self.examiner.each(resource, all)))
+            .collect();
+        let findings = join_all(asking).await.into_iter().flat_map(Result::unwrap_or_default);
         findings
             .filter(|(_, finding)| {
                 finding.as_ref().is_ok_and(|it| it.presence() == v1::BranchPresence::Prepared)

@@ -62,6 +62,9 @@ timers! {
     /// How long programs wait for one decided branch. This is enough for a takeover.
     CATCH_UP = Duration::from_secs(10);
 
+    /// How often a participant looks for evidence that it can delete. The log takes far less to write an end to its disk.
+    EVIDENCE_SWEEP = Duration::from_secs(10);
+
     /// If a coordinator has not answered a question within this time, another one is asked as well.
     ASK_ANOTHER = Duration::from_millis(100);
 

@@ -1,5 +1,5 @@
-//! Publishes a file in two directories, or in neither. It shows how to write hooks for something that is not
-//! a database. Run it with `cargo run -p pactum-examples --bin full_resource`.
+//! Publishes a file in two directories, or in neither. It implements the full trait `Resource`, with evidence of how each
+//! branch has ended. Run it with `cargo run -p pactum-examples --bin full_resource`.
 //!
 //! Everything runs in this process: a coordinator with its log in a SQLite file, a participant for each
 //! directory, and the application. The hooks are in `resource.rs` and `store.rs`.

@@ -231,6 +231,11 @@ impl Resource for FileResource {
         Ok(staged.into_iter().map(found).collect())
     }
 
+    async fn list_evidence(&self, cluster: &Cluster) -> Result<Vec<PreparedName>, HookError> {
+        let ended = self.blocking(Store::ended).await.map_err(disk)?;
+        Ok(ended.into_iter().filter(|branch| branch.cluster == *cluster).collect())
+    }
+
     async fn forget(&self, branch: &BranchContext) {
         let name = branch.name.clone();
         if let Err(error) = self.blocking(move |store| store.forget(&name)).await {

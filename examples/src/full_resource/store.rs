@@ -302,6 +302,20 @@ impl Store {
         Ok(end)
     }
 
+    /// The branches that have evidence.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn ended(&self) -> io::Result<Vec<PreparedName>> {
+        let mut branches = Vec::new();
+        for entry in fs::read_dir(self.root.join("ended"))? {
+            let name = entry?.file_name();
+            branches
+                .extend(name.to_str().and_then(|name| name.split_once('~')?.0.parse::<PreparedName>().ok()));
+        }
+        Ok(branches)
+    }
+
     /// Deletes the evidence about a branch that is no longer needed.
     ///
     /// # Errors

@@ -2,11 +2,14 @@
 //!
 //! The bounds are `FnMut` and `FnOnce` with a future as result. With `AsyncFnMut`, rustc cannot prove that the future
 //! of a closure which borrows anything is `Send`.
+//!
+//! If rustc cannot infer the error type, it prints the line of that bound. So the cure stands there as a comment.
 
 use std::fmt::Display;
 use std::future::Future;
 
 use super::Pactum;
+use super::repeatable::Repeatable;
 use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs, give_up};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
@@ -47,12 +50,25 @@ impl Pactum {
     /// The closure's error, unchanged: the transaction aborts. Or a [`TransactionError`] that was converted into that
     /// type, which says whether the work may have been committed. If Pactum has cancelled the closure's statements to end
     /// a deadlock, you get [`TransactionError::Aborted`] instead of the error that this caused.
-    pub async fn atomic<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W + Clone) -> Result<T, E>
+    pub async fn atomic<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W + Repeatable) -> Result<T, E>
     where
+        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
-        E: From<TransactionError> + AsError<Kind>,
     {
         self.begin().atomic(work).await
+    }
+
+    /// Like [`atomic`](Self::atomic), for a closure that consumes or changes values outside of it. It runs only once, so a
+    /// conflict is returned as an error.
+    ///
+    /// # Errors
+    /// As of [`atomic`](Self::atomic).
+    pub async fn atomic_once<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
+    where
+        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        W: Future<Output = Result<T, E>>,
+    {
+        self.begin().atomic_once(work).await
     }
 
     /// Runs the closure as a part of the [current transaction](Context::current): that of the request which a handler serves,
@@ -83,8 +99,8 @@ impl Pactum {
     /// You then get [`BeginError::NothingToJoin`], converted into your type.
     pub async fn participate<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
+        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
-        E: From<TransactionError> + AsError<Kind>,
     {
         let joined =
             Joined::current(&self.shared)?.ok_or(TransactionError::Begin(BeginError::NothingToJoin))?;
@@ -97,13 +113,25 @@ impl Begin {
     ///
     /// # Errors
     /// As of [`Pactum::atomic`].
-    pub async fn atomic<T, E, W, Kind>(self, work: impl FnOnce(Context) -> W + Clone) -> Result<T, E>
+    pub async fn atomic<T, E, W, Kind>(self, work: impl FnOnce(Context) -> W + Repeatable) -> Result<T, E>
     where
+        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
-        E: From<TransactionError> + AsError<Kind>,
     {
-        let work = move |context| work.clone()(context);
+        let work = move |context| work.for_one_run()(context);
         repeat(self, RUNS_MAX, work, |error| Failure::of(error.as_error())).await?
+    }
+
+    /// [`Pactum::atomic_once`] with these options.
+    ///
+    /// # Errors
+    /// As of [`Pactum::atomic`].
+    pub async fn atomic_once<T, E, W, Kind>(self, work: impl FnOnce(Context) -> W) -> Result<T, E>
+    where
+        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        W: Future<Output = Result<T, E>>,
+    {
+        once(self, work, |error| Failure::of(error.as_error())).await
     }
 }
 
@@ -119,9 +147,17 @@ where
     W: Future<Output = Result<T, E>>,
     E: From<TransactionError> + Display,
 {
+    once(begin, work, |error| Failure::last(error)).await
+}
+
+async fn once<T, E: From<TransactionError>, W: Future<Output = Result<T, E>>>(
+    begin: Begin,
+    work: impl FnOnce(Context) -> W,
+    judge: fn(&E) -> Failure,
+) -> Result<T, E> {
     let mut work = Some(work);
     let work = move |context| work.take().expect("there is only one run")(context);
-    repeat(begin, 1, work, |error| Failure::last(error)).await?
+    repeat(begin, 1, work, judge).await?
 }
 
 /// Runs the closure in at most `max` transactions. The inner result is that of its last run.

@@ -65,9 +65,7 @@ impl Pactum {
     ///
     /// # Errors
     /// As of [`atomic`](Self::atomic).
-    #[deprecated(
-        note = "use `Pactum::atomic`, or `Pactum::begin` and `commit().or_fail()` if the closure cannot be cloned"
-    )]
+    #[deprecated(note = "use `Pactum::atomic_once`")]
     pub async fn transaction_once<T, E, W>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
         W: Future<Output = Result<T, E>>,
@@ -111,9 +109,7 @@ impl Begin {
     ///
     /// # Errors
     /// As of [`atomic`](Self::atomic).
-    #[deprecated(
-        note = "use `Begin::atomic`, or `Pactum::begin` and `commit().or_fail()` if the closure cannot be cloned"
-    )]
+    #[deprecated(note = "use `Begin::atomic_once`")]
     pub async fn run_once<T, E, W>(self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
         W: Future<Output = Result<T, E>>,

@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::failure::{Around, Failure};
+use super::repeatable::{Cloned, Repeatable};
 use super::unfinished::unfinished;
 use super::{Begin, Pactum};
 use crate::context::Context;
@@ -31,12 +32,12 @@ impl Pactum {
         &self,
         database: &PostgresResource<impl Driver>,
         key: &Key,
-        work: impl FnOnce(Context) -> W + Clone,
+        work: impl FnOnce(Context) -> W + Repeatable,
     ) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
+        E: From<TransactionError> + From<KeyError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
-        E: From<TransactionError> + From<KeyError> + AsError<Kind>,
     {
         self.begin().idempotent(database, key, work).await
     }
@@ -51,18 +52,21 @@ impl Begin {
         self,
         database: &PostgresResource<impl Driver>,
         key: &Key,
-        work: impl FnOnce(Context) -> W + Clone,
+        work: impl FnOnce(Context) -> W + Repeatable,
     ) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
+        E: From<TransactionError> + From<KeyError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
-        E: From<TransactionError> + From<KeyError> + AsError<Kind>,
     {
         let pactum = Pactum { shared: Arc::clone(&self.shared) };
         let call = Call::new(&pactum, database, key);
         // The deadline of the last run that has begun the work.
         let worked_until = &Mutex::new(None);
+        let work = Cloned(work);
         let once = move |tx: Context| async move {
+            // This makes the closure own the wrapper, and not only its field.
+            let Cloned(work) = { work };
             let stored = call.enter(&tx).await.map_err(Failure::<E>::Key)?;
             if let Some(result) = stored {
                 return replay::<T>(result).map_err(Failure::<E>::Key);

@@ -17,7 +17,7 @@ use crate::error::BoxError;
 use crate::members::Dialer;
 use crate::observe::Observer;
 use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
-use crate::resource::{PostgresResource, Resource};
+use crate::resource::{PostgresResource, Resource, Store, StoreResource};
 use crate::session::leaving::{Gate, all_done};
 use crate::transport::here::Connection;
 
@@ -113,6 +113,16 @@ impl Pactum {
     #[cfg(feature = "mysql")]
     fn attach_mysql(&self, resource: crate::resource::MysqlResource) -> Attaching<'_> {
         self.start(resource.name().clone(), self.participant().resource(resource))
+    }
+
+    /// Adds a [`Store`] of your own, like [`postgres`](Self::postgres).
+    ///
+    /// # Errors
+    /// As of [`attach`](Self::attach), or the name is invalid.
+    pub async fn store<S: Store>(&self, name: &str, store: S) -> Result<StoreResource<S>, StartError> {
+        let resource = StoreResource::new(name, store)?;
+        self.attach(resource.clone()).await?;
+        Ok(resource)
     }
 
     /// Adds a resource of this service: a [`PostgresResource`] with options, or your own. It takes part in transactions

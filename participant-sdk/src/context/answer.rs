@@ -78,6 +78,15 @@ impl Context {
         });
     }
 
+    /// Like [`record_response`](Self::record_response), and then [catches up](crate::catch_up) in each database whose branch you
+    /// hold. So a lock that the service has taken also guards a connection that has stayed borrowed during the call.
+    pub async fn receive_response(&self, headers: &HeaderMap) {
+        self.record_response(headers);
+        if let Some(wait) = self.catch_up_where_held() {
+            wait.await.ok();
+        }
+    }
+
     /// The branches known to have enlisted, in the order of their ids. A service can send them to its caller, for
     /// [`Self::record_enlisted`], after its handler has returned.
     ///

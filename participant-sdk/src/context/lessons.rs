@@ -5,8 +5,6 @@
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
-use super::Context;
-
 const HEADER: HeaderName = HeaderName::from_static("pactum-lessons");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,35 +58,6 @@ impl Lessons {
     pub(super) fn write(self, headers: &mut HeaderMap) {
         for (_, name) in NAMES.iter().filter(|(lesson, _)| self.has(*lesson)) {
             headers.append(HEADER, HeaderValue::from_static(name));
-        }
-    }
-}
-
-impl Context {
-    pub(crate) fn lessons(&self) -> Lessons {
-        self.lock().lessons
-    }
-
-    /// Gives a new run the lessons of the earlier ones.
-    pub(crate) fn set_lessons(&self, lessons: Lessons) {
-        self.lock().lessons = lessons;
-    }
-
-    pub(crate) fn learn(&self, lesson: Lesson) {
-        self.lock().lessons.add(lesson);
-    }
-
-    /// A local transaction has begun with a reader that a writer could continue.
-    pub(crate) fn note_reader(&self) {
-        self.lock().has_reader = true;
-    }
-
-    /// A closure has failed because of a statement with this SQLSTATE.
-    pub(crate) fn learn_from_error(&self, sqlstate: Option<&str>) {
-        const ACTIVE_SQL_TRANSACTION: &str = "25001";
-        let mut enlisted = self.lock();
-        if enlisted.has_reader && sqlstate == Some(ACTIVE_SQL_TRANSACTION) {
-            enlisted.lessons.add(Lesson::ReaderSetsTransaction);
         }
     }
 }

@@ -4,20 +4,25 @@
 //! by that time, so its branches say so in their votes.
 
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::TASKS_PATIENCE;
 use tokio::time::{Instant, sleep};
 
-use super::Context;
+use super::tasks::Exists;
 use super::uses::UseWatch;
+use super::{Context, Enlisted};
 
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 const STILL_RUNNING: &str =
     "work that was given the transaction was still running at the commit: wait for its task";
+
+const TASK_RUNNING: &str = "a task that has worked with a clone of the transaction was still running at the commit, or has \
+    panicked: wait for its end";
 
 static NEXT_SCOPE: AtomicU64 = AtomicU64::new(0);
 static NEXT_POLL: AtomicU64 = AtomicU64::new(0);
@@ -195,6 +200,35 @@ impl Context {
                 }
             }
             sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// Whether the code that runs now has a closure's context, but is neither inside that closure nor inside a future of `with`.
+    pub(crate) fn is_in_bare_task(&self) -> bool {
+        self.closure.is_some() && !self.lock().running.encloses_caller()
+    }
+
+    /// Call this on the context with which a program begins work.
+    pub(crate) fn note_task(&self) {
+        static WARNING: Once = Once::new();
+        let Some(lineage) = self.lineage.as_ref().filter(|_| self.is_in_bare_task()) else { return };
+        self.lock().tasks.extend(lineage.existing());
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "a task works with a clone of its transaction: start it with `tx.spawn`, so that the transaction aborts if the \
+                 task is aborted half-way"
+            );
+        });
+    }
+}
+
+impl Enlisted {
+    /// The closure has returned. This counts as a conflict, because a task that sends its result through a channel ends a moment
+    /// after the closure has got that result, and will probably be in time in the next run.
+    pub(super) fn refuse_running_tasks(&mut self) {
+        if self.uses.is_strict && self.broken.is_none() && self.tasks.iter().any(Exists::get) {
+            self.spoilt = true;
+            self.break_for(AbortReason::new(AbortKind::LockTimeout, TASK_RUNNING));
         }
     }
 }

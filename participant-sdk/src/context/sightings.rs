@@ -54,6 +54,8 @@ struct DatabaseUse {
     name: ResourceName,
     used_at: u64,
     caught_up_at: u64,
+    /// Nothing confirms a wait that was sent at a borrow, so it counts only for later borrows.
+    wait_sent_at: u64,
 }
 
 struct LoanState {
@@ -80,7 +82,12 @@ impl Sightings {
 
     fn database(&mut self, name: &ResourceName) -> &mut DatabaseUse {
         let place = self.databases.iter().position(|database| database.name == *name).unwrap_or_else(|| {
-            self.databases.push(DatabaseUse { name: name.clone(), used_at: 0, caught_up_at: 0 });
+            self.databases.push(DatabaseUse {
+                name: name.clone(),
+                used_at: 0,
+                caught_up_at: 0,
+                wait_sent_at: 0,
+            });
             self.databases.len() - 1
         });
         &mut self.databases[place]
@@ -92,7 +99,11 @@ impl Sightings {
     }
 
     fn is_wait_due(&mut self, name: &ResourceName, point: WaitPoint) -> bool {
-        let caught_up_at = self.database(name).caught_up_at;
+        let database = self.database(name);
+        let caught_up_at = match point {
+            WaitPoint::Await => database.caught_up_at,
+            WaitPoint::Borrow => database.caught_up_at.max(database.wait_sent_at),
+        };
         let has_turned = self.services_used_at > caught_up_at
             || self.databases.iter().any(|other| other.name != *name && other.used_at > caught_up_at);
         let counts_loans = point == WaitPoint::Await || self.is_concurrent;
@@ -105,7 +116,8 @@ impl Context {
     pub(crate) fn unseen(&self, name: &ResourceName, point: WaitPoint) -> Option<Used> {
         let mut enlisted = self.lock();
         // The program may know the result of a call whose response it has not recorded.
-        if enlisted.unanswered == 0 && !enlisted.sightings.is_wait_due(name, point) {
+        let has_open_call = enlisted.unanswered > 0 && point == WaitPoint::Await;
+        if !has_open_call && !enlisted.sightings.is_wait_due(name, point) {
             return None;
         }
 
@@ -138,7 +150,7 @@ impl Context {
 
 /// The program holds a branch until this is dropped.
 pub(crate) struct Loan {
-    pub(crate) context: Context,
+    context: Context,
     since: u64,
 }
 
@@ -155,7 +167,7 @@ impl Loan {
     pub(crate) fn borrow(&self, name: &ResourceName, send_wait: impl FnOnce(&Context, Used) -> bool) {
         let clock = self.note_use(name);
         if self.context.unseen(name, WaitPoint::Borrow).is_some_and(|used| send_wait(&self.context, used)) {
-            self.context.caught_up(name, clock);
+            self.context.lock().sightings.database(name).wait_sent_at = clock;
         }
     }
 

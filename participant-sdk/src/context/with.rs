@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{self, Poll};
 
 use pin_project_lite::pin_project;
+use tokio::task::JoinHandle;
 use tokio::task::futures::TaskLocalFuture;
 
 use super::running::Scope;
@@ -32,6 +33,47 @@ pub trait WithTransaction: Future + Sized {
 }
 
 impl<F: Future> WithTransaction for F {}
+
+impl Context {
+    /// Runs work of this transaction in a task of its own: `tx.spawn(async move |tx| { … })`. Wait for the task before the commit.
+    ///
+    /// The transaction aborts unless the task returns `Ok`. So none of its work commits if it fails, panics or is aborted.
+    pub fn spawn<T, E, W>(&self, work: impl FnOnce(Self) -> W) -> JoinHandle<Result<T, E>>
+    where
+        E: Send + 'static, // write `async move |tx| -> Result<_, BoxError> { … }`
+        T: Send + 'static,
+        W: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let (work, task) = (work(self.clone()), Spawned::new(self));
+        tokio::spawn(async move { work.await.inspect(|_| task.succeeded()) }.with(self))
+    }
+}
+
+/// A task of [`Context::spawn`]. Its transaction cannot commit while this exists.
+struct Spawned {
+    context: Context,
+    has_succeeded: bool,
+}
+
+impl Spawned {
+    fn new(context: &Context) -> Self {
+        context.begin_joined();
+        Self { context: context.clone(), has_succeeded: false }
+    }
+
+    fn succeeded(mut self) {
+        self.has_succeeded = true;
+    }
+}
+
+impl Drop for Spawned {
+    fn drop(&mut self) {
+        if !self.has_succeeded {
+            self.context.spoil("a task of the transaction has failed, or was aborted");
+        }
+        self.context.end_joined();
+    }
+}
 
 pin_project! {
     /// The future of [`WithTransaction::with`].

@@ -4,7 +4,7 @@
 //! the waits that no database knows of: those for a connection of the service's pool.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use pactum_core::deadlock::LockWait;
@@ -21,7 +21,7 @@ const PERIOD_MAX: Duration = Duration::from_millis(250);
 /// While other branches end, a younger one is probably not stuck.
 const AGE_MIN_IN_FLOW: Duration = Duration::from_millis(50);
 
-/// The branches of one resource.
+/// The branches of the resources that use one pool.
 #[derive(Debug, Default)]
 pub(super) struct Ages(Mutex<State>);
 
@@ -77,6 +77,18 @@ pub(super) struct Look {
 }
 
 impl Ages {
+    /// Resources that share a pool share this too. Otherwise none of them would see that branches hold all connections.
+    pub(super) fn of_pool(address: Option<usize>) -> Arc<Self> {
+        static POOLS: Mutex<BTreeMap<usize, Weak<Ages>>> = Mutex::new(BTreeMap::new());
+        let Some(address) = address else { return Arc::default() };
+        let mut pools = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
+        pools.retain(|_, ages| ages.strong_count() > 0);
+
+        let ages = pools.get(&address).and_then(Weak::upgrade).unwrap_or_default();
+        pools.insert(address, Arc::downgrade(&ages));
+        ages
+    }
+
     /// A local transaction begins.
     pub(super) fn begin(self: &Arc<Self>, name: &PreparedName) -> Age {
         self.add(name, Session::Other)

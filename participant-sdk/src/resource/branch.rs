@@ -6,9 +6,9 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
-use pactum_core::id::{BranchId, PreparedName};
+use pactum_core::id::{BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::CANCEL_PATIENCE;
 
@@ -60,7 +60,7 @@ impl<D: Database> Branch<D> {
     ) -> Result<Self, BranchError> {
         context.note_task();
         let purpose = if options.separate { Purpose::SeparateWork } else { Purpose::Work };
-        Self::begin_for(purpose, database, context, options).await
+        Self::begin_for(purpose, database, &context.untracked(), options).await
     }
 
     pub(super) async fn begin_for(
@@ -167,12 +167,7 @@ impl<D: Database> Branch<D> {
                 begun.take(&refused);
             }
         });
-        let local = async {
-            // This comes first, because the begin may take the snapshot.
-            catch_up(database, context).await?;
-            // A wait for the pool depends on the transaction's other branches.
-            database.begin(name, deadline, options).with(context).await
-        };
+        let local = begin_caught_up(database, context, name, options);
         // Wait for both: the coordinator may know the branch even if the database failed.
         let ((), local) =
             tokio::try_join!(added, async { Ok(local.await) }).map_err(BranchError::NotEnlisted)?;
@@ -322,6 +317,25 @@ impl<D: Database> Branch<D> {
 
 const HELD: &str = "the work is taken only by the calls that consume the branch";
 
+/// Begins a local transaction, and catches up meanwhile.
+async fn begin_caught_up<D: Database>(
+    database: &Arc<D>,
+    context: &Context,
+    name: PreparedName,
+    options: BeginOptions,
+) -> Result<D::Local, BranchError> {
+    // A wait for the pool depends on the transaction's other branches.
+    let begin = || database.begin(name.clone(), context.deadline(), options).with(context);
+    let (has_turned, local) = tokio::try_join!(catch_up(database, context), begin())?;
+    if !(has_turned && local.has_early_snapshot() && local.keeps_snapshot()) {
+        return Ok(local);
+    }
+
+    // This driver takes the snapshot at the begin, which was too soon.
+    Box::pin(local.roll_back()).await;
+    Box::pin(begin()).await
+}
+
 /// Whether a write in this branch would be apart from reads of its transaction. A reader that is still in use would miss it. And
 /// above READ COMMITTED, a database finds a conflict only between the reads and writes of one local transaction.
 fn parts_with_reader<D: Database>(begun: &BegunBranches<Finished<D>>, name: &PreparedName) -> bool {
@@ -329,6 +343,18 @@ fn parts_with_reader<D: Database>(begun: &BegunBranches<Finished<D>>, name: &Pre
         |local: &D::Local| local.is_read_only() && local.options().may_write_later && local.keeps_snapshot();
     begun.has_open_reader(name)
         || begun.find_finished(name, |other| protects(&other.local).then_some(())).is_some()
+}
+
+/// A writer that names no level may need the reader's snapshot, to write what was read. Or it may need new rows, after a lock.
+fn warn_of_inherited_snapshot(resource: &ResourceName) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            %resource,
+            "a writer keeps the snapshot of an earlier read-only branch, so its locks do not refresh what it reads: begin the \
+             reader with `BeginOptions::separate`, or name the isolation level in the writer's begin if you intend this"
+        );
+    });
 }
 
 /// Whether a statement had failed in a transaction that must abort.
@@ -418,6 +444,9 @@ impl<D: Database> Work<D> {
         if self.local.is_read_only() && !options.read_only {
             if !self.local.takes_writer().await? {
                 return Ok(false);
+            }
+            if options.isolation.is_none() && self.local.keeps_snapshot() {
+                warn_of_inherited_snapshot(database.name());
             }
             if options.isolation.is_none() && self.local.options().may_raise_level() {
                 context.learn(Lesson::WriterInheritsLevel);

@@ -92,6 +92,7 @@ impl MysqlResource {
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
     pub fn new(name: &str, pool: MySqlPool) -> Result<Self, NameError> {
         let turns = connections_for(&pool).saturating_sub(2).max(1);
+        let ages = super::ages::Ages::of_pool(super::pool::Source::status(&pool).address);
         Ok(Self {
             inner: Arc::new(Inner {
                 name: ResourceName::new(name)?,
@@ -106,7 +107,7 @@ impl MysqlResource {
                 owners: sessions::Owners::default(),
                 begun: Arc::default(),
                 held: HeldBranches::default(),
-                ages: Arc::default(),
+                ages,
                 cancelling: Arc::default(),
                 telling: Telling::default(),
                 passed: OnceLock::new(),

@@ -12,7 +12,7 @@ pub struct BeginOptions {
     pub(super) separate: bool,
     /// Whether `read_only` holds only for this part of the local transaction, as in strict mode.
     pub(super) may_write_later: bool,
-    /// Whether such a reader is checked for writes only afterwards, so that it can send `SET TRANSACTION`.
+    /// Whether such a reader is checked for writes only afterwards, instead of being made read-only.
     pub(super) is_checked_later: bool,
 }
 

@@ -29,12 +29,21 @@ pub struct PoolStatus {
     pub(super) max: u32,
     /// Whether the pool is known to test a connection before it hands it out.
     tests: bool,
+    /// The same for all clones of the pool. `None` if the driver does not tell.
+    pub(super) address: Option<usize>,
 }
 
 impl PoolStatus {
     /// `open` includes the `idle` ones. `max` is the size of the pool, or without a limit the most that are expected.
     pub fn new(idle: usize, open: usize, max: usize) -> Self {
-        Self { idle, open, max: u32::try_from(max).unwrap_or(u32::MAX), tests: false }
+        Self { idle, open, max: u32::try_from(max).unwrap_or(u32::MAX), tests: false, address: None }
+    }
+
+    /// Names the pool by a value that all of its clones share, such as its manager. Pactum can then end a deadlock over a pool
+    /// that several resources use.
+    #[must_use]
+    pub fn of_pool<T>(self, shared: &T) -> Self {
+        Self { address: Some(std::ptr::from_ref(shared).addr()), ..self }
     }
 
     /// Whether the next caller must wait until a connection is returned.
@@ -70,7 +79,8 @@ impl<D: Database> Source for Pool<D> {
 
     fn status(&self) -> PoolStatus {
         let (max, tests) = (self.options().get_max_connections(), self.options().get_test_before_acquire());
-        PoolStatus { idle: self.num_idle(), open: self.size() as usize, max, tests }
+        PoolStatus { idle: self.num_idle(), open: self.size() as usize, max, tests, address: None }
+            .of_pool(self.options())
     }
 
     fn drop_idle(&self) {

@@ -5,7 +5,7 @@
 use futures::future::BoxFuture;
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
-use pactum_core::id::{Cluster, ResourceName};
+use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
@@ -47,6 +47,7 @@ hooks! {
     abort(branch: &'a BranchContext, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
     recover(cluster: &'a Cluster) -> Result<Vec<PreparedBranch>, HookError>;
     catch_up(cluster: &'a Cluster) -> Result<(), HookError>;
+    list_evidence(cluster: &'a Cluster) -> Result<Vec<PreparedName>, HookError>;
     forget(branch: &'a BranchContext) -> ();
     check_reachable() -> Result<(), HookError>;
     lock_waits() -> Result<Vec<LockWait>, HookError>;

@@ -16,6 +16,8 @@ use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFind
 
 /// The hooks of one resource. See the [module](crate::resource) for how the SDK calls them.
 ///
+/// Most stores need only the four hooks of [`Store`](crate::Store). This trait is for one that can prove how a branch has ended.
+///
 /// Six are required: `name`, `check`, `prepare`, `commit`, `abort` and `recover`. The others have defaults. Write them
 /// for
 /// * one-phase commits: `commit_one_phase` and `settle`
@@ -23,7 +25,7 @@ use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFind
 /// * deadlocks with other resources: `lock_waits` and `stop_waiting`
 /// * branches that the resource enlists by itself: `bind`
 /// * work that is still owed after a decision: `catch_up`
-/// * data that is kept about ended branches: `forget`
+/// * data that is kept about ended branches: `list_evidence` and `forget`
 ///
 /// The later of two writes must win. With [`Enlister::begin`], a transaction has one branch here, and the resource keeps its writes
 /// in order. If it has several, they are prepared in any order, and committed oldest first.
@@ -224,7 +226,22 @@ pub trait Resource: Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
-    /// The branch has ended, and its data can be deleted. This hook may never be called.
+    /// Lists the ended branches of the cluster whose evidence the store still has, also those of other and earlier processes.
+    /// The SDK calls this every 10 s, and then [`forget`](Self::forget) for each branch that no coordinator will ask about again.
+    /// Leave out the markers of one-phase commits, since applications may ask for these outcomes later.
+    ///
+    /// # Errors
+    /// The list is not available. The hook is called again.
+    fn list_evidence(
+        &self,
+        cluster: &Cluster,
+    ) -> impl Future<Output = Result<Vec<PreparedName>, HookError>> + Send {
+        let _ = cluster;
+        std::future::ready(Ok(Vec::new()))
+    }
+
+    /// The branch has ended, and its data can be deleted. This hook may be repeated, and may run in two processes at once.
+    /// Without [`list_evidence`](Self::list_evidence), it is never called for the last 100 000 branches before a restart.
     fn forget(&self, branch: &BranchContext) -> impl Future<Output = ()> + Send {
         let _ = branch;
         std::future::ready(())

@@ -159,7 +159,6 @@ pub(crate) enum Purpose {
     /// Statements of `at_commit` that wait. All other work lets them run first.
     WaitingStatements,
     /// The row of an idempotency key. It depends on no other rows, so it waits neither for statements nor for commits.
-    #[cfg_attr(not(feature = "outbox"), expect(dead_code, reason = "keys need that feature"))]
     KeyRow,
 }
 

@@ -9,6 +9,7 @@ mod owner;
 mod runs;
 mod strict;
 mod tasks;
+mod usual;
 
 use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource};
 use sqlx::Executor as _;

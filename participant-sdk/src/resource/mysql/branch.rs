@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
+use crate::resource::transaction_view::TransactionView;
 use crate::session::resource::BranchContext;
 
 impl MysqlResource {
@@ -76,6 +77,15 @@ impl MysqlResource {
 pub struct MysqlBranch(Branch<Inner>);
 
 impl MysqlBranch {
+    /// The branch for a function that takes `&mut sqlx::Transaction`: `save(&mut *order.as_transaction().await?)`. This takes two
+    /// round trips.
+    ///
+    /// # Errors
+    /// The local transaction has failed, or its connection is lost.
+    pub async fn as_transaction(&mut self) -> Result<TransactionView<'_, sqlx::MySql>, sqlx::Error> {
+        TransactionView::new(&mut **self).await
+    }
+
     /// Adds the finished work to the global transaction, which then commits or rolls it back. Nothing is durable yet.
     ///
     /// If you drop the future at any await, the branch is still either enlisted or rolled back.

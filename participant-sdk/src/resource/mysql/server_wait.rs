@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::CATCH_UP_ANSWER;
-use sqlx::MySqlConnection;
+use sqlx::{Connection as _, MySqlConnection};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::sql::{Sql, is_on, send};
+use super::sql::{Sql, abort_reason, is_on, send};
 use super::state::Inner;
 use crate::context::Context;
 use crate::context::sightings::Used;
@@ -45,8 +45,21 @@ impl ServerWait {
         used: Used,
     ) -> Option<Self> {
         let runtime = Handle::try_current().ok()?;
-        if !clear_the_way(connection, context.time_left()) {
-            return None;
+        let has_queued_rollback = connection.should_flush();
+        match clear_the_way(connection.flush(), context.time_left()) {
+            Some(Ok(())) => {}
+            // The program would have got this error from its next statement. The server lets the transaction go on.
+            Some(Err(error)) => {
+                context.interrupt_for(abort_reason("a statement has failed", &error));
+                return None;
+            }
+            None if has_queued_rollback => return None,
+            // sqlx may have been stopped in the middle of a packet, after which the connection is of no use.
+            None => {
+                let problem = "read all rows of a statement before you turn to another database";
+                context.interrupt_for(AbortReason::new(AbortKind::LocalFailure, problem));
+                return None;
+            }
         }
 
         let ticket: u64 = rand::random();

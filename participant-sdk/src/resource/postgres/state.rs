@@ -118,6 +118,7 @@ pub(super) enum Handler {
 
 impl Inner {
     pub(super) fn new(name: ResourceName, pool: ServicePool, own: PgPool, own_is_like_pool: bool) -> Self {
+        let ages = Ages::of_pool(pool.status().address);
         Self {
             name,
             pool,
@@ -138,7 +139,7 @@ impl Inner {
             key_locks: Locks::default(),
             begun: Arc::default(),
             early: Early::default(),
-            ages: Arc::default(),
+            ages,
             cancelling: Arc::default(),
             usual: Arc::default(),
             deciders: Deciders::default(),

@@ -12,23 +12,23 @@ use crate::context::sightings::{HeldDatabase, Used, WaitPoint};
 use crate::resource::database::Database;
 use crate::resource::errors::BranchError;
 
-/// Waits before work in this database, if the transaction has turned to it.
+/// Waits before work in this database, if the transaction has turned to it. Returns whether it has.
 ///
 /// # Errors
 /// The work must not begin. The transaction has read no old rows, so it may go on without that work.
 pub(in crate::resource) async fn catch_up<D: Database>(
     database: &Arc<D>,
     context: &Context,
-) -> Result<(), BranchError> {
+) -> Result<bool, BranchError> {
     let clock = context.sightings_clock();
-    let Some(used) = context.unseen(database.name(), WaitPoint::Await) else { return Ok(()) };
+    let Some(used) = context.unseen(database.name(), WaitPoint::Await) else { return Ok(false) };
 
     // Other programs share the queries of this wait. In a task, these go on even if this future is dropped or no longer polled.
     let waiting = tokio::spawn(wait(Arc::clone(database), context, used));
     let stopped = || BranchError::NoConnection { message: Arc::from("the runtime is shutting down") };
     waiting.await.unwrap_or_else(|_| Err(stopped()))?;
     context.caught_up(database.name(), clock);
-    Ok(())
+    Ok(true)
 }
 
 /// Waits for a statement that the server holds back. That statement runs afterwards in any case, so a failed wait aborts the

@@ -77,3 +77,19 @@ async fn a_call_with_a_header_by_hand_sees_the_statements_of_at_commit() {
     done.await.unwrap();
     assert_eq!(shop.amounts(OUTER).await, [1]);
 }
+
+#[tokio::test]
+async fn serializable_protects_a_writer_that_continues_a_reader() {
+    let shop = Shop::strict().await;
+    let runs = AtomicU32::new(0);
+    let done = shop.pactum.atomic(async |tx| {
+        shop.read(&tx, BeginOptions::new().serializable(), &["TABLE ledger"]).await?;
+        if runs.fetch_add(1, Relaxed) == 0 {
+            let rival = "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO ledger SELECT 1, count(*) FROM ledger; COMMIT";
+            shop.banks[OUTER].run(rival).await;
+        }
+        shop.helper(OUTER, &tx, "INSERT INTO ledger SELECT 2, count(*) FROM ledger").await
+    });
+    done.await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [0, 1]);
+}

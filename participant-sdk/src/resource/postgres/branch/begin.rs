@@ -458,7 +458,7 @@ pub(crate) async fn begin_on(
     connection: Box<dyn Pooled>,
     name: PreparedName,
     deadline: Instant,
-    options: BeginOptions,
+    mut options: BeginOptions,
 ) -> Result<LocalTransaction, BranchError> {
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() {
@@ -469,10 +469,12 @@ pub(crate) async fn begin_on(
         Some(before) => before,
         None => ask_settings(&inner.usual, &mut **beginning.session(), left).await?,
     };
-    let Before { settings, limits, keeps_snapshot, writes_by_default, .. } = before;
+    let Before { settings, limits, writes_by_default, .. } = before;
+    let level = options.isolation.or(before.isolation).unwrap_or(Isolation::ReadCommitted);
+    // If a transaction is read-only when it takes its snapshot, SERIALIZABLE assumes that it will never write.
+    options.is_checked_later |= options.is_shared_reader() && level == Isolation::Serializable;
     let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
-    let keeps_snapshot = options.is_checked_later
-        || options.isolation.map_or(keeps_snapshot, |level| level != Isolation::ReadCommitted);
+    let keeps_snapshot = options.is_checked_later || level != Isolation::ReadCommitted;
     let is_cursor_due =
         guard.commit && keeps_snapshot && (options.read_only || beginning.session().sends_at_once());
     let with_cursor = guard.commit && !is_cursor_due;

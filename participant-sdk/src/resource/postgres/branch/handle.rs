@@ -18,6 +18,7 @@ use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::driver::{Driver, Pooled};
 use crate::resource::postgres::state::Inner;
+use crate::resource::transaction_view::TransactionView;
 use crate::session::resource::BranchContext;
 
 impl<D: Driver> PostgresResource<D> {
@@ -108,6 +109,17 @@ impl<D: Driver> PostgresBranch<D> {
         // Any values will do: if the branch wrongly got a yes vote, the test would notice.
         let server = Some((String::from("1"), String::from("00000001")));
         self.0.hold_unseen(Probe { xid, server, ..Probe::default() });
+    }
+}
+
+impl PostgresBranch {
+    /// The branch for a function that takes `&mut sqlx::Transaction`: `save(&mut *order.as_transaction().await?)`. This takes two
+    /// round trips.
+    ///
+    /// # Errors
+    /// The local transaction has failed, or its connection is lost.
+    pub async fn as_transaction(&mut self) -> Result<TransactionView<'_, sqlx::Postgres>, sqlx::Error> {
+        TransactionView::new(&mut **self).await
     }
 }
 

@@ -21,7 +21,8 @@ use crate::resource::postgres::state::Inner;
 use crate::resource::waiting::in_transaction::wait_or_abort;
 use crate::session::resource::HookError;
 
-/// The text never changes, so `pg_stat_statements` keeps one entry. Its savepoint frees the locks that it takes.
+/// The text never changes, so `pg_stat_statements` keeps one entry. Its savepoint frees the locks that it takes. It replaces the
+/// service's time limit, because a service could take that error for one of its own statement, and go on from a savepoint.
 pub(crate) const WAIT: &str = include_str!("server_wait.sql");
 
 /// The ticket of each of these branches, or null if it does not wait.

@@ -1,4 +1,5 @@
 SAVEPOINT pactum_wait;
+SET LOCAL statement_timeout = '1min';
 DO $$
 DECLARE
     branch text := current_setting('pactum.branch');

@@ -20,6 +20,7 @@ use pactum_guards::statistics::Tracking;
 use pactum_timers::sdk::SETTINGS_TRUSTED;
 
 use super::guard::writes_by_default;
+use crate::resource::options::Isolation;
 use crate::resource::postgres::driver::Row;
 use crate::resource::postgres::sessions::sql::Sql;
 
@@ -99,8 +100,8 @@ pub(crate) struct Before {
     /// The hash of its settings.
     pub(crate) settings: i64,
     pub(crate) limits: Limits,
-    /// Whether its default isolation level is above READ COMMITTED.
-    pub(crate) keeps_snapshot: bool,
+    /// Its default isolation level, if that is above READ COMMITTED.
+    pub(in crate::resource) isolation: Option<Isolation>,
     /// See `guard.rs`.
     pub(crate) writes_by_default: bool,
     /// See [`Tracking::may_pause`].
@@ -113,7 +114,12 @@ impl Before {
         Ok(Self {
             settings: row.get(0)?,
             limits: Limits::read(row, 1)?,
-            keeps_snapshot: row.is(4, "repeatable read") || row.is(4, "serializable"),
+            isolation: [
+                ("repeatable read", Isolation::RepeatableRead),
+                ("serializable", Isolation::Serializable),
+            ]
+            .into_iter()
+            .find_map(|(name, level)| row.is(4, name).then_some(level)),
             writes_by_default: row.get(5)?,
             may_pause_tracking: row.is(6, "true"),
         })

@@ -57,7 +57,9 @@ impl Pooled for PoolConnection<Postgres> {
     }
 
     fn clear_the_way(&mut self, limit: Duration) -> bool {
-        ahead::clear_the_way(&mut **self, limit)
+        // No error is lost: a refusal has failed the transaction or its savepoint, and a broken connection stays broken.
+        let skip_answers = async { while let Err(sqlx::Error::Database(_)) = self.flush().await {} };
+        ahead::clear_the_way(skip_answers, limit).is_some()
     }
 
     fn queue_roll_back(&mut self) -> bool {

@@ -31,7 +31,7 @@ impl Driver for Pool {
 
     fn pool_status(&self) -> PoolStatus {
         let status = self.status();
-        PoolStatus::new(status.available, status.size, status.max_size)
+        PoolStatus::new(status.available, status.size, status.max_size).of_pool(self.manager())
     }
 
     fn close_idle(&self) {

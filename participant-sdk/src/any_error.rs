@@ -1,0 +1,132 @@
+//! One type for all errors that a request can get from Pactum.
+
+use crate::catch_up::CatchUpError;
+use crate::error::{BeginError, Certainty, CommitError, TransactionError};
+use crate::participant::EnlistError;
+#[cfg(feature = "journal")]
+use crate::resource::journal::ReserveError;
+#[cfg(feature = "outbox")]
+use crate::resource::postgres::idempotency::KeyError;
+use crate::resource::{BranchError, LeaseError};
+use crate::snapshot::SnapshotError;
+
+/// Any error that a request can get from Pactum. Give your error enum one variant of this type, and name it in
+/// [`errors_into!`](crate::errors_into).
+// No variant is transparent, because `atomic` must find the inner error among the sources to decide on another run.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PactumError {
+    /// The transaction as a whole has failed, or its outcome is unknown.
+    #[error("{0}")]
+    Transaction(#[from] TransactionError),
+    /// A database or a store could not take part.
+    #[error("{0}")]
+    Branch(#[from] BranchError),
+    /// A resource of your own could not take part.
+    #[error("{0}")]
+    Enlist(#[from] EnlistError),
+    /// A wait for the commits of others has failed.
+    #[error("{0}")]
+    CatchUp(#[from] CatchUpError),
+    /// A lease could not be taken or kept.
+    #[error("{0}")]
+    Lease(#[from] LeaseError),
+    /// A snapshot could not be taken.
+    #[error("{0}")]
+    Snapshot(#[from] SnapshotError),
+    /// An idempotency key was refused.
+    #[cfg(feature = "outbox")]
+    #[error("{0}")]
+    Key(#[from] KeyError),
+    /// A reservation was refused, or has failed.
+    #[cfg(feature = "journal")]
+    #[error("{0}")]
+    Reserve(#[from] ReserveError),
+}
+
+impl PactumError {
+    /// Whether the transaction that has returned this error may have committed.
+    pub fn certainty(&self) -> Certainty {
+        #[cfg(feature = "outbox")]
+        if let Self::Key(KeyError::Committed { .. } | KeyError::InUse(_)) = self {
+            return Certainty::MayHaveHappened;
+        }
+        if let Self::Transaction(error) = self { error.certainty() } else { Certainty::DidNotHappen }
+    }
+}
+
+impl From<BeginError> for PactumError {
+    fn from(error: BeginError) -> Self {
+        Self::Transaction(error.into())
+    }
+}
+
+impl From<CommitError> for PactumError {
+    fn from(error: CommitError) -> Self {
+        Self::Transaction(error.into())
+    }
+}
+
+/// Lets `?` convert each of Pactum's errors into one variant of your enum, which holds a [`PactumError`].
+///
+/// ```
+/// #[derive(Debug, thiserror::Error)]
+/// enum OrderError {
+///     #[error(transparent)]
+///     Database(#[from] sqlx::Error),
+///     #[error(transparent)]
+///     Pactum(pactum::PactumError),
+/// }
+/// pactum::errors_into!(OrderError::Pactum);
+/// ```
+#[macro_export]
+macro_rules! errors_into {
+    ($target:ident::$variant:ident) => {
+        $crate::errors_into!(@each $target::$variant:
+            $crate::TransactionError, $crate::BeginError, $crate::CommitError, $crate::BranchError, $crate::LeaseError,
+            $crate::participant::EnlistError, $crate::catch_up::CatchUpError, $crate::snapshot::SnapshotError);
+        $crate::key_errors_into!($target::$variant);
+        $crate::reserve_errors_into!($target::$variant);
+    };
+    (@each $target:ident::$variant:ident: $($error:ty),*) => {
+        $(impl ::core::convert::From<$error> for $target {
+            fn from(error: $error) -> Self {
+                Self::$variant($crate::PactumError::from(error))
+            }
+        })*
+    };
+}
+
+// A `cfg` inside a macro would test the features of the calling crate. So each feature has two macros.
+
+#[cfg(feature = "outbox")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! key_errors_into {
+    ($target:ident::$variant:ident) => {
+        $crate::errors_into!(@each $target::$variant: $crate::idempotency::KeyError);
+    };
+}
+
+#[cfg(not(feature = "outbox"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! key_errors_into {
+    ($target:ident::$variant:ident) => {};
+}
+
+#[cfg(feature = "journal")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! reserve_errors_into {
+    ($target:ident::$variant:ident) => {
+        $crate::errors_into!(@each $target::$variant: $crate::journal::ReserveError);
+    };
+}
+
+#[cfg(not(feature = "journal"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! reserve_errors_into {
+    ($target:ident::$variant:ident) => {};
+}

@@ -1,0 +1,215 @@
+//! Makes a [`Resource`] of a [`Store`].
+//!
+//! A store keeps no evidence of finished branches, so a branch that is gone counts as committed. That is the exception to law 8,
+//! and it holds only in the store that has prepared the branch. A copy of the service may have another disk. So each store gets a
+//! random *label*, each vote names that label, and only a store with the same label acknowledges a branch that it does not list.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use pactum_core::coordinator::Operation;
+use pactum_core::id::{Cluster, PreparedName, ResourceName};
+use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
+use pactum_core::vote::{AbortCause, AbortKind, AbortReason, Evidence};
+use pactum_timers::sdk::SCAN_TIMEOUT;
+use tokio::time::{timeout, timeout_at};
+
+use super::ids::{Contents, id_of, new_label};
+use super::{Inner, Store, StoreResource};
+use crate::context::sightings::Used;
+use crate::error::BoxError;
+use crate::participant::Enlister;
+use crate::resource::backlog::{AsListing, Backlog, Listing};
+use crate::resource::waiting::Wait;
+use crate::session::availability::Availability;
+use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+
+/// A branch is prepared at most once, since its changes are taken from memory. So executions need no names of their own.
+const EXECUTION: &str = "store";
+
+impl<S: Store> Resource for StoreResource<S> {
+    fn name(&self) -> &ResourceName {
+        &self.inner.name
+    }
+
+    async fn check(&self) -> Result<Registration, HookError> {
+        let contents = self.inner.list().await?;
+        let label = self.inner.label().await?;
+
+        // Another copy may have registered with one of the later labels.
+        let mut others = self.inner.state().replaced.clone();
+        others.extend(contents.labels.iter().filter(|other| **other != label).cloned());
+        Ok(others.into_iter().fold(Registration::new(label), Registration::with_replaced))
+    }
+
+    fn bind(&self, enlister: Enlister) {
+        self.inner.state().enlister = Some(enlister);
+    }
+
+    async fn prepare(
+        &self,
+        branch: &BranchContext,
+        operation: Option<&Operation>,
+    ) -> Result<Prepared, AbortReason> {
+        let inner = &*self.inner;
+        let refusal = |error: HookError| AbortReason::new(AbortKind::VotedNo, &error.to_string());
+        if operation.is_some() {
+            return Err(refusal(HookError::new(
+                "a store has no operations for `submit`: use `add` in a transaction",
+            )));
+        }
+        // There are no changes if the future of the only `add` was dropped.
+        let Some(changes) = inner.take_changes(&branch.name) else { return Ok(Prepared::ReadOnly) };
+
+        inner.await_earlier_commits(branch).await?;
+        let label = inner.label().await.map_err(refusal)?;
+
+        let id = id_of(&branch.name);
+        if let Err(error) = inner.store.prepare(&id, changes).await {
+            // If this fails too, the next scan finds what is left.
+            inner.store.abort(&id).await.ok();
+            return Err(refusal(described(error)));
+        }
+        Ok(Prepared::Yes(Evidence::new(EXECUTION, label.as_str())))
+    }
+
+    async fn commit(
+        &self,
+        branch: &BranchContext,
+        decided: &Evidence,
+        _: Option<&Evidence>,
+    ) -> Result<BranchOutcome, HookError> {
+        let (inner, id, label) = (&*self.inner, id_of(&branch.name), &*decided.anchor);
+        let contents = inner.list().await?;
+        let is_gone = !contents.branches.contains(&branch.name);
+
+        if is_gone && !contents.labels.contains(label) {
+            if inner.state().replaced.contains(label) {
+                return Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard));
+            }
+            return Err(HookError::new(format!(
+                "the branch was prepared in another store, with the label {label}: start a process that has that store, or, if \
+                 it is lost for good, name its label with `replaces`"
+            )));
+        }
+
+        // The hook also runs for an id that is gone, since the last attempt may have crashed before it was durable.
+        match inner.store.commit(&id).await {
+            Err(error) if !is_gone => Err(described(error)),
+            Ok(()) | Err(_) => Ok(BranchOutcome::Committed),
+        }
+    }
+
+    async fn abort(&self, branch: &BranchContext, _: Option<&Evidence>) -> Result<BranchOutcome, HookError> {
+        let is_in_memory = self.inner.take_changes(&branch.name).is_some();
+        if !is_in_memory
+            && let Err(error) = self.inner.store.abort(&id_of(&branch.name)).await
+            && self.inner.list().await?.branches.contains(&branch.name)
+        {
+            return Err(described(error));
+        }
+        Ok(BranchOutcome::Aborted)
+    }
+
+    async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
+        let contents = self.inner.list().await?;
+        let evidence = Evidence::new(EXECUTION, contents.labels.first().map_or("", String::as_str));
+        let ours = contents.branches.iter().filter(|name| name.cluster == *cluster);
+        Ok(ours.map(|name| PreparedBranch { name: name.clone(), evidence: evidence.clone() }).collect())
+    }
+
+    async fn check_reachable(&self) -> Result<(), HookError> {
+        self.inner.store.recover().await.map(drop).map_err(described)
+    }
+}
+
+impl<S: Store> Inner<S> {
+    fn take_changes(&self, name: &PreparedName) -> Option<Vec<S::Change>> {
+        self.state().added.remove(&(name.id, name.branch))
+    }
+
+    /// What the store holds at some moment after this call began. Callers share the calls of the hook, so one that hangs is ended.
+    async fn list(&self) -> Result<Arc<Contents>, HookError> {
+        let list = |callers: Vec<()>| async move {
+            let listed = timeout(SCAN_TIMEOUT.get(), self.store.recover()).await;
+            let listed =
+                listed.map_err(|_elapsed| HookError::new("its hook `recover` did not answer in time"))?;
+            let contents = Contents::read(listed.map_err(described)?);
+            self.state().label = contents.labels.first().cloned();
+            Ok(vec![Arc::new(contents); callers.len()])
+        };
+        self.listings.ask(&(), list).await
+    }
+
+    /// Writes a label if the last listing has found none, because the store is new or has lost its data.
+    async fn label(&self) -> Result<String, HookError> {
+        let _labelling = self.labelling.lock().await;
+        let known = self.state().label.clone();
+        if let Some(label) = known {
+            return Ok(label);
+        }
+
+        let label = new_label();
+        self.store.prepare(&label, Vec::new()).await.map_err(|error| {
+            HookError::new(format!(
+                "its label, an id with no changes, could not be prepared: {}",
+                described(error)
+            ))
+        })?;
+        if let Some(oldest) = self.list().await?.labels.first() {
+            return Ok(oldest.clone());
+        }
+
+        self.store.abort(&label).await.ok();
+        Err(HookError::new(format!(
+            "`recover` does not list {label}, which was just prepared: `prepare` must also save an id that has no changes, and \
+             `recover` must return each id unchanged"
+        )))
+    }
+
+    /// Applies the waiting rule. The transaction has its locks by now, so changes reach the store in the order of those locks.
+    async fn await_earlier_commits(&self, branch: &BranchContext) -> Result<(), AbortReason> {
+        let Some(enlister) = self.state().enlister.clone() else { return Ok(()) };
+        let used = Used { services: Some(branch.name.id), ..Used::default() };
+        let wait = Wait { coordinators: &enlister, database: self, used: Some(used) };
+        match timeout_at(branch.deadline.into(), Box::pin(wait.run())).await {
+            Ok(waited) => waited
+                .map(drop)
+                .map_err(|error| AbortReason::caused_by(AbortCause::Outage, &error.to_string())),
+            Err(_elapsed) => {
+                Err(AbortReason::new(AbortKind::Deadline, "earlier commits in the store did not end in time"))
+            }
+        }
+    }
+}
+
+impl<S: Store> Listing for Inner<S> {
+    fn resource(&self) -> &ResourceName {
+        &self.name
+    }
+
+    fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    fn reachability(&self) -> Arc<Availability> {
+        self.state().enlister.as_ref().map(|enlister| enlister.availability(&self.name)).unwrap_or_default()
+    }
+
+    fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
+        Box::pin(async { Ok(self.list().await?.branches.iter().cloned().collect()) })
+    }
+}
+
+impl<S: Store> AsListing for StoreResource<S> {
+    fn listing(&self) -> &dyn Listing {
+        &*self.inner
+    }
+}
+
+/// The text of a hook's error, with its sources.
+fn described(error: impl Into<BoxError>) -> HookError {
+    let error = error.into();
+    let sources = std::iter::successors(error.source(), |source| source.source());
+    HookError::new(sources.fold(error.to_string(), |text, source| format!("{text}: {source}")))
+}

@@ -1,0 +1,62 @@
+//! The ids that a store saves. They are a stored format, which the SDK for Python shares.
+
+use std::collections::BTreeSet;
+
+use pactum_core::id::PreparedName;
+use uuid::Uuid;
+
+const LABEL_PREFIX: &str = "pactum_store_";
+
+/// What a store has listed.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    /// Oldest first. There are several if copies of a service have started at once on an empty store.
+    pub(super) labels: BTreeSet<String>,
+    pub(super) branches: BTreeSet<PreparedName>,
+}
+
+impl Contents {
+    pub(super) fn read(ids: Vec<String>) -> Self {
+        let branches = ids.iter().filter_map(|id| name_of(id)).collect();
+        Self { labels: ids.into_iter().filter(|id| is_label(id)).collect(), branches }
+    }
+}
+
+/// The prepared name without its colons, which some file systems refuse.
+pub(crate) fn id_of(name: &PreparedName) -> String {
+    name.to_string().replace(':', "-")
+}
+
+/// The cluster's name may contain hyphens, so the last three parts are found from the right.
+fn name_of(id: &str) -> Option<PreparedName> {
+    let mut parts: Vec<&str> = id.strip_prefix("pactum-")?.rsplitn(4, '-').collect();
+    parts.reverse();
+    format!("{}{}", PreparedName::PREFIX, parts.join(":")).parse().ok().filter(|name| id_of(name) == id)
+}
+
+pub(super) fn new_label() -> String {
+    format!("{LABEL_PREFIX}{}", Uuid::now_v7().simple())
+}
+
+fn is_label(id: &str) -> bool {
+    id.strip_prefix(LABEL_PREFIX).is_some_and(|random| Uuid::try_parse(random).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_ids_are_read_and_names_of_temporary_files_are_not() {
+        let id = "pactum-my-log-00000000000000000000000000000007-00000000000000000000000000000009-000000000000000b";
+        let label = "pactum_store_019b76da00007000800000000000002a";
+        let mut listed = vec![format!("{id}.tmp"), format!("{label}.tmp"), format!(".{id}")];
+        listed.extend(
+            [id, label].iter().flat_map(|whole| (0..=whole.len()).map(|length| whole[..length].to_owned())),
+        );
+
+        let contents = Contents::read(listed);
+        assert_eq!(contents.branches.iter().map(id_of).collect::<Vec<_>>(), [id]);
+        assert_eq!(Vec::from_iter(contents.labels), [label]);
+    }
+}

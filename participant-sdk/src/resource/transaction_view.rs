@@ -1,0 +1,36 @@
+//! Lets a function that takes `&mut sqlx::Transaction` work in a branch.
+
+use std::mem::ManuallyDrop;
+use std::ops::{Deref, DerefMut};
+
+use sqlx::{Connection as _, Database, Transaction};
+use sqlx_core::transaction::TransactionManager as _;
+
+/// A branch as a transaction of sqlx, made by [`PostgresBranch::as_transaction`](super::PostgresBranch::as_transaction). Its work
+/// is the branch's. It needs no commit, and dropping it rolls nothing back.
+#[derive(Debug)]
+pub struct TransactionView<'a, D: Database>(ManuallyDrop<Transaction<'a, D>>);
+
+impl<'a, D: Database> TransactionView<'a, D> {
+    /// sqlx makes a transaction only together with a savepoint, so that is released at once. The value then only borrows the
+    /// connection, and nothing leaks if it is never dropped.
+    pub(super) async fn new(connection: &'a mut D::Connection) -> Result<Self, sqlx::Error> {
+        let mut transaction = connection.begin().await?;
+        D::TransactionManager::commit(&mut *transaction).await?;
+        Ok(Self(ManuallyDrop::new(transaction)))
+    }
+}
+
+impl<'a, D: Database> Deref for TransactionView<'a, D> {
+    type Target = Transaction<'a, D>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<D: Database> DerefMut for TransactionView<'_, D> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}

@@ -1,0 +1,73 @@
+//! Lets a resource delete the evidence of branches that no coordinator will ask about again.
+//!
+//! The resource lists its evidence itself, so nothing is left behind by a restart. The log does not force the end of a transaction
+//! to disk. So evidence is deleted only if two sweeps in a row have found it needless. If the log loses that end all the same, the
+//! repeated commit reports a hazard, and no row changes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use pactum_core::id::{PreparedName, TransactionId};
+use pactum_proto::limits::BATCH_MESSAGES_MAX;
+use pactum_proto::v1;
+use pactum_proto::v1::evidence_service_client::EvidenceServiceClient;
+use pactum_timers::sdk::{EVIDENCE_SWEEP, SCAN_TIMEOUT};
+use tokio::time::{sleep, timeout};
+use tracing::{error, warn};
+
+use super::erased::DynResource;
+use super::hooks::caught;
+use super::resource::BranchContext;
+use super::{Shared, scan};
+use crate::error::BoxError;
+
+/// Sweeps until the participant stops.
+pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
+    let sweeping = async {
+        let mut earlier = BTreeSet::new();
+        loop {
+            sleep(EVIDENCE_SWEEP.get()).await;
+            let now = Box::pin(needless(&*resource, &shared)).await.unwrap_or_else(|error| {
+                warn!(resource = %resource.name(), %error, "the evidence of ended branches is kept for longer");
+                BTreeSet::new()
+            });
+
+            for name in now.intersection(&earlier) {
+                let branch = BranchContext { name: name.clone(), deadline: Instant::now() };
+                if let Err(panic) = caught(resource.forget(&branch)).await {
+                    error!(panic, branch = %name, "the forget hook panicked");
+                }
+            }
+            earlier = now;
+        }
+    };
+    shared.stop.run_until_cancelled(sweeping).await;
+}
+
+/// The branches whose evidence no attached coordinator needs. All are asked, since only its owner knows an undecided transaction.
+async fn needless(resource: &dyn DynResource, shared: &Shared) -> Result<BTreeSet<PreparedName>, BoxError> {
+    let coordinators: Vec<_> = shared.connections.lock().values().cloned().collect();
+    let Some(cluster) = shared.cluster().filter(|_| !coordinators.is_empty()) else {
+        return Ok(BTreeSet::new());
+    };
+    let mut names = timeout(SCAN_TIMEOUT.get(), caught(resource.list_evidence(&cluster))).await???;
+    names.retain(|name| name.cluster == cluster);
+    if names.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+
+    // A branch may be half finished, or prepared a second time. Its evidence then says how to finish it.
+    let mut needed: BTreeSet<_> =
+        scan::list(resource, &cluster).await?.iter().map(|prepared| prepared.name.id).collect();
+    for connection in coordinators {
+        let mut client = EvidenceServiceClient::new(connection);
+        for names in names.chunks(BATCH_MESSAGES_MAX) {
+            let request = v1::GetNeededRequest { ids: names.iter().map(|name| name.id.into()).collect() };
+            for id in timeout(SCAN_TIMEOUT.get(), client.get_needed(request)).await??.into_inner().ids {
+                needed.insert(TransactionId::try_from(id)?);
+            }
+        }
+    }
+    Ok(names.into_iter().filter(|name| !needed.contains(&name.id)).collect())
+}

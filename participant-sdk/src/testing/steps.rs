@@ -1,0 +1,28 @@
+//! Stops a future between two of its steps, so that a test can make something else happen there.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use tokio::sync::Notify;
+
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+/// Polls the future so many times. Returns when it could go on, so that the operation that it has awaited is complete.
+pub(super) async fn run_steps<F: Future>(mut future: Pin<&mut F>, steps: usize) -> Poll<F::Output> {
+    let woken = Arc::new(Woken(Notify::new()));
+    let waker = Waker::from(Arc::clone(&woken));
+    for _ in 0..steps {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return Poll::Ready(output);
+        }
+        woken.0.notified().await;
+    }
+    Poll::Pending
+}

@@ -1,0 +1,152 @@
+//! Stores with four hooks, and the call that tests them.
+
+mod memory;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use pactum::resource::{BranchOutcome, Evidence};
+use pactum::testing::{branch_context, check_store};
+use pactum::{BoxError, HeuristicOutcome, Pactum, Participant, Resource as _, StoreResource, TransactionId};
+use sqlx::Executor as _;
+
+use self::memory::{Disk, Fault, Memory};
+use crate::postgres_resource::bank::{Bank, pool, until};
+
+async fn start() -> Pactum {
+    Pactum::embedded_strict(Bank::open().await.url).await.unwrap()
+}
+
+/// One copy of a service. Dropping its participant is like a crash.
+async fn copy(
+    pactum: &Pactum,
+    disk: &Arc<Mutex<Disk>>,
+    fault: Fault,
+) -> (StoreResource<Memory>, Participant) {
+    let store = StoreResource::new("shelf", Memory::open(disk, fault)).unwrap();
+    let participant = pactum.participant().resource(store.clone()).start().await.unwrap();
+    participant.attached().await;
+    (store, participant)
+}
+
+async fn is_finished(pactum: &Pactum, id: TransactionId) -> bool {
+    pactum.unfinished(&[id].into()).await.unwrap().is_empty()
+}
+
+#[tokio::test]
+async fn the_check_passes_a_sound_store_and_names_each_planted_fault() {
+    let check = async |fault| {
+        let disk = Arc::default();
+        let open = async || Ok(Memory::open(&disk, fault));
+        let result =
+            check_store(open, |key, number| (key.to_owned(), number), async |store, key| Ok(store.read(key)))
+                .await;
+        assert!(disk.lock().unwrap().saved.is_empty(), "{fault:?}");
+        result
+    };
+    check(Fault::None).await.unwrap();
+    for (fault, words) in [
+        (Fault::AppliesAtPrepare, "only `commit` may apply"),
+        (Fault::SkipsEmptyList, "must save an empty list"),
+        (Fault::Reverses, "in their order"),
+        (Fault::AppliesAgain, "after a repeated `commit`"),
+        (Fault::CommitFailsIfGone, "a repeated `commit` has failed"),
+        (Fault::AbortFailsIfGone, "a repeated `abort` has failed"),
+        (Fault::AwaitsBeforeRemoving, "have overlapped"),
+        (Fault::BlocksBeforeRemoving, "have overlapped"),
+        (Fault::RemovesFirst, "one atomic step"),
+        (Fault::RecoversFromMemory, "misses a branch after a restart"),
+    ] {
+        let error = check(fault).await.expect_err(words).to_string();
+        assert!(error.contains(words), "{fault:?}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn changes_commit_in_their_order_and_a_refusal_leaves_only_the_labels() {
+    let pactum = start().await;
+    let good = pactum.store("good", Memory::open(&Arc::default(), Fault::None)).await.unwrap();
+    let full = pactum.store("full", Memory::open(&Arc::default(), Fault::RefusesAfterSaving)).await.unwrap();
+    let run = async |second: &StoreResource<Memory>| {
+        let work = async |tx| -> Result<(), BoxError> {
+            good.add(&tx, ("key".into(), 1)).await?;
+            Ok(second.add(&tx, ("key".into(), 2)).await?)
+        };
+        pactum.atomic(work).await
+    };
+    run(&good).await.unwrap();
+    assert!(run(&full).await.unwrap_err().to_string().contains("the shelf is full"));
+
+    let is_tidy = |store: &StoreResource<Memory>| store.store().disk().saved.len() == 1;
+    until("the aborts", async || (is_tidy(&good) && is_tidy(&full)).then_some(())).await;
+    assert_eq!(good.store().read("key"), [1, 2]);
+}
+
+#[tokio::test]
+async fn a_store_that_cannot_keep_its_label_is_refused() {
+    let refused = start().await.store("shelf", Memory::open(&Arc::default(), Fault::SkipsEmptyList)).await;
+    assert!(refused.unwrap_err().to_string().contains("must also save an id that has no changes"));
+}
+
+#[tokio::test]
+async fn after_a_crash_a_copy_with_the_same_disk_finishes_the_commit_once() {
+    for crash in [Fault::HangsBeforeCommit, Fault::HangsAfterCommit] {
+        let (pactum, disk) = (start().await, Arc::default());
+        let _with_other_disk = copy(&pactum, &Arc::default(), Fault::None).await;
+        let (store, crashing) = copy(&pactum, &disk, crash).await;
+        let tx = pactum.begin().await.unwrap();
+        let id = tx.id();
+        store.add(tx.context(), ("key".into(), 1)).await.unwrap();
+        assert!(tx.commit().wait_decision().await.unwrap().is_committed());
+        until("the commit hook", async || (disk.lock().unwrap().hanging > 0).then_some(())).await;
+        drop(crashing);
+
+        let (store, _successor) = copy(&pactum, &disk, Fault::CommitFailsIfGone).await;
+        until("the end", async || is_finished(&pactum, id).await.then_some(())).await;
+        assert_eq!(store.store().read("key"), [1], "{crash:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_disk_that_has_voted_acknowledges_a_branch_that_is_gone() {
+    let [own, other] =
+        [(); 2].map(|()| StoreResource::new("shelf", Memory::open(&Arc::default(), Fault::None)).unwrap());
+    let label = own.check().await.unwrap().identity;
+    assert_ne!(other.check().await.unwrap().identity, label);
+    let (branch, vote) =
+        (branch_context(&"test".parse().unwrap(), Duration::ZERO), Evidence::new("store", label.as_str()));
+
+    assert_eq!(own.commit(&branch, &vote, None).await, Ok(BranchOutcome::Committed));
+    assert!(other.commit(&branch, &vote, None).await.unwrap_err().to_string().contains(&label));
+    let hazard = BranchOutcome::Heuristic(HeuristicOutcome::Hazard);
+    assert_eq!(other.replaces(&label).commit(&branch, &vote, None).await, Ok(hazard));
+
+    own.store().disk().saved.clear();
+    own.commit(&branch, &vote, Some(&vote)).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn changes_arrive_in_the_order_of_a_lock_that_is_freed_before_the_store_commits() {
+    let (pactum, bank, disk) = (start().await, Bank::open().await, Arc::default());
+    let locks = pactum.postgres("locks", pool(&bank.url, 2)).await.unwrap();
+    let append = async |store: &StoreResource<Memory>, number| {
+        let work = async |tx| -> Result<(), BoxError> {
+            store.add(&tx, ("key".into(), number)).await?;
+            Ok(locks.begin(&tx).await?.execute("LOCK ledger").await.map(drop)?)
+        };
+        pactum.atomic(work).await.unwrap();
+    };
+    let (slow, crashing) = copy(&pactum, &disk, Fault::HangsBeforeCommit).await;
+    let (quick, _participant) = copy(&pactum, &disk, Fault::None).await;
+
+    let second = async {
+        until("the commit hook", async || (disk.lock().unwrap().hanging > 0).then_some(())).await;
+        let crash_later = async {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            drop(crashing);
+        };
+        tokio::join!(append(&quick, 2), crash_later);
+    };
+    tokio::join!(append(&slow, 1), second);
+    assert_eq!(quick.store().read("key"), [1, 2]);
+}
