@@ -124,14 +124,14 @@ impl Wait<'_> {
         }
 
         let is_used = |branch: &Branch| used.as_ref().is_none_or(|used| used.contains(&branch.resource));
-        let mut in_used = Branches::new();
+        let mut asked = Branches::new();
         for (name, entry) in &*awaited {
             let branches =
                 entry.decided.branches().unwrap_or_default().iter().filter(|branch| is_used(branch));
-            in_used.extend(branches.map(|branch| (name.id, branch.clone())));
+            asked.extend(branches.map(|branch| (name.id, branch.clone())));
         }
         let hidden =
-            self.database.backlog().hidden(&in_used, |branches| hidden(self.coordinators, branches)).await;
+            self.database.backlog().hidden(&asked, |branches| hidden(self.coordinators, branches)).await;
 
         awaited.retain(|name, entry| {
             let sight = |branch: &Branch| match branch {

@@ -134,9 +134,9 @@ impl<S: Store> Inner<S> {
             let listed = timeout(SCAN_TIMEOUT.get(), self.store.recover()).await;
             let listed =
                 listed.map_err(|_elapsed| HookError::new("its hook `recover` did not answer in time"))?;
-            let contents = Contents::read(listed.map_err(described)?);
+            let contents = Arc::new(Contents::read(listed.map_err(described)?));
             self.state().label = contents.labels.first().cloned();
-            Ok(vec![Arc::new(contents); callers.len()])
+            Ok(vec![contents; callers.len()])
         };
         self.listings.ask(&(), list).await
     }

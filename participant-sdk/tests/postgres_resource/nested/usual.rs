@@ -35,7 +35,7 @@ async fn a_function_for_a_transaction_of_sqlx_works_in_the_branch() {
         });
         match done.await {
             Err(AppError::Pactum(error)) if !commits => {
-                assert_eq!(error.certainty(), Certainty::DidNotHappen)
+                assert_eq!(error.certainty(), Certainty::DidNotHappen);
             }
             other => assert!(commits && other.is_ok(), "{other:?}"),
         }

@@ -51,6 +51,7 @@ struct Held {
 
 /// One run of a program.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Run {
     /// From the outermost on.
     open: Vec<Place>,

@@ -116,6 +116,7 @@ fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -
 
 /// An open local transaction. It is rolled back when dropped.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct LocalTransaction {
     session: InTransaction<PlainRollback>,
     /// The name of its branch.
