@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, cast
 
 import psycopg
+from psycopg.pq import TransactionStatus
 
 from ._borrow import borrow
 from ._context import Context
@@ -59,7 +60,6 @@ class BranchWork:
                 wait([come], self._patience())
             complete(self.database._availability.check(in_loop=False))
             self._enlist()
-            complete(self._catch_up(in_loop=False))
             for patience in self._attempts():
                 connection, pool = complete(self._connect(in_loop=False))
                 complete(work.begin(ThreadSession(connection, pool), patience))
@@ -95,7 +95,6 @@ class BranchWork:
             await self.database._availability.check(in_loop=True)
             if not self._enlist(may_block=False):
                 await self._in_thread(self._enlist)
-            await self._catch_up(in_loop=True)
             for patience in self._attempts():
                 connection, pool = await self._connect(in_loop=True)
                 await work.begin(LoopSession(connection, pool), patience)
@@ -172,11 +171,6 @@ class BranchWork:
         work.ensure_open()
         return work in context._enlisted_work or self._participant.enlist(work, context, may_block=may_block)
 
-    async def _catch_up(self, *, in_loop: bool) -> None:
-        """A pool may take the snapshot when it hands out a connection, so the first wait comes before that."""
-        if self._work.session is None:
-            await self._work.catch_up(in_loop=in_loop)
-
     def _attempts(self) -> Iterator[float | None]:
         """Yields a time limit for each connection to try. All idle ones of a pool may be dead, or lead to a standby."""
         for attempt in range(getattr(self.database._pool, "max_size", 0)):
@@ -188,6 +182,18 @@ class BranchWork:
     async def _connect(self, *, in_loop: bool) -> tuple[Any, Any]:
         """Returns a connection, and its pool if it has one. For threads it blocks."""
         pool = self.database._pool
+        connection = await borrow(self.database, pool, in_loop=in_loop)
+        if pool is None or connection.pgconn.transaction_status == TransactionStatus.IDLE or not self._work.must_wait():
+            return connection, pool
+
+        # This pool has taken the snapshot, so the wait must come before it hands out a connection. The first connection
+        # still tells the pool's password, which the wait needs if that has changed.
+        self.database.own.note_pool(connection)
+        if in_loop:
+            await self._in_thread(LoopSession(connection, pool).release)
+        else:
+            ThreadSession(connection, pool).release()
+        await self._work.catch_up(in_loop=in_loop)
         return await borrow(self.database, pool, in_loop=in_loop), pool
 
     def _connection(self) -> object:

@@ -117,6 +117,10 @@ class LocalWork(Work[Session]):
         for uses in self._current_uses():
             uses.note_database(self.database.name)
 
+    def must_wait(self) -> bool:
+        """Whether the transaction has turned to this database since it last caught up here."""
+        return any(uses.since_caught_up(self.database.name) is not None for uses in self._current_uses())
+
     async def catch_up(self, *, in_loop: bool) -> None:
         """Follows the waiting rule before a statement. For threads it blocks."""
         for uses in self._current_uses():

@@ -121,6 +121,9 @@ class StoreResource:
                 "the branch was prepared in another store: start a process that has that store, or, if it is lost for "
                 f'good, pass replaces=["{decided.anchor}"] to pactum.Store'
             )
+
+        if not contents.labels <= self.contents().labels:
+            raise HookError("the store has lost its data during the commit")
         return types.BRANCH_OUTCOME_COMMITTED
 
     def abort(self, name: str, prepared: types.Evidence | None) -> types.BranchOutcome:

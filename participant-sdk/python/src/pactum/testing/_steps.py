@@ -23,6 +23,8 @@ _LIBRARIES = ("<frozen", str(Path(__file__).parents[1]), sysconfig.get_path("std
 _RELEASES = ("__exit__", "__aexit__", "__del__", "release", "close", "aclose")
 #: Later rounds of a loop are not interrupted, so that a long loop does not make the test long.
 _ROUNDS_MAX = 2
+#: The steps outside of the hook's file that count. A library in an unusual folder must not use up the steps of a test.
+_OTHER_STEPS_MAX = 60
 
 
 class Crash(BaseException):
@@ -35,6 +37,7 @@ class Interruption:
     def __init__(self, hook: Callable[..., object], steps: int, *, crashes: bool) -> None:
         self._file = getattr(getattr(inspect.unwrap(hook), "__code__", None), "co_filename", "")
         self._steps_left, self._crashes = steps, crashes
+        self._other_steps = 0
         self._rounds: Counter[object] = Counter()
         self._begun: set[FrameType] = set()
         #: The file and line at which the hook was interrupted.
@@ -78,6 +81,11 @@ class Interruption:
         self._rounds[instruction] += 1
         if self._rounds[instruction] > _ROUNDS_MAX:
             return
+
+        if frame.f_code.co_filename != self._file:
+            self._other_steps += 1
+            if self._other_steps > _OTHER_STEPS_MAX:
+                return
 
         self._steps_left -= 1
         if self._steps_left == -1:
