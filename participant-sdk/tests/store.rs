@@ -80,6 +80,9 @@ async fn changes_commit_in_their_order_and_a_refusal_leaves_only_the_labels() {
     let is_tidy = |store: &StoreResource<Memory>| store.store().disk().saved.len() == 1;
     until("the aborts", async || (is_tidy(&good) && is_tidy(&full)).then_some(())).await;
     assert_eq!(good.store().read("key"), [1, 2]);
+
+    good.store().disk().saved.clear();
+    assert!(run(&good).await.unwrap_err().to_string().contains("has lost its label"));
 }
 
 #[tokio::test]

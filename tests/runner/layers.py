@@ -41,13 +41,12 @@ def problems(sources: dict[Module, str], order: Sequence[str]) -> Iterator[str]:
         if not module or module[0] not in order:
             continue
         above = order[order.index(module[0]) + 1 :]
-        # An exported macro expands in the user's crate, so it must name public paths.
-        code = shipped_code(text).replace("$crate::", "pactum::")
-        for path in sorted(set(paths(code))):
+        for path in sorted(set(paths(shipped_code(text)))):
             needed = top_module(module, path)
             if needed in above:
                 yield f"{'::'.join(module)} uses {path}, which is above it: move the item down, or its user up"
-            elif needed not in present:
+            # An exported macro expands in the user's crate, so it must name public paths.
+            elif needed not in present and not ("#[macro_export]" in text and f"${path}" in text):
                 yield f"{'::'.join(module)} uses {path} of the crate's root: name the item's module"
 
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::{assert_exit, run, stderr, stdout, without_settings};
+use crate::support::{assert_exit, run, run_with, stderr, stdout, without_settings};
 use serde_json::Value;
 
 fn number(row: &Value, name: &str) -> f64 {
@@ -31,8 +31,12 @@ fn small_run(more: &[&str]) -> Value {
     let folder = tempfile::tempdir().unwrap();
     let chart = folder.path().join("chart.svg");
     let options = ["--rounds", "1", "--measure", "100ms", "--in-flight", "4", "-o", "json"];
-    let output =
-        run(&[&["bench", "transfer", "--chart", chart.to_str().unwrap()], &options[..], more].concat());
+    // How often a wait is watched depends on the machine's speed, and would change the counts.
+    let unwatched = [(pactum_timers::sdk::CATCH_UP_WATCH, pactum_timers::NEVER)];
+    let output = run_with(
+        &unwatched,
+        &[&["bench", "transfer", "--chart", chart.to_str().unwrap()], &options[..], more].concat(),
+    );
     // Zero also means that after each measurement the total was the same and no branch was still prepared.
     assert_exit(&output, 0);
     let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
@@ -72,8 +76,8 @@ fn a_small_run_counts_round_trips_messages_and_forced_writes() {
     // The decision needs one more, and a ping.
     assert_trips(safe, 12.0);
     assert_trips_of_declared_work(own);
-    // Begin, work, a check, prepare, returning the connection, and commit.
-    assert!(trips(with_sqlx) > 11.5 && trips(with_sqlx) < 14.0, "{with_sqlx}");
+    // Begin, work, a check, prepare, returning the connection, and commit. The turn to the second bank adds one.
+    assert!(trips(with_sqlx) > 12.5 && trips(with_sqlx) < 15.0, "{with_sqlx}");
 
     // The request and its answer, and for each of two branches the prepare, the vote, the decision and the
     // acknowledgement. Each is at most one message.

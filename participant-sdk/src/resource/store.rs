@@ -63,7 +63,7 @@ pub trait Store: Send + Sync + 'static {
 
     /// Lists all ids that are saved, by any process. Other names in the list are ignored.
     ///
-    /// This is called before each `prepare` and `commit`, and twice a second, so it must be cheap. Its future may be dropped.
+    /// This is called several times for each transaction, and twice a second, so it must be cheap. Its future may be dropped.
     ///
     /// # Errors
     /// If it fails or hangs for about 2 s, the store counts as down, and transactions that need it fail at once.
@@ -80,8 +80,8 @@ struct Inner<S: Store> {
     store: S,
     listings: LookUps<(), Arc<Contents>>,
     backlog: Backlog,
-    /// Held while a label is written, so that this process writes only one.
-    labelling: tokio::sync::Mutex<()>,
+    /// The label with which this process registers and votes.
+    label: tokio::sync::OnceCell<String>,
     state: Mutex<State<S::Change>>,
 }
 
@@ -89,8 +89,8 @@ struct State<Change> {
     enlister: Option<Enlister>,
     /// The changes of the branches that have not voted.
     added: HashMap<(TransactionId, BranchId), Vec<Change>>,
-    /// The store's label at the last listing.
-    label: Option<String>,
+    /// The last listing.
+    listed: Arc<Contents>,
     /// See [`StoreResource::replaces`].
     replaced: BTreeSet<String>,
 }
@@ -101,13 +101,18 @@ impl<S: Store> StoreResource<S> {
     /// # Errors
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
     pub fn new(name: &str, store: S) -> Result<Self, NameError> {
-        let state = State { enlister: None, added: HashMap::new(), label: None, replaced: BTreeSet::new() };
+        let state = State {
+            enlister: None,
+            added: HashMap::new(),
+            listed: Arc::default(),
+            replaced: BTreeSet::new(),
+        };
         let inner = Inner {
             name: ResourceName::new(name)?,
             store,
             listings: LookUps::default(),
             backlog: Backlog::default(),
-            labelling: tokio::sync::Mutex::default(),
+            label: tokio::sync::OnceCell::new(),
             state: Mutex::new(state),
         };
         Ok(Self { inner: Arc::new(inner) })

@@ -34,7 +34,7 @@ impl<S: Store> Resource for StoreResource<S> {
 
     async fn check(&self) -> Result<Registration, HookError> {
         let contents = self.inner.list().await?;
-        let label = self.inner.label().await?;
+        let label = self.inner.label.get_or_try_init(|| self.inner.find_label(&contents)).await?.clone();
 
         // Another copy may have registered with one of the later labels.
         let mut others = self.inner.state().replaced.clone();
@@ -62,7 +62,7 @@ impl<S: Store> Resource for StoreResource<S> {
         let Some(changes) = inner.take_changes(&branch.name) else { return Ok(Prepared::ReadOnly) };
 
         inner.await_earlier_commits(branch).await?;
-        let label = inner.label().await.map_err(refusal)?;
+        let label = inner.label().map_err(refusal)?;
 
         let id = id_of(&branch.name);
         if let Err(error) = inner.store.prepare(&id, changes).await {
@@ -94,10 +94,15 @@ impl<S: Store> Resource for StoreResource<S> {
         }
 
         // The hook also runs for an id that is gone, since the last attempt may have crashed before it was durable.
-        match inner.store.commit(&id).await {
-            Err(error) if !is_gone => Err(described(error)),
-            Ok(()) | Err(_) => Ok(BranchOutcome::Committed),
+        if let Err(error) = inner.store.commit(&id).await
+            && !is_gone
+        {
+            return Err(described(error));
         }
+        if !inner.list().await?.labels.is_superset(&contents.labels) {
+            return Err(HookError::new("the store has lost its data during the commit"));
+        }
+        Ok(BranchOutcome::Committed)
     }
 
     async fn abort(&self, branch: &BranchContext, _: Option<&Evidence>) -> Result<BranchOutcome, HookError> {
@@ -135,18 +140,25 @@ impl<S: Store> Inner<S> {
             let listed =
                 listed.map_err(|_elapsed| HookError::new("its hook `recover` did not answer in time"))?;
             let contents = Arc::new(Contents::read(listed.map_err(described)?));
-            self.state().label = contents.labels.first().cloned();
+            self.state().listed = Arc::clone(&contents);
             Ok(vec![contents; callers.len()])
         };
         self.listings.ask(&(), list).await
     }
 
-    /// Writes a label if the last listing has found none, because the store is new or has lost its data.
-    async fn label(&self) -> Result<String, HookError> {
-        let _labelling = self.labelling.lock().await;
-        let known = self.state().label.clone();
-        if let Some(label) = known {
-            return Ok(label);
+    /// The label for a vote. Coordinators know this process by it, so it cannot be replaced while the process runs.
+    fn label(&self) -> Result<&String, HookError> {
+        self.label.get().filter(|label| self.state().listed.labels.contains(*label)).ok_or_else(|| {
+            let problem = "the store has lost its label, and probably its data: repair the data, and restart this service";
+            tracing::error!(resource = %self.name, "{problem}");
+            HookError::new(problem)
+        })
+    }
+
+    /// Returns the store's oldest label. Writes one if the store is new.
+    async fn find_label(&self, contents: &Contents) -> Result<String, HookError> {
+        if let Some(oldest) = contents.labels.first() {
+            return Ok(oldest.clone());
         }
 
         let label = new_label();
@@ -211,5 +223,7 @@ impl<S: Store> AsListing for StoreResource<S> {
 fn described(error: impl Into<BoxError>) -> HookError {
     let error = error.into();
     let sources = std::iter::successors(error.source(), |source| source.source());
-    HookError::new(sources.fold(error.to_string(), |text, source| format!("{text}: {source}")))
+    let mut texts: Vec<_> = [error.to_string()].into_iter().chain(sources.map(ToString::to_string)).collect();
+    texts.dedup();
+    HookError::new(texts.join(": "))
 }

@@ -155,6 +155,8 @@ struct Ahead {
     /// The commands that began the transaction, for as long as it has no snapshot and nothing else was sent.
     untouched_since: Option<Sql>,
     watcher: Option<Watcher>,
+    /// Whether the service may have run a statement.
+    was_used: bool,
 }
 
 impl LocalTransaction {
@@ -178,7 +180,8 @@ impl LocalTransaction {
         if let Some(reason) = &self.unmet {
             return Err(reason.clone());
         }
-        if self.is_unchecked_reader {
+        // The check would take the snapshot of a reader that has not read yet.
+        if self.is_unchecked_reader && self.ahead().was_used {
             Box::pin(self.check_reader()).await?;
         }
         // Work that has only read stays read-only for its vote.
@@ -198,6 +201,7 @@ impl LocalTransaction {
         }
 
         self.options.may_write_later = !row.is(1, "on");
+        self.release_part().await?;
         (self.is_unchecked_reader, self.in_part) = (false, true);
         self.send(Sql::default().text("SAVEPOINT pactum_part").text(READ_ONLY_PART), DOING).await
     }
@@ -224,8 +228,9 @@ impl LocalTransaction {
         is_there
     }
 
-    /// Sends the cursor against COMMIT, if that is due. No answer may be pending.
+    /// Comes before statements of the service. Sends the cursor against COMMIT, if that is due. No answer may be pending.
     pub(crate) fn send_guard(&mut self) {
+        self.ahead().was_used = true;
         if !self.is_read_only() && self.move_cursor(Cursor::Due, Cursor::InPart) {
             send_ahead(self.session().execute(CURSOR));
         }
@@ -381,13 +386,15 @@ impl Local for LocalTransaction {
         self.end_part().await?;
         self.release_part().await?;
         self.options.read_only &= options.read_only;
+        self.is_unchecked_reader &= options.read_only;
         let mut left = deadline.saturating_duration_since(Instant::now());
         if self.tracking.is_some() {
             // The work may have changed its role, so a pause could fail. Few different values make few entries.
             left = Duration::from_millis(rounded(milliseconds(left)).into());
         }
         let sql = time_limits(Sql::default().text("SAVEPOINT pactum_part"), options, left, self.limits);
-        let mut sql = sql.text(if options.read_only { READ_ONLY_PART } else { "" });
+        let mut sql =
+            sql.text(if options.read_only && !self.is_unchecked_reader { READ_ONLY_PART } else { "" });
         let is_last_chance = !self.is_read_only() && !self.session.connection_ref().sends_at_once();
         if is_last_chance && self.move_cursor(Cursor::Due, Cursor::InPart) {
             sql = sql.text("; ").text(CURSOR);
@@ -434,7 +441,7 @@ impl Local for LocalTransaction {
         let connection = self.session.connection_ref();
         // Held until the cursor is sent, so that no statement of another thread comes first.
         let mut ahead = self.ahead();
-        ahead.untouched_since = None;
+        (ahead.untouched_since, ahead.was_used) = (None, true);
         if self.is_guard_due(&ahead)
             && let Some(command) = connection.execute_shared(CURSOR)
         {
@@ -527,6 +534,7 @@ pub(crate) async fn begin_on(
                     cursor: if is_cursor_due { Cursor::Due } else { Cursor::Settled },
                     untouched_since: (!with_cursor).then_some(sql),
                     watcher: None,
+                    was_used: false,
                 }),
                 user: None,
                 _age: age,
