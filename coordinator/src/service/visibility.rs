@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use pactum_core::coordinator::{Phase, TransactionView};
-use pactum_core::id::{Branch, ResourceName, TransactionId};
+use pactum_core::id::{Branch, BranchId, Gid, ResourceName, TransactionId};
 use pactum_proto::limits::DECIDED_IDS_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::visibility_service_server::VisibilityService;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use crate::error::ServiceError;
-use crate::examine::{Asked, Examiner};
+use crate::examine::Examiner;
 use crate::lifecycle::Lifecycle;
 use crate::shard::{Inspect, Selection, Shards};
 
@@ -26,6 +26,10 @@ pub(crate) struct Visibility {
     pub(crate) examiner: Examiner,
 }
 
+/// Stands for the transaction's branch at a resource, if its record cannot be read.
+const ANY_BRANCH: BranchId = BranchId::new(0);
+
+type Asked = (TransactionId, Branch);
 type Commit = (TransactionId, Vec<Branch>);
 
 #[tonic::async_trait]
@@ -38,7 +42,7 @@ impl VisibilityService for Visibility {
         let prepared = self.prepared(&commits).await;
 
         let hidden = commits.into_iter().map(|(id, mut branches)| {
-            branches.retain(|branch| prepared.contains(&(id.gid, branch.id)));
+            branches.retain(|branch| prepared.contains(&(id, branch.clone())));
             v1::DecidedTransaction {
                 id: Some(id.into()),
                 branches: branches.into_iter().map(Into::into).collect(),
@@ -72,14 +76,10 @@ impl Visibility {
     /// the answer.
     async fn prepared(&self, commits: &[Commit]) -> BTreeSet<Asked> {
         let outages = self.lifecycle.outages.subscribe().borrow().clone();
-        let mut questions: BTreeMap<&ResourceName, Vec<v1::BranchQuestion>> = BTreeMap::new();
+        let mut questions: BTreeMap<&ResourceName, Vec<Asked>> = BTreeMap::new();
         for (id, branches) in commits {
             for branch in branches.iter().filter(|branch| outages.of_branch(branch).is_none()) {
-                questions.entry(&branch.resource).or_default().push(v1::BranchQuestion {
-                    id: Some((*id).into()),
-                    branch: Some(branch.clone().into()),
-                    evidence: None,
-                });
+                questions.entry(&branch.resource).or_default().push((*id, branch.clone()));
             }
         }
 
@@ -87,15 +87,43 @@ impl Visibility {
         let limit = CATCH_UP_ANSWER.get() * 3 / 4;
         let asking: Vec<_> = questions
             .into_iter()
-            .map(|(resource, all)| timeout(limit, self.examiner.each(resource, all)))
+            .map(|(resource, all)| timeout(limit, self.prepared_in(resource, all)))
             .collect();
-        let findings = join_all(asking).await.into_iter().flat_map(Result::unwrap_or_default);
-        findings
-            .filter(|(_, finding)| {
-                finding.as_ref().is_ok_and(|it| it.presence() == v1::BranchPresence::Prepared)
-            })
-            .map(|(branch, _)| branch)
-            .collect()
+        join_all(asking).await.into_iter().flat_map(Result::unwrap_or_default).collect()
+    }
+
+    async fn prepared_in(&self, resource: &ResourceName, branches: Vec<Asked>) -> Vec<Asked> {
+        let mut listed = BTreeMap::new();
+        if branches.iter().any(|(_, branch)| branch.id == ANY_BRANCH) {
+            let findings = self
+                .examiner
+                .prepared(resource, u32::MAX)
+                .await
+                .into_iter()
+                .flatten()
+                .flat_map(|it| it.findings);
+            listed.extend(
+                findings
+                    .filter_map(|it| Some((Gid::from_slice(&it.id?.gid).ok()?, BranchId::new(it.branch)))),
+            );
+        }
+        let real = |gid: Gid, asked: BranchId| {
+            listed.get(&gid).copied().filter(|_| asked == ANY_BRANCH).unwrap_or(asked)
+        };
+
+        // A listing is not enough, since it may name a branch whose rows have just become visible.
+        let question = |(id, branch): &Asked| v1::BranchQuestion {
+            id: Some((*id).into()),
+            branch: Some(Branch { id: real(id.gid, branch.id), ..branch.clone() }.into()),
+            evidence: None,
+        };
+        let findings = self.examiner.each(resource, branches.iter().map(question).collect()).await;
+
+        let is_prepared = |(id, branch): &Asked| {
+            let finding = findings.get(&(id.gid, real(id.gid, branch.id)));
+            matches!(finding, Some(Ok(found)) if found.presence() == v1::BranchPresence::Prepared)
+        };
+        branches.into_iter().filter(is_prepared).collect()
     }
 }
 

@@ -5,7 +5,7 @@ use std::mem::discriminant;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
-use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName, TransactionId};
+use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
 use pactum_timers::sdk::CATCH_UP_LINGERS;
 use tokio::time::Instant;
 
@@ -36,7 +36,9 @@ pub trait Listing: Send + Sync {
 pub(crate) enum Decided {
     /// With its branches, once they are known.
     Commit(Option<Arc<[Branch]>>),
-    /// With the reason why that is not known.
+    /// The log has answered that it cannot tell, as after a restore.
+    Unclear,
+    /// The log could not be asked, for this reason.
     Perhaps(Arc<str>),
 }
 
@@ -45,6 +47,7 @@ impl Decided {
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Commit(_) => String::from("its transaction has committed"),
+            Self::Unclear => String::from("the log cannot tell whether it has committed"),
             Self::Perhaps(why) => why.to_string(),
         }
     }
@@ -52,7 +55,7 @@ impl Decided {
     pub(crate) fn branches(&self) -> Option<&[Branch]> {
         match self {
             Self::Commit(branches) => branches.as_deref(),
-            Self::Perhaps(_) => None,
+            Self::Unclear | Self::Perhaps(_) => None,
         }
     }
 }
@@ -70,7 +73,7 @@ pub(crate) type Entries = Arc<BTreeMap<PreparedName, Entry>>;
 pub(crate) type Branches = BTreeSet<(TransactionId, Branch)>;
 
 /// Branches that still hide their rows and hold their locks.
-pub(crate) type Hidden = Arc<BTreeSet<(TransactionId, BranchId)>>;
+pub(crate) type Hidden = Arc<Branches>;
 
 /// Lets the programs of one process share their queries, and what they have learnt of each commit.
 #[derive(Debug, Default)]

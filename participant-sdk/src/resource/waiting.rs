@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pactum_core::catch_up::{Sight, must_wait};
-use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
+use pactum_core::id::{Branch, BranchId, InstanceId, PreparedName, ResourceName, TransactionId};
 use pactum_core::snapshot::Standing;
 use pactum_timers::sdk::{CATCH_UP, CATCH_UP_ANSWER, CATCH_UP_LINGERS};
 use tokio::time::{Instant, sleep};
@@ -126,9 +126,8 @@ impl Wait<'_> {
         let is_used = |branch: &Branch| used.as_ref().is_none_or(|used| used.contains(&branch.resource));
         let mut asked = Branches::new();
         for (name, entry) in &*awaited {
-            let branches =
-                entry.decided.branches().unwrap_or_default().iter().filter(|branch| is_used(branch));
-            asked.extend(branches.map(|branch| (name.id, branch.clone())));
+            let branches = branches_of(entry, used.as_ref()).into_iter().flatten().filter(is_used);
+            asked.extend(branches.map(|branch| (name.id, branch)));
         }
         let hidden =
             self.database.backlog().hidden(&asked, |branches| hidden(self.coordinators, branches)).await;
@@ -136,13 +135,14 @@ impl Wait<'_> {
         awaited.retain(|name, entry| {
             let sight = |branch: &Branch| match branch {
                 _ if !is_used(branch) => Sight::NotUsed,
-                _ if hidden.contains(&(name.id, branch.id)) => Sight::Hidden,
+                _ if hidden.contains(&(name.id, branch.clone())) => Sight::Hidden,
                 _ => Sight::Possible,
             };
             let sights: Option<Vec<Sight>> =
-                entry.decided.branches().map(|all| all.iter().map(sight).collect());
+                branches_of(entry, used.as_ref()).map(|all| all.iter().map(sight).collect());
             let standing = match entry.decided {
-                Decided::Commit(_) => Standing::Committed,
+                // To take a transaction for committed can only make the program wait.
+                Decided::Commit(_) | Decided::Unclear => Standing::Committed,
                 Decided::Perhaps(_) => Standing::Unclear,
             };
             must_wait(standing, sights.as_deref())
@@ -181,10 +181,28 @@ impl Wait<'_> {
     }
 }
 
+/// The branches of a commit. If its record is lost or unreadable, it may have one in each used database. A coordinator takes the
+/// id 0 for whichever branch is prepared there.
+fn branches_of(entry: &Entry, used: Option<&BTreeSet<ResourceName>>) -> Option<Vec<Branch>> {
+    if !matches!(entry.decided, Decided::Commit(None) | Decided::Unclear) || !lingers(entry) {
+        return entry.decided.branches().map(<[Branch]>::to_vec);
+    }
+    let any = |resource: &ResourceName| Branch {
+        id: BranchId::new(0),
+        resource: resource.clone(),
+        instance: InstanceId::NIL,
+        marker: false,
+    };
+    Some(used?.iter().map(any).collect())
+}
+
 /// Whether a branch is worth a review. Until its branches are known, a commit may turn out to be of no concern to the program.
 fn lingers(entry: &Entry) -> bool {
-    !matches!(entry.decided, Decided::Commit(None))
-        || entry.since.elapsed() >= CATCH_UP_ANSWER.get().min(CATCH_UP.get())
+    match entry.decided {
+        Decided::Commit(None) => entry.since.elapsed() >= CATCH_UP_ANSWER.get().min(CATCH_UP.get()),
+        Decided::Unclear => entry.since.elapsed() >= CATCH_UP_LINGERS.get(),
+        Decided::Commit(Some(_)) | Decided::Perhaps(_) => true,
+    }
 }
 
 /// The longer a wait has lasted, the less often it looks.

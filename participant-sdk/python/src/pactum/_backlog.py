@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, NamedTuple
 
-from ._decisions import Decided
+from ._decisions import ANSWER_WAIT, Decided
 from ._postgres import _NAME, branch_of
 from ._threads import Threads
 from .v1.types_pb2 import TransactionId
@@ -43,6 +43,11 @@ class Entry(NamedTuple):
     @property
     def lacks_branches(self) -> bool:
         return not self.decided.doubt and not self.decided.branches
+
+    @property
+    def lacks_record(self) -> bool:
+        """Whether the log answers, but will probably never name the branches."""
+        return self.decided.may_be_lost or (self.lacks_branches and self.age >= ANSWER_WAIT)
 
 
 #: The key is the name under which a branch is prepared.

@@ -181,20 +181,25 @@ class BranchWork:
 
     async def _connect(self, *, in_loop: bool) -> tuple[Any, Any]:
         """Returns a connection, and its pool if it has one. For threads it blocks."""
-        pool = self.database._pool
-        connection = await borrow(self.database, pool, in_loop=in_loop)
+        database, pool = self.database, self.database._pool
+        if database._pool_begins:
+            try:
+                await self._work.catch_up(in_loop=in_loop)
+            except Aborted:
+                # The wait may lack a changed password, which only a connection of the pool can tell.
+                database._pool_begins = False
+                raise
+            return await borrow(database, pool, in_loop=in_loop), pool
+
+        connection = await borrow(database, pool, in_loop=in_loop)
         if pool is None or connection.pgconn.transaction_status == TransactionStatus.IDLE or not self._work.must_wait():
             return connection, pool
 
-        # This pool has taken the snapshot, so the wait must come before it hands out a connection. The first connection
-        # still tells the pool's password, which the wait needs if that has changed.
-        self.database.own.note_pool(connection)
-        if in_loop:
-            await self._in_thread(LoopSession(connection, pool).release)
-        else:
-            ThreadSession(connection, pool).release()
-        await self._work.catch_up(in_loop=in_loop)
-        return await borrow(self.database, pool, in_loop=in_loop), pool
+        # This connection has its snapshot already, so the wait would come too late.
+        database._pool_begins = True
+        database.own.note_pool(connection)
+        (LoopSession if in_loop else ThreadSession)(connection, pool).release(close=True)
+        return await self._connect(in_loop=in_loop)
 
     def _connection(self) -> object:
         work = self._work

@@ -141,12 +141,15 @@ class CatchUp:
             if branches := entry.decided.branches:
                 in_used = [branch for branch in branches if used.has_unnamed or branch.resource in used.databases]
                 commits[name] = DecidedTransaction(id=entry.id, branches=in_used)
+            elif entry.lacks_record and not used.has_unnamed:
+                # A branch without an id stands for whichever is prepared in that database.
+                commits[name] = DecidedTransaction(id=entry.id, branches=[{"resource": it} for it in used.databases])
 
         hidden = self._participant.decisions.hidden([commit for commit in commits.values() if commit.branches])
         return {
             name
             for name, commit in commits.items()
-            if all((commit.id.gid, branch.id) in hidden for branch in commit.branches)
+            if all((commit.id.gid, branch.resource, branch.id) in hidden for branch in commit.branches)
         }
 
     def _name_used(self) -> Used:

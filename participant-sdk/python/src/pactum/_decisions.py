@@ -28,6 +28,8 @@ class Decided(NamedTuple):
     doubt: str = ""
     #: The branches of a commit, once they are known.
     branches: Sequence[Branch] = ()
+    #: Whether the log has answered that it cannot tell, as after a restore.
+    may_be_lost: bool = False
 
 
 def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
@@ -52,18 +54,19 @@ class Decisions:
             except CallFailed as error:
                 found |= {id.gid: Decided(f"no coordinator tells whether it has committed: {error}") for id in batch}
             else:
-                found |= {id.gid: Decided("the log cannot tell whether it has committed") for id in answer.unclear}
+                unclear = Decided("the log cannot tell whether it has committed", may_be_lost=True)
+                found |= {id.gid: unclear for id in answer.unclear}
                 found |= {commit.id.gid: Decided(branches=commit.branches) for commit in answer.committed}
         return found
 
-    def hidden(self, commits: Sequence[d.DecidedTransaction]) -> set[tuple[bytes, int]]:
-        """Returns the gid and number of each of these branches that still hides its rows and holds its locks."""
-        found: set[tuple[bytes, int]] = set()
+    def hidden(self, commits: Sequence[d.DecidedTransaction]) -> set[tuple[bytes, str, int]]:
+        """Returns the gid, resource and id of each of these branches that still hides its rows and holds its locks."""
+        found: set[tuple[bytes, str, int]] = set()
         for batch in _batches(commits):
             request = d.GetHiddenRequest(transactions=batch)
             with contextlib.suppress(CallFailed):
                 answer = self._ask_any("VisibilityService", "GetHidden", request, d.GetHiddenResponse)
-                found |= {(commit.id.gid, branch.id) for commit in answer.hidden for branch in commit.branches}
+                found |= {(commit.id.gid, it.resource, it.id) for commit in answer.hidden for it in commit.branches}
         return found
 
     def enlisted(self, id: TransactionId) -> frozenset[str] | None:

@@ -180,6 +180,8 @@ class Postgres:
             raise Refused(f"replaces takes up to {_REPLACES_MAX} system identifiers, as in [7431009277162530914]")
         self.name = name
         self._pool = pool
+        #: Whether the pool is known to begin a transaction, and so take the snapshot, when it hands out a connection.
+        self._pool_begins = False
         self._role = sql.Identifier(role) if role else sql.SQL("NONE")
         self.own = OwnConnections(name, conninfo, self._role)
         self._role_name, self._role_quoted = role, self._role.as_string()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use pactum_core::id::{Branch, BranchId, Cluster, ResourceName, TransactionId};
+use pactum_core::id::{Branch, Cluster, ResourceName, TransactionId};
 use pactum_proto::limits::DECIDED_IDS_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::decisions_service_client::DecisionsServiceClient;
@@ -18,8 +18,6 @@ use crate::participant::Enlister;
 use crate::resource::backlog::{Branches, Decided, Hidden};
 use crate::transport::ask_any::{Candidates, ask_any, malformed};
 use crate::transport::here::Connection;
-
-const UNCLEAR: &str = "the log cannot tell whether it has committed";
 
 /// The coordinators of an application, or of a participant.
 pub(crate) trait Coordinators: Send + Sync {
@@ -78,7 +76,7 @@ pub(super) async fn decided(
         };
         let answer = ask(coordinators, &ids[0], call).await?;
         for id in answer.unclear {
-            found.insert(id.try_into().map_err(malformed)?, Decided::Perhaps(UNCLEAR.into()));
+            found.insert(id.try_into().map_err(malformed)?, Decided::Unclear);
         }
         for commit in answer.committed {
             let id = commit.id.unwrap_or_default().try_into().map_err(malformed)?;
@@ -106,7 +104,9 @@ pub(super) async fn hidden(coordinators: &dyn Coordinators, branches: Branches) 
 
         for commit in ask(coordinators, &branches[0].0, call).await.unwrap_or_default().hidden {
             if let Some(Ok(id)) = commit.id.map(TransactionId::try_from) {
-                found.extend(commit.branches.iter().map(|branch| (id, BranchId::new(branch.id))));
+                found.extend(
+                    commit.branches.into_iter().filter_map(|branch| Some((id, branch.try_into().ok()?))),
+                );
             }
         }
     }
