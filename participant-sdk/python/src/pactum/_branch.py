@@ -181,7 +181,8 @@ class BranchWork:
 
     async def _connect(self, *, in_loop: bool) -> tuple[Any, Any]:
         """Returns a connection, and its pool if it has one. For threads it blocks."""
-        database, pool = self.database, self.database._pool
+        database = self.database
+        pool: Any = database._pool
         if database._pool_begins:
             try:
                 await self._work.catch_up(in_loop=in_loop)
