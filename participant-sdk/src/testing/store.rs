@@ -198,10 +198,9 @@ where
     /// One process hangs inside its commit. Another commits the same id and a later transaction, and the first then goes on.
     async fn overlaps(&self) -> Checked {
         let [slow, other] = self.open_twice().await?;
-        for steps in 1..=STEPS_MAX {
+        for steps in stops() {
             let branch = self.prepare(&slow, &new_keys(), &[1]).await?;
             let mut stopped = pin!(call("`commit`", MUST_WORK, slow.commit(&branch.id)));
-            // An operation may be done before it is awaited, so a commit can take fewer steps than the next one.
             if run_steps(stopped.as_mut(), steps).await?.is_ready() {
                 continue;
             }
@@ -258,7 +257,7 @@ where
     }
 
     async fn crashes(&self) -> Checked {
-        for steps in 1..=STEPS_MAX {
+        for steps in stops() {
             let store = self.open().await?;
             let branch = self.prepare(&store, &new_keys(), &[1]).await?;
             if run_steps(pin!(call("`commit`", MUST_WORK, store.commit(&branch.id))), steps).await?.is_ready()
@@ -362,6 +361,12 @@ async fn call<T>(
         Err(_elapsed) => format!("{what} hangs"),
     };
     Err(StoreFault { found, cure })
+}
+
+/// After how many steps to stop a commit. An operation may be done before it is awaited, and then offers no stop. So the first
+/// steps are tried several times.
+fn stops() -> impl Iterator<Item = usize> {
+    (1..=STEPS_MAX).chain((1..=3).cycle().take(STEPS_MAX))
 }
 
 fn new_id() -> String {
