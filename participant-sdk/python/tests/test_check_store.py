@@ -10,6 +10,7 @@ import json
 import re
 import sqlite3
 from collections.abc import Iterator
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
@@ -145,6 +146,14 @@ def test_a_store_that_admits_one_process_passes(tmp_path: Path) -> None:
 
 
 def test_the_sqlite_store_of_the_readme_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # A slow thread still has the exception of a crashed hook when the next copy starts. The hook's locks must be free.
+    kept, set_exception = [], Future.set_exception
+
+    def keep(future, error):
+        kept.append(error)
+        set_exception(future, error)
+
+    monkeypatch.setattr(Future, "set_exception", keep)
     section = (Path(__file__).parents[1] / "README.md").read_text().partition("## Your own store")[2]
     hooks, _, test, *_ = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
     monkeypatch.chdir(tmp_path)

@@ -53,8 +53,12 @@ class _Workers(ThreadPoolExecutor):
 
     def submit(self, work: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
         def run() -> Any:
-            with self.watching():
+            with contextlib.suppress(Crash), self.watching():
                 return work(*arguments, **options)
+
+            # The first exception refers to the hook's variables, such as a cursor that holds a lock. This thread keeps
+            # its exception for an unknown time, and a crashed process keeps nothing.
+            raise Crash
 
         return self.threads.submit(run)
 
