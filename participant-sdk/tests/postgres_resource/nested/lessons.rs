@@ -49,6 +49,17 @@ async fn such_a_reader_still_cannot_write() {
 }
 
 #[tokio::test]
+async fn a_serializable_reader_cannot_commit_a_write_alone() {
+    let shop = Shop::strict().await;
+    let options = BeginOptions::new().serializable();
+    let done = shop.pactum.atomic(async |tx| shop.read(&tx, options, &[INSERT, "COMMIT"]).await);
+    shop.assert_refused(done.await, "do not commit here").await;
+
+    let statements = ["SET TRANSACTION READ ONLY, DEFERRABLE", "TABLE ledger"];
+    shop.here_and_called(async |tx| shop.read(&tx, options, &statements).await).await;
+}
+
+#[tokio::test]
 async fn a_writer_that_inherits_a_level_outlasts_many_conflicts() {
     let shop = Shop::strict().await;
     shop.banks[OUTER].run(INSERT).await;

@@ -14,7 +14,7 @@ use pactum_timers::sdk::{ABANDONED_GRACE, CANCEL_PATIENCE, ROLLBACK_PATIENCE, RO
 
 use super::guard::{AFTER_ROLLBACK, CURSOR, Cursor, Guard};
 use super::manual_end::is_busy_outside;
-use super::server_wait::{WAIT, Watcher};
+use super::server_wait::{Watcher, wait_sql};
 use super::settings::{Before, Limits, Usual, milliseconds, rounded, shorter};
 use crate::context::Context;
 use crate::lone_commit::{Reporter, State};
@@ -141,6 +141,8 @@ pub(crate) struct LocalTransaction {
     in_part: bool,
     /// Whether its first part only reads, and the server does not enforce that.
     is_unchecked_reader: bool,
+    /// Whether such a reader has the cursor against COMMIT, as a writer has.
+    is_guarded_reader: bool,
     keeps_snapshot: bool,
     /// Some drivers run statements through a shared reference.
     ahead: Mutex<Ahead>,
@@ -231,7 +233,7 @@ impl LocalTransaction {
     /// Comes before statements of the service. Sends the cursor against COMMIT, if that is due. No answer may be pending.
     pub(crate) fn send_guard(&mut self) {
         self.ahead().was_used = true;
-        if !self.is_read_only() && self.move_cursor(Cursor::Due, Cursor::InPart) {
+        if self.needs_cursor() && self.move_cursor(Cursor::Due, Cursor::InPart) {
             send_ahead(self.session().execute(CURSOR));
         }
     }
@@ -264,7 +266,8 @@ impl LocalTransaction {
 
     /// One message, since sqlx sends no second one before the answer.
     fn wait_commands(&self, ahead: &Ahead) -> String {
-        let mut commands = vec![WAIT];
+        let wait = wait_sql(self.statement_time_max());
+        let mut commands = vec![wait.as_str()];
         // The wait takes a snapshot that lacks the awaited rows. So a transaction that has done nothing yet begins again.
         if let Some((_begin, set_up)) =
             ahead.untouched_since.as_ref().and_then(|sql| sql.as_str().split_once("; "))
@@ -286,7 +289,11 @@ impl LocalTransaction {
     }
 
     fn is_guard_due(&self, ahead: &Ahead) -> bool {
-        !self.is_read_only() && ahead.cursor == Cursor::Due
+        self.needs_cursor() && ahead.cursor == Cursor::Due
+    }
+
+    fn needs_cursor(&self) -> bool {
+        self.is_guarded_reader || !self.is_read_only()
     }
 
     /// The connection, for the rules.
@@ -480,11 +487,14 @@ pub(crate) async fn begin_on(
     let Before { settings, limits, writes_by_default, .. } = before;
     let level = options.isolation.or(before.isolation).unwrap_or(Isolation::ReadCommitted);
     // If a transaction is read-only when it takes its snapshot, SERIALIZABLE assumes that it will never write.
-    options.is_checked_later |= options.is_shared_reader() && level == Isolation::Serializable;
+    // The cursor guards such a reader instead, unless it sends `SET TRANSACTION`, which must come before the cursor.
+    let is_guarded_reader =
+        options.is_shared_reader() && level == Isolation::Serializable && !options.is_checked_later;
+    options.is_checked_later |= is_guarded_reader;
     let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
     let keeps_snapshot = options.is_checked_later || level != Isolation::ReadCommitted;
-    let is_cursor_due =
-        guard.commit && keeps_snapshot && (options.read_only || beginning.session().sends_at_once());
+    let can_wait = options.read_only && !is_guarded_reader || beginning.session().sends_at_once();
+    let is_cursor_due = guard.commit && keeps_snapshot && can_wait;
     let with_cursor = guard.commit && !is_cursor_due;
     let tracking = inner.usual.tracking();
     let commands = |before| statement(options, guard, with_cursor, &name, left, before, tracking);
@@ -530,6 +540,7 @@ pub(crate) async fn begin_on(
                 keeps_snapshot,
                 in_part: options.is_shared_reader() && !options.is_checked_later,
                 is_unchecked_reader: options.is_checked_later,
+                is_guarded_reader,
                 ahead: Mutex::new(Ahead {
                     cursor: if is_cursor_due { Cursor::Due } else { Cursor::Settled },
                     untouched_since: (!with_cursor).then_some(sql),

@@ -9,6 +9,7 @@
 //! keeps a late signal from ending a later wait, and a lost signal is repeated.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use pactum_core::id::PreparedName;
 use pactum_timers::sdk::{CATCH_UP_ANSWER, CATCH_UP_WATCH};
@@ -21,9 +22,21 @@ use crate::resource::postgres::state::Inner;
 use crate::resource::waiting::in_transaction::wait_or_abort;
 use crate::session::resource::HookError;
 
-/// The text never changes, so `pg_stat_statements` keeps one entry. Its savepoint frees the locks that it takes. It replaces the
-/// service's time limit, because a service could take that error for one of its own statement, and go on from a savepoint.
-pub(crate) const WAIT: &str = include_str!("server_wait.sql");
+/// The loop, inside a savepoint that frees its locks. `time_left` is that of the transaction.
+///
+/// A service could take a timeout of the loop for one of its own statement, and go on from a savepoint with old rows. So the
+/// loop's time limit ends only after the transaction's. It is in whole minutes, so that `pg_stat_statements` keeps few entries.
+pub(crate) fn wait_sql(time_left: Duration) -> String {
+    const LOOP: &str = include_str!("server_wait.sql");
+    /// The longest limit that PostgreSQL accepts.
+    const MINUTES_MAX: u64 = i32::MAX as u64 / 60_000;
+
+    let minutes = (time_left.as_secs() / 60 + 1).min(MINUTES_MAX);
+    format!(
+        "SAVEPOINT pactum_wait; SET LOCAL statement_timeout = '{minutes}min'; {LOOP}; \
+         ROLLBACK TO pactum_wait; RELEASE pactum_wait"
+    )
+}
 
 /// The ticket of each of these branches, or null if it does not wait.
 const TICKETS: &str = "\
@@ -94,4 +107,16 @@ async fn signal(inner: &Inner, branch: &str, ticket: i32) -> Result<(), HookErro
     let sent = prompt(sqlx::query(SIGNAL).bind(branch).bind(ticket).execute(control.session())).await;
     control.conclude(sent, "ending the wait of a branch")?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_loop_outlasts_its_transaction() {
+        for (seconds, limit) in [(0, "'1min'"), (59, "'1min'"), (60, "'2min'"), (3600, "'61min'")] {
+            assert!(wait_sql(Duration::from_secs(seconds)).contains(limit), "{seconds}");
+        }
+    }
 }

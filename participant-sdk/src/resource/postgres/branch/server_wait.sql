@@ -1,5 +1,3 @@
-SAVEPOINT pactum_wait;
-SET LOCAL statement_timeout = '1min';
 DO $$
 DECLARE
     branch text := current_setting('pactum.branch');
@@ -20,6 +18,4 @@ BEGIN
             SELECT FROM pg_catalog.pg_lock_status()
             WHERE locktype = 'advisory' AND NOT granted AND classid::int = hashtext(branch) AND objid::int = ticket);
     END LOOP;
-END $$;
-ROLLBACK TO pactum_wait;
-RELEASE pactum_wait
+END $$
