@@ -6404,6 +6404,670 @@ pub mod outages_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Asks for the state of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetOverviewRequest {
+    /// As in GetWaitingRequest.
+    #[prost(bool, tag = "1")]
+    pub try_commit: bool,
+    /// As in GetWaitingRequest.
+    #[prost(bool, tag = "2")]
+    pub look_anew: bool,
+}
+/// The state of the cluster.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetOverviewResponse {
+    /// The critical ones first, and then the oldest first. Empty in a healthy cluster.
+    #[prost(message, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+    /// Coordinators, and the processes of participants, by host.
+    #[prost(message, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<Node>,
+    /// Resources that have a participant or a problem, by name.
+    #[prost(message, repeated, tag = "3")]
+    pub resources: ::prost::alloc::vec::Vec<ResourceState>,
+    /// The aborts of the last hour, the most frequent first; at most 64.
+    #[prost(message, repeated, tag = "4")]
+    pub aborts: ::prost::alloc::vec::Vec<AbortGroup>,
+    /// One entry for each destination of an outbox whose messages wait, even if that is no problem yet.
+    #[prost(message, repeated, tag = "5")]
+    pub outboxes: ::prost::alloc::vec::Vec<Waiting>,
+    /// What GetWaiting returns, from the same look.
+    #[prost(message, optional, tag = "6")]
+    pub waiting: ::core::option::Option<GetWaitingResponse>,
+}
+/// One cause, with all that it affects.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Problem {
+    /// Names the problem at every coordinator: the kind, a colon, and the part.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// For programs, for example database_down. docs/problems.md lists the kinds, and later versions may add more.
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    /// WARNING or CRITICAL.
+    #[prost(enumeration = "Concern", tag = "3")]
+    pub concern: i32,
+    /// What has failed: the name of a resource or of a node, or "log".
+    #[prost(string, tag = "4")]
+    pub part: ::prost::alloc::string::String,
+    /// Where that part runs; empty if this is not known.
+    #[prost(string, tag = "5")]
+    pub host: ::prost::alloc::string::String,
+    /// When the problem began, or was first seen.
+    #[prost(message, optional, tag = "6")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// One sentence for people, which names the part.
+    #[prost(string, tag = "7")]
+    pub cause: ::prost::alloc::string::String,
+    /// What to do.
+    #[prost(string, tag = "8")]
+    pub next: ::prost::alloc::string::String,
+    /// How many transactions wait because of it, have failed, or may have left wrong rows.
+    #[prost(uint64, tag = "9")]
+    pub transactions_affected: u64,
+    /// The oldest of these; at most 1000. One that has aborted is not kept, and so is not listed.
+    #[prost(message, repeated, tag = "10")]
+    pub transactions: ::prost::alloc::vec::Vec<AffectedTransaction>,
+    /// What PlanProblemAct accepts for it: retry, unblock, forget or dismiss.
+    #[prost(string, repeated, tag = "11")]
+    pub actions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A transaction that a problem affects.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AffectedTransaction {
+    /// Its id.
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<TransactionId>,
+    /// The name that its application gave it.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// As in Waiting.
+    #[prost(bool, tag = "3")]
+    pub branches_only: bool,
+}
+/// A process of the cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Node {
+    /// Its host and process id, as in web-1/4711. Without these, its address.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The name of its machine; empty if it does not tell that.
+    #[prost(string, tag = "2")]
+    pub host: ::prost::alloc::string::String,
+    /// What it is: coordinator, gateway, embedded (a service with a coordinator inside), or participant.
+    #[prost(string, tag = "3")]
+    pub role: ::prost::alloc::string::String,
+    /// Its version of Pactum; empty if it does not tell that.
+    #[prost(string, tag = "4")]
+    pub version: ::prost::alloc::string::String,
+    /// Where applications reach its coordinator; may be empty.
+    #[prost(string, tag = "5")]
+    pub address: ::prost::alloc::string::String,
+    /// When its coordinator started, or when its first participant attached.
+    #[prost(message, optional, tag = "6")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// The resources for which it is a participant.
+    #[prost(string, repeated, tag = "7")]
+    pub resources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it has ended without stopping, and nothing has replaced it.
+    #[prost(bool, tag = "8")]
+    pub vanished: bool,
+    /// Whether it is the one that answers.
+    #[prost(bool, tag = "9")]
+    pub is_here: bool,
+}
+/// A database or another resource.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResourceState {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub resource: ::prost::alloc::string::String,
+    /// Where its database runs; empty if no participant tells that.
+    #[prost(string, tag = "2")]
+    pub host: ::prost::alloc::string::String,
+    /// Participants that are attached for it at any coordinator.
+    #[prost(uint64, tag = "3")]
+    pub participants: u64,
+    /// The ids of its problems.
+    #[prost(string, repeated, tag = "4")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Aborts with the same reason.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortGroup {
+    /// As the label of the metric pactum_aborts_total.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// The resource whose branch has voted no; empty if none has.
+    #[prost(string, tag = "2")]
+    pub resource: ::prost::alloc::string::String,
+    /// The code of the database's error; empty if there was none.
+    #[prost(string, tag = "3")]
+    pub sqlstate: ::prost::alloc::string::String,
+    /// How many.
+    #[prost(uint64, tag = "4")]
+    pub count: u64,
+    /// When the latest one happened.
+    #[prost(message, optional, tag = "5")]
+    pub last_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The message of the latest one.
+    #[prost(string, tag = "6")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Asks what an action on a problem would do.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanProblemActRequest {
+    /// The id of the problem.
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+    /// One of its actions.
+    #[prost(string, tag = "2")]
+    pub action: ::prost::alloc::string::String,
+}
+/// What the action would do.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanProblemActResponse {
+    /// The plan, without `act` and `transaction`.
+    #[prost(message, optional, tag = "1")]
+    pub plan: ::core::option::Option<Plan>,
+}
+/// Asks to perform an action on a problem.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PerformProblemActRequest {
+    /// As planned.
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+    /// As planned.
+    #[prost(string, tag = "2")]
+    pub action: ::prost::alloc::string::String,
+    /// As in PerformActRequest.
+    #[prost(string, tag = "3")]
+    pub plan_hash: ::prost::alloc::string::String,
+    /// As in PerformActRequest.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    /// As in PerformActRequest.
+    #[prost(string, tag = "5")]
+    pub who: ::prost::alloc::string::String,
+}
+/// The result of an action on a problem.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PerformProblemActResponse {
+    /// One sentence.
+    #[prost(string, tag = "1")]
+    pub summary: ::prost::alloc::string::String,
+    /// The number of the audit entry that records the result.
+    #[prost(uint64, tag = "2")]
+    pub audit_number: u64,
+}
+/// Generated client implementations.
+pub mod problems_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Errors and rights: as for AdminService. UNIMPLEMENTED: the coordinator is older than this service.
+    #[derive(Debug, Clone)]
+    pub struct ProblemsServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ProblemsServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ProblemsServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ProblemsServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ProblemsServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the list of problems that `pactum check`, `status`, the console and the metrics show. Every coordinator answers
+        /// for the whole cluster, and knows of the others what they wrote to the log a few seconds ago. May be repeated; changes nothing.
+        pub async fn get_overview(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetOverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOverviewResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.ProblemsService/GetOverview",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pactum.v1.ProblemsService", "GetOverview"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns what an action on a problem would do now, or why it would be refused. May be repeated; changes nothing.
+        pub async fn plan_problem_act(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanProblemActRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanProblemActResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.ProblemsService/PlanProblemAct",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pactum.v1.ProblemsService", "PlanProblemAct"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Does what was planned, for all transactions of the problem, with one beginning and one end in the audit.
+        /// FAILED_PRECONDITION: the state has changed since the plan (PLAN_CHANGED), or forbids the act.
+        pub async fn perform_problem_act(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PerformProblemActRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PerformProblemActResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.ProblemsService/PerformProblemAct",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("pactum.v1.ProblemsService", "PerformProblemAct"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod problems_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ProblemsServiceServer.
+    #[async_trait]
+    pub trait ProblemsService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the list of problems that `pactum check`, `status`, the console and the metrics show. Every coordinator answers
+        /// for the whole cluster, and knows of the others what they wrote to the log a few seconds ago. May be repeated; changes nothing.
+        async fn get_overview(
+            &self,
+            request: tonic::Request<super::GetOverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOverviewResponse>,
+            tonic::Status,
+        >;
+        /// Returns what an action on a problem would do now, or why it would be refused. May be repeated; changes nothing.
+        async fn plan_problem_act(
+            &self,
+            request: tonic::Request<super::PlanProblemActRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanProblemActResponse>,
+            tonic::Status,
+        >;
+        /// Does what was planned, for all transactions of the problem, with one beginning and one end in the audit.
+        /// FAILED_PRECONDITION: the state has changed since the plan (PLAN_CHANGED), or forbids the act.
+        async fn perform_problem_act(
+            &self,
+            request: tonic::Request<super::PerformProblemActRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PerformProblemActResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Errors and rights: as for AdminService. UNIMPLEMENTED: the coordinator is older than this service.
+    #[derive(Debug)]
+    pub struct ProblemsServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ProblemsServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ProblemsServiceServer<T>
+    where
+        T: ProblemsService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/pactum.v1.ProblemsService/GetOverview" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetOverviewSvc<T: ProblemsService>(pub Arc<T>);
+                    impl<
+                        T: ProblemsService,
+                    > tonic::server::UnaryService<super::GetOverviewRequest>
+                    for GetOverviewSvc<T> {
+                        type Response = super::GetOverviewResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetOverviewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ProblemsService>::get_overview(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetOverviewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pactum.v1.ProblemsService/PlanProblemAct" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanProblemActSvc<T: ProblemsService>(pub Arc<T>);
+                    impl<
+                        T: ProblemsService,
+                    > tonic::server::UnaryService<super::PlanProblemActRequest>
+                    for PlanProblemActSvc<T> {
+                        type Response = super::PlanProblemActResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanProblemActRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ProblemsService>::plan_problem_act(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanProblemActSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pactum.v1.ProblemsService/PerformProblemAct" => {
+                    #[allow(non_camel_case_types)]
+                    struct PerformProblemActSvc<T: ProblemsService>(pub Arc<T>);
+                    impl<
+                        T: ProblemsService,
+                    > tonic::server::UnaryService<super::PerformProblemActRequest>
+                    for PerformProblemActSvc<T> {
+                        type Response = super::PerformProblemActResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PerformProblemActRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ProblemsService>::perform_problem_act(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PerformProblemActSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ProblemsServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "pactum.v1.ProblemsService";
+    impl<T> tonic::server::NamedService for ProblemsServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Asks about transactions.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetUnfinishedRequest {

@@ -10,7 +10,7 @@ use prost::Message as _;
 use prost_types::{MethodDescriptorProto, ServiceDescriptorProto};
 use tonic_build::manual::{Builder, Method, Service};
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "pactum/v1/types.proto",
     "pactum/v1/transactions.proto",
     "pactum/v1/participants.proto",
@@ -18,6 +18,7 @@ const FILES: [&str; 10] = [
     "pactum/v1/decisions.proto",
     "pactum/v1/evidence.proto",
     "pactum/v1/outages.proto",
+    "pactum/v1/problems.proto",
     "pactum/v1/relays.proto",
     "pactum/v1/reports.proto",
     "pactum/v1/snapshots.proto",

@@ -10,7 +10,8 @@
 //! * [`hello`]: how a participant introduces itself;
 //! * [`headers`]: the two headers that carry a transaction through calls of services;
 //! * [`limits`]: the limits that are checked;
-//! * [`port`]: connections that notice when one side speaks TLS and the other does not.
+//! * [`port`]: connections that notice when one side speaks TLS and the other does not;
+//! * [`settings`]: the settings by which a participant tells operators where it runs.
 //!
 //! There is no state here.
 
@@ -23,6 +24,7 @@ pub mod headers;
 pub mod hello;
 pub mod limits;
 pub mod port;
+pub mod settings;
 
 /// The messages, clients and servers of package `pactum.v1`.
 #[allow(

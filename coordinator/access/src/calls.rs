@@ -31,10 +31,11 @@ impl Needed {
 }
 
 /// The table. Planning changes nothing, so viewers may do it.
-const CALLS: [(&str, &str, Needed); 42] = {
+const CALLS: [(&str, &str, Needed); 45] = {
     use Needed::{Application, Identity, Nothing, Participant, Role as Of};
     const ADMIN: &str = "pactum.v1.AdminService";
     const TRANSACTIONS: &str = "pactum.v1.TransactionsService";
+    const PROBLEMS: &str = "pactum.v1.ProblemsService";
     const HTTP: &str = "v1";
     [
         (TRANSACTIONS, "Begin", Application),
@@ -77,6 +78,9 @@ const CALLS: [(&str, &str, Needed); 42] = {
         (ADMIN, "PerformAct", Of(Role::Operator)),
         (ADMIN, "GetHistory", Of(Role::Viewer)),
         (ADMIN, "ListAudit", Of(Role::Viewer)),
+        (PROBLEMS, "GetOverview", Of(Role::Viewer)),
+        (PROBLEMS, "PlanProblemAct", Of(Role::Viewer)),
+        (PROBLEMS, "PerformProblemAct", Of(Role::Operator)),
         ("grpc.health.v1.Health", "Check", Nothing),
         ("grpc.health.v1.Health", "Watch", Nothing),
         ("grpc.health.v1.Health", "List", Nothing),
@@ -119,7 +123,7 @@ mod tests {
                     let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
                     let needed = needed(&path).unwrap_or_else(|| panic!("{path} is not in the table"));
                     assert!(listed.remove(&path), "{path}");
-                    let is_act = method.name() == "PerformAct";
+                    let is_act = ["PerformAct", "PerformProblemAct"].contains(&method.name());
                     assert_eq!(needed == Needed::Role(Role::Operator), is_act, "{path}");
                     let is_for_waiting =
                         ["GetDecided", "GetHidden", "GetEnlisted", "GetStalled"].contains(&method.name());

@@ -32,6 +32,7 @@
 //!
 //! * [`last_branch`] is where a branch in the log's database waits for its commit record.
 //! * [`panics`] says what happens when a task panics.
+//! * [`process`] names this process for operators.
 //!
 //! This crate is a part of Pactum, and has no stable interface of its own.
 
@@ -48,6 +49,7 @@ pub mod parameters;
 mod passfile;
 pub mod pooler;
 pub mod primary;
+pub mod process;
 pub mod publications;
 pub mod restore;
 pub mod rights;

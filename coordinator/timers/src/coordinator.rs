@@ -97,4 +97,20 @@ timers! {
 
     /// The least time for which a list of what waits is used again.
     WAITING_VALID = Duration::from_secs(1);
+
+    /// How often a coordinator tells the others what it sees, if that has changed.
+    NOTES_PERIOD = Duration::from_secs(2);
+
+    /// A process counts as vanished only after this time. Before that, the notes of other coordinators may be too old to show
+    /// that it has reconnected or was replaced.
+    VANISHED_AFTER = Duration::from_secs(6);
+
+    /// How long a vanished process is listed, unless it is replaced or dismissed.
+    VANISHED_KEPT = Duration::from_hours(24);
+
+    /// Failures at a database are over when a branch was prepared there, and none has failed for this long.
+    FAILURES_CURED = Duration::from_secs(20);
+
+    /// Without such a success, failures at a database are over when none was added for this long.
+    FAILURES_KEPT = Duration::from_mins(15);
 }

@@ -1,0 +1,8 @@
+//! Keys of `Registration.settings` by which a participant tells operators where it and its database run. All are optional.
+
+/// The database's server, as `host:port`. Several hosts are separated by commas.
+pub const DATABASE_HOST: &str = "database_host";
+
+/// The participant's process, as `host/pid`. A participant that sends it must send `Draining` before it leaves on purpose.
+/// Otherwise operators are told that its process has vanished.
+pub const PROCESS: &str = "process";
