@@ -7,6 +7,7 @@ use futures::stream::BoxStream;
 use pactum_access::gate::Gate;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_server::AdminService;
+use pactum_proto::v1::problems_service_server::ProblemsService;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -24,6 +25,8 @@ pub type Service = dyn AdminService<
 #[derive(Clone)]
 pub struct Console {
     pub(crate) service: Arc<Service>,
+    /// `None` if the caller has given none. The pages then say that they cannot know the problems.
+    problems: Option<Arc<dyn ProblemsService>>,
     pub(crate) gate: Arc<Gate>,
     /// Cancelled when the coordinator closes its connections. Event streams end then.
     pub(crate) let_go: CancellationToken,
@@ -41,6 +44,13 @@ impl Console {
     /// Serves pages from this service. `let_go` is cancelled when all streams must end.
     pub fn new(service: Arc<Service>, gate: Gate, let_go: CancellationToken) -> Self {
         let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-        Self { service, gate: Arc::new(gate), let_go, streams }
+        Self { service, problems: None, gate: Arc::new(gate), let_go, streams }
+    }
+
+    /// Takes incidents, nodes, databases, aborts and outboxes from this service. Without it, the pages say that these are
+    /// not known, and show the rest.
+    #[must_use]
+    pub fn with_problems(self, problems: Arc<dyn ProblemsService>) -> Self {
+        Self { problems: Some(problems), ..self }
     }
 }
