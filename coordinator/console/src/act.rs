@@ -15,11 +15,82 @@ pub(super) fn value<'a>(pairs: &'a [(String, String)], key: &str) -> &'a str {
     pairs.iter().find(|(name, _)| name == key).map_or("", |(_, value)| value)
 }
 
+/// What an operator asks for.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Change {
+    /// An act on one transaction, branch, incarnation or participant.
+    One(v1::Act),
+    /// An action on a problem, with all of its transactions. The coordinator checks both names.
+    All { problem: String, action: String },
+}
+
+impl Change {
+    /// Reads a query or a form.
+    ///
+    /// # Errors
+    /// What is wrong with it, as a message for the user.
+    pub(super) fn read(pairs: &[(String, String)]) -> Result<Self, String> {
+        match value(pairs, "problem") {
+            "" => read(pairs).map(Self::One),
+            problem => Ok(Self::All { problem: problem.to_owned(), action: value(pairs, "do").to_owned() }),
+        }
+    }
+
+    /// The same with the complete names of its plan.
+    pub(super) fn as_planned(&self, plan: &v1::Plan) -> Self {
+        plan.act.clone().map_or_else(|| self.clone(), Self::One)
+    }
+
+    /// The form fields that name it.
+    pub(super) fn pairs(&self) -> Pairs {
+        match self {
+            Self::One(act) => pairs(act),
+            Self::All { problem, action } => {
+                vec![("do".to_owned(), action.clone()), ("problem".to_owned(), problem.clone())]
+            }
+        }
+    }
+
+    /// The label of the button that confirms it.
+    pub(super) fn button(&self) -> &str {
+        match self {
+            Self::One(act) => button(act),
+            Self::All { action, .. } => button_for_all(action),
+        }
+    }
+
+    /// Whether it can lose something for good.
+    pub(super) fn is_grave(&self) -> bool {
+        match self {
+            Self::One(act) => {
+                !matches!(act.act, None | Some(Kind::Retry(_) | Kind::Drain(_) | Kind::Resume(_)))
+            }
+            Self::All { action, .. } => action != "retry",
+        }
+    }
+
+    /// The page to return to afterwards.
+    pub(super) fn back(&self) -> String {
+        match self {
+            Self::One(act) => back(act),
+            Self::All { .. } => "/".to_owned(),
+        }
+    }
+}
+
+/// The label of an action on a problem.
+pub(super) fn button_for_all(action: &str) -> &str {
+    match action {
+        "retry" => "Retry all",
+        "unblock" => "Unblock all",
+        "forget" => "Forget all",
+        "dismiss" => "Dismiss",
+        other => other,
+    }
+}
+
 /// Reads an act.
-///
-/// # Errors
-/// What is wrong with it, as a message for the user.
-pub(super) fn read(pairs: &[(String, String)]) -> Result<v1::Act, String> {
+fn read(pairs: &[(String, String)]) -> Result<v1::Act, String> {
     let text = |key: &str| value(pairs, key).trim().to_owned();
     let needed =
         |key: &str| Some(text(key)).filter(|text| !text.is_empty()).ok_or(format!("{key} is missing"));
@@ -58,7 +129,7 @@ pub(super) fn read(pairs: &[(String, String)]) -> Result<v1::Act, String> {
 }
 
 /// The form fields that name an act.
-pub(super) fn pairs(act: &v1::Act) -> Pairs {
+fn pairs(act: &v1::Act) -> Pairs {
     let owned = |pairs: &[(&str, String)]| {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect()
     };
@@ -83,7 +154,7 @@ pub(super) fn pairs(act: &v1::Act) -> Pairs {
 }
 
 /// The act's name, as in the audit.
-pub(super) fn name(act: &v1::Act) -> &'static str {
+fn name(act: &v1::Act) -> &'static str {
     match &act.act {
         None => "",
         Some(Kind::Retry(_)) => "retry",
@@ -98,7 +169,7 @@ pub(super) fn name(act: &v1::Act) -> &'static str {
 }
 
 /// The label of the button.
-pub(super) fn button(act: &v1::Act) -> &'static str {
+fn button(act: &v1::Act) -> &'static str {
     match &act.act {
         None => "",
         Some(Kind::Retry(_)) => "Retry now",
@@ -112,13 +183,8 @@ pub(super) fn button(act: &v1::Act) -> &'static str {
     }
 }
 
-/// Whether the act can lose something for good.
-pub(super) fn is_grave(act: &v1::Act) -> bool {
-    !matches!(act.act, None | Some(Kind::Retry(_) | Kind::Drain(_) | Kind::Resume(_)))
-}
-
 /// The page to return to after the act.
-pub(super) fn back(act: &v1::Act) -> String {
+fn back(act: &v1::Act) -> String {
     match &act.act {
         Some(
             Kind::Retry(v1::RetryAct { gid })
@@ -126,8 +192,8 @@ pub(super) fn back(act: &v1::Act) -> String {
             | Kind::Forget(v1::ForgetAct { gid })
             | Kind::Overrule(v1::OverruleAct { gid, .. }),
         ) => format!("/transactions/{}?examine=1", link::encode(gid)),
-        Some(Kind::Release(_)) => "/stuck".to_owned(),
-        Some(Kind::Drain(_) | Kind::Resume(_)) => "/participants".to_owned(),
+        Some(Kind::Release(_)) => "/branches?orphans=1".to_owned(),
+        Some(Kind::Drain(_) | Kind::Resume(_)) => "/cluster".to_owned(),
         None => "/".to_owned(),
     }
 }
@@ -156,10 +222,11 @@ mod tests {
             "do=release&incarnation=".to_owned(),
             format!("do=drain&resource=bank-a&instance={id}"),
             "do=resume&resource=bank-a&instance=".to_owned(),
+            "do=retry&problem=database_down:bank-a".to_owned(),
         ] {
-            let act = read(&form(&text)).unwrap();
-            assert_eq!(pairs(&act), form(&text));
-            assert_eq!(read(&pairs(&act)), Ok(act));
+            let change = Change::read(&form(&text)).unwrap();
+            assert_eq!(change.pairs(), form(&text));
+            assert_eq!(Change::read(&change.pairs()), Ok(change));
         }
     }
 

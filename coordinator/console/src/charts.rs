@@ -2,7 +2,7 @@
 //! light or dark theme.
 
 use std::fmt::Write as _;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pactum_proto::v1;
 
@@ -14,6 +14,9 @@ const HEIGHT: f64 = 80.0;
 
 /// The time that a chart shows.
 const SHOWN: Duration = Duration::from_hours(1);
+
+/// The time between two ticks of the axis.
+const TICK: Duration = Duration::from_mins(15);
 
 /// One chart.
 #[derive(Clone, Debug)]
@@ -35,6 +38,37 @@ pub(super) struct Line {
     pub(super) path: String,
     /// The newest value.
     pub(super) now: String,
+}
+
+/// A mark on the time axis.
+#[derive(Clone, Debug)]
+pub(super) struct Tick {
+    /// The distance from the left edge, in percent.
+    pub(super) x: String,
+    /// The time of day, in UTC.
+    pub(super) label: String,
+    /// The label's `text-anchor`, which keeps it inside the chart.
+    pub(super) anchor: &'static str,
+}
+
+/// The full quarters of an hour in a chart that ends `now`, from left to right.
+pub(super) fn ticks(now: SystemTime) -> Vec<Tick> {
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let (shown, step) = (SHOWN.as_secs(), TICK.as_secs());
+    let start = now.saturating_sub(shown);
+    let tick = |at: u64| {
+        let permille = (at - start) * 1000 / shown;
+        Tick {
+            x: format!("{}.{}%", permille / 10, permille % 10),
+            label: format!("{:02}:{:02}", at / 3600 % 24, at / 60 % 60),
+            anchor: match permille {
+                ..30 => "start",
+                30..970 => "middle",
+                970.. => "end",
+            },
+        }
+    };
+    (start / step + 1..=now / step).map(|number| tick(number * step)).collect()
 }
 
 /// Reads one value of a sample.
@@ -151,6 +185,22 @@ mod tests {
         );
         assert_eq!((charts[1].lines[0].now.as_str(), charts[1].top.as_str()), ("none", "2 ms"));
         assert!(draw(&history(Vec::new())).is_empty());
+    }
+
+    #[test]
+    fn the_axis_has_the_quarters_of_the_last_hour_also_across_midnight() {
+        let ticks = ticks(UNIX_EPOCH + Duration::from_hours(48) + Duration::from_mins(16));
+        let ticks: Vec<_> =
+            ticks.iter().map(|tick| (tick.label.as_str(), tick.x.as_str(), tick.anchor)).collect();
+        assert_eq!(
+            ticks,
+            [
+                ("23:30", "23.3%", "middle"),
+                ("23:45", "48.3%", "middle"),
+                ("00:00", "73.3%", "middle"),
+                ("00:15", "98.3%", "end"),
+            ]
+        );
     }
 
     #[test]

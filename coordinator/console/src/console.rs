@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
-use pactum_access::gate::Gate;
+use pactum_access::gate::{Gate, Visitor};
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_server::AdminService;
 use pactum_proto::v1::problems_service_server::ProblemsService;
@@ -52,5 +52,18 @@ impl Console {
     #[must_use]
     pub fn with_problems(self, problems: Arc<dyn ProblemsService>) -> Self {
         Self { problems: Some(problems), ..self }
+    }
+
+    /// The service of problems, or the error that a page shows instead.
+    pub(crate) fn problems(&self) -> Result<&dyn ProblemsService, Status> {
+        self.problems.as_deref().ok_or_else(|| {
+            Status::unimplemented("this program has not given its console the list of problems")
+        })
+    }
+
+    /// The state of the cluster.
+    pub(crate) async fn overview(&self, visitor: &Visitor) -> Result<v1::GetOverviewResponse, Status> {
+        let request = visitor.ask(v1::GetOverviewRequest::default());
+        Ok(self.problems()?.get_overview(request).await?.into_inner())
     }
 }

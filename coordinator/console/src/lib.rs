@@ -8,8 +8,9 @@
 //! ```
 //!
 //! The pages call the [`Service`] with messages of `pactum.v1`, as the command does. They decide nothing, and show
-//! nothing that the command cannot show. The server renders them, and they work without JavaScript; with it they update
-//! themselves.
+//! nothing that the command cannot show. They do not judge health either: an *incident* is one entry of the list of
+//! problems that `ProblemsService` returns. The server renders the pages, and they work without JavaScript; with it they
+//! update themselves.
 //!
 //! Names, labels and errors from applications and databases are untrusted. Templates escape them, and the content
 //! security policy lets the browser run only our one script.
@@ -18,6 +19,7 @@ mod act;
 mod assets;
 mod charts;
 mod console;
+mod incident;
 mod json;
 mod live;
 mod pages;

@@ -4,6 +4,7 @@
 //! current state differs from the one that the page has, or that `Last-Event-ID` names after a reconnect. So no change
 //! is missed, and nothing has to be stored. The page then reloads itself.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -45,7 +46,7 @@ pub(super) enum Live {
     Transaction {
         gid: String,
     },
-    Participants,
+    Cluster,
     Heuristics,
     Audit,
 }
@@ -68,7 +69,7 @@ impl Live {
             Self::Overview => "overview",
             Self::Transactions(_) => "transactions",
             Self::Transaction { .. } => "transaction",
-            Self::Participants => "participants",
+            Self::Cluster => "cluster",
             Self::Heuristics => "heuristics",
             Self::Audit => "audit",
         };
@@ -76,7 +77,7 @@ impl Live {
         match self {
             Self::Transaction { gid } => pairs.push(("gid", gid)),
             Self::Transactions(list) => pairs.extend(list.pairs()),
-            Self::Still | Self::Overview | Self::Participants | Self::Heuristics | Self::Audit => {}
+            Self::Still | Self::Overview | Self::Cluster | Self::Heuristics | Self::Audit => {}
         }
         format!("/events{}", link::query(pairs))
     }
@@ -86,7 +87,7 @@ impl Live {
             "overview" => Self::Overview,
             "transactions" => Self::Transactions(query.list),
             "transaction" => Self::Transaction { gid: query.gid },
-            "participants" => Self::Participants,
+            "cluster" => Self::Cluster,
             "heuristics" => Self::Heuristics,
             "audit" => Self::Audit,
             _ => return None,
@@ -104,7 +105,7 @@ impl Live {
                 Err(_wrong) => return "wrong".to_owned(),
             },
             Self::Transaction { gid } => transaction(console, visitor, gid, &mut digest).await,
-            Self::Participants => participants(console, visitor, &mut digest).await,
+            Self::Cluster => cluster(console, visitor, &mut digest).await,
             Self::Heuristics => heuristics(console, visitor, &mut digest).await,
             Self::Audit => audit(console, visitor, &mut digest).await,
         };
@@ -134,21 +135,36 @@ impl Digest {
 }
 
 async fn overview(console: &Console, visitor: &Visitor, digest: &mut Digest) -> Result<(), Status> {
-    let request = visitor.ask(v1::GetServerInfoRequest {});
-    let mut info = console.service.get_server_info(request).await?.into_inner();
-    info.uptime = None;
-    // The number of open transactions changes all the time, and is no reason to reload.
-    info.transactions_open = u64::from(info.transactions_open > 0);
-    // The charts are renewed each minute.
+    // Charts, ages and the counts of ordinary work are renewed each minute.
     digest.part(&minute().to_be_bytes());
-    digest.part(&info.encode_to_vec());
-    let waiting = console.service.get_waiting(visitor.ask(v1::GetWaitingRequest::default())).await?;
-    for one in waiting.into_inner().waiting {
-        // Ages and numbers change all the time.
-        let text = one.text.replace(|character: char| character.is_ascii_digit(), "");
-        digest.part(&v1::Waiting { age: None, text, ..one }.encode_to_vec());
+    let overview = console.overview(visitor).await?;
+    digest.part(&overview.nodes.iter().filter(|node| !node.vanished).count().to_be_bytes());
+    digest.part(&overview.resources.len().to_be_bytes());
+
+    if overview.problems.is_empty() {
+        digest.part(without_numbers(&overview.waiting.unwrap_or_default().summary).as_bytes());
     }
+    for problem in overview.problems {
+        let (cause, next) = (without_numbers(&problem.cause), without_numbers(&problem.next));
+        digest.part(&v1::Problem { since: None, cause, next, ..problem }.encode_to_vec());
+    }
+
+    // The order of the aborts follows their counts.
+    let reasons: BTreeSet<String> = overview
+        .aborts
+        .iter()
+        .map(|group| format!("{} {} {}", group.reason, group.resource, group.sqlstate))
+        .collect();
+    for reason in reasons {
+        digest.part(reason.as_bytes());
+    }
+    overview.outboxes.iter().for_each(|outbox| digest.part(without_numbers(&outbox.text).as_bytes()));
     Ok(())
+}
+
+/// A sentence without its ages and counts, which change all the time.
+fn without_numbers(text: &str) -> String {
+    text.replace(|character: char| character.is_ascii_digit(), "")
 }
 
 /// Minutes since 1970.
@@ -188,7 +204,7 @@ fn still(mut transaction: v1::Transaction) -> Vec<u8> {
     transaction.next_attempt_in = None;
     transaction.details = None;
     // The numbers are attempts and seconds. They change with time, or are shown elsewhere as well.
-    transaction.waits_for.retain(|character| !character.is_ascii_digit());
+    transaction.waits_for = without_numbers(&transaction.waits_for);
     for branch in &mut transaction.branches {
         branch.next_attempt_in = None;
         branch.report = None;
@@ -196,7 +212,16 @@ fn still(mut transaction: v1::Transaction) -> Vec<u8> {
     transaction.encode_to_vec()
 }
 
-async fn participants(console: &Console, visitor: &Visitor, digest: &mut Digest) -> Result<(), Status> {
+async fn cluster(console: &Console, visitor: &Visitor, digest: &mut Digest) -> Result<(), Status> {
+    // The page shows the participants even without the overview.
+    if let Ok(overview) = console.overview(visitor).await {
+        overview.problems.iter().for_each(|problem| digest.part(problem.id.as_bytes()));
+        overview.resources.iter().for_each(|resource| digest.part(&resource.encode_to_vec()));
+        for node in overview.nodes {
+            digest.part(&v1::Node { since: None, ..node }.encode_to_vec());
+        }
+    }
+
     let request = visitor.ask(v1::ListParticipantsRequest {});
     for mut participant in console.service.list_participants(request).await?.into_inner().participants {
         participant.attached_for = None;

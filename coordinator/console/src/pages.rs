@@ -2,15 +2,15 @@
 
 pub(super) mod acting;
 mod audit;
+mod branches;
+mod cluster;
 mod configuration;
 mod frame;
 mod help;
 mod heuristics;
 mod login;
-mod many;
+mod moved;
 mod overview;
-mod participants;
-mod stuck;
 mod transaction;
 pub(super) mod transactions;
 
@@ -33,9 +33,8 @@ pub(super) fn routes(console: Console) -> Router {
         .route("/transactions/{gid}", get(transaction::page))
         .route("/transactions/{gid}/raw", get(transaction::raw))
         .route("/transactions/{gid}/{rest}", get(transaction::with_owner))
-        .route("/in-doubt", get(transactions::in_doubt_page))
-        .route("/stuck", get(stuck::page))
-        .route("/participants", get(participants::page))
+        .route("/cluster", get(cluster::page))
+        .route("/branches", get(branches::page))
         .route("/heuristics", get(heuristics::page))
         .route("/audit", get(audit::page))
         .route("/audit/verify", get(audit::verify))
@@ -44,11 +43,11 @@ pub(super) fn routes(console: Console) -> Router {
         .route("/help", get(help::page))
         .route("/help/{code}", get(help::code))
         .route("/act", get(acting::plan).post(acting::perform))
-        .route("/act/retry-many", get(many::plan).post(many::perform))
         .route("/login", get(login::page).post(login::log_in))
         .route("/logout", post(login::log_out))
         .route("/events", get(live::events))
         .route("/assets/{name}", get(assets::serve))
+        .merge(moved::routes())
         .fallback(not_found)
         .with_state(console)
 }

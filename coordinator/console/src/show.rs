@@ -69,65 +69,19 @@ pub(super) fn verdict(verdict: BranchVerdict) -> Word {
     }
 }
 
-/// How urgent a waiting item is.
-pub(super) fn concern(concern: v1::Concern) -> Tone {
+/// How serious something is, as the coordinator has judged it; `None` for ordinary work.
+pub(super) fn concern(concern: v1::Concern) -> Option<Word> {
     match concern {
-        v1::Concern::None => "calm",
-        v1::Concern::Warning | v1::Concern::Unspecified => "warn",
-        v1::Concern::Critical => "bad",
+        v1::Concern::None => None,
+        v1::Concern::Warning | v1::Concern::Unspecified => Some(word("warning", "warn")),
+        v1::Concern::Critical => Some(word("critical", "bad")),
     }
 }
 
-/// An item that waits.
-#[derive(Clone, Debug)]
-pub(super) struct Waits {
-    pub(super) kind: Word,
-    /// The gid of its transaction.
-    pub(super) gid: String,
-    /// The page that shows the transaction, or else its branches.
-    pub(super) href: String,
-    pub(super) short: String,
-    pub(super) resources: String,
-    pub(super) age: String,
-    pub(super) text: String,
-    /// The next step, in parts: whether the part is a command, and its text.
-    pub(super) next: Vec<(bool, String)>,
-}
-
-pub(super) fn waits(one: &v1::Waiting) -> Waits {
-    let kind = match one.kind() {
-        _ if one.kind == v1::ReportKind::Database as i32 => "database",
-        _ if one.kind == v1::ReportKind::Messages as i32 => "messages",
-        v1::WaitingKind::Unspecified => "unknown",
-        v1::WaitingKind::NotReady => "not ready",
-        v1::WaitingKind::LogHistory => "log history",
-        v1::WaitingKind::Transaction => "in doubt",
-        v1::WaitingKind::Quarantined => "quarantined",
-        v1::WaitingKind::Resource => "no participant",
-        v1::WaitingKind::Heuristic => "heuristic",
-        v1::WaitingKind::OtherCluster => "other cluster",
-        v1::WaitingKind::Unanswered => "no answer",
-        v1::WaitingKind::LogServer => "log server",
-    };
-    let tone = match concern(one.concern()) {
-        "calm" => "plain",
-        tone => tone,
-    };
-    let gid = gid(one.id.as_ref());
-    Waits {
-        kind: word(kind, tone),
-        href: if one.branches_only {
-            "/stuck?all=1".to_owned()
-        } else {
-            format!("/transactions/{gid}?examine=1")
-        },
-        short: text::short(&gid),
-        gid,
-        resources: one.resources.join(", "),
-        age: text::age(one.age),
-        text: one.text.clone(),
-        next: parts(&one.next),
-    }
+/// Splits text at backquotes. Each part says whether it is a command.
+pub(super) fn commands(text: &str) -> Vec<(bool, String)> {
+    let parts = text.split('`').enumerate().map(|(place, part)| (place % 2 == 1, part.to_owned()));
+    parts.filter(|(_, part)| !part.is_empty()).collect()
 }
 
 /// One of several servers that keep the log.
@@ -154,12 +108,6 @@ pub(super) fn log_server(server: &v1::LogServer) -> LogServer {
     LogServer { address: server.address.clone(), state, more }
 }
 
-/// Splits text at backquotes into commands and other text.
-fn parts(text: &str) -> Vec<(bool, String)> {
-    let parts = text.split('`').enumerate().map(|(place, part)| (place % 2 == 1, part.to_owned()));
-    parts.filter(|(_, part)| !part.is_empty()).collect()
-}
-
 /// A transaction in a list.
 #[derive(Clone, Debug)]
 pub(super) struct Row {
@@ -170,7 +118,6 @@ pub(super) struct Row {
     pub(super) state: Word,
     pub(super) heuristic: Option<Word>,
     pub(super) age: String,
-    pub(super) age_exact: std::time::Duration,
     pub(super) branches: Vec<Chip>,
     pub(super) waits_for: String,
     pub(super) next_try: String,
@@ -209,7 +156,6 @@ pub(super) fn row(transaction: &v1::Transaction) -> Row {
         state: state(transaction.state()),
         heuristic: outcome(transaction.heuristic()),
         age: text::age(transaction.age),
-        age_exact: transaction.age.and_then(|age| age.try_into().ok()).unwrap_or_default(),
         branches: transaction
             .branches
             .iter()
@@ -348,9 +294,9 @@ fn finding(found: &v1::BranchFinding, problem: &str) -> Finding {
     }
 }
 
-/// A prepared branch in the list of stuck ones.
+/// A branch in the list of prepared ones.
 #[derive(Clone, Debug)]
-pub(super) struct Stuck {
+pub(super) struct Prepared {
     pub(super) gid: String,
     pub(super) short: String,
     pub(super) incarnation: String,
@@ -363,10 +309,10 @@ pub(super) struct Stuck {
     pub(super) act_query: String,
 }
 
-pub(super) fn stuck(prepared: &v1::PreparedBranch) -> Stuck {
+pub(super) fn prepared(prepared: &v1::PreparedBranch) -> Prepared {
     let found = prepared.finding.clone().unwrap_or_default();
     let gid = gid(found.id.as_ref());
-    Stuck {
+    Prepared {
         short: text::short(&gid),
         act_query: act_query(&gid, &prepared.resource, found.branch),
         gid,

@@ -1,6 +1,6 @@
 //! Formats numbers, names and times for people.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// A duration with two units at most: `340 ms`, `4.2 s`, `6 m 12 s`, `3 h 5 m`, `2 d 4 h`.
 pub(super) fn duration(length: Duration) -> String {
@@ -41,6 +41,17 @@ pub(super) fn time(at: Option<prost_types::Timestamp>) -> String {
         at.to_string().replace('T', " ").replace('Z', " UTC")
     })
     .unwrap_or_default()
+}
+
+/// A point in time, to the second, in UTC.
+pub(super) fn second(at: Option<prost_types::Timestamp>) -> String {
+    time(at.map(|at| prost_types::Timestamp { nanos: 0, ..at }))
+}
+
+/// The time from then until now. It is zero if the other clock is ahead.
+pub(super) fn elapsed(since: Option<prost_types::Timestamp>) -> String {
+    let since = since.and_then(|since| SystemTime::try_from(since).ok());
+    since.map(|since| duration(since.elapsed().unwrap_or_default())).unwrap_or_default()
 }
 
 /// A point in time in microseconds since 1970.

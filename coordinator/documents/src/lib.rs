@@ -14,4 +14,4 @@ mod transaction;
 
 pub use audit::{AuditEntryView, BrokenEntry};
 pub use branch::{BlockedView, BranchView, FindingView, ReportView};
-pub use transaction::{AbortView, LockView, NextView, PageView, StepView, TransactionView};
+pub use transaction::{AbortView, LockView, NextView, PageView, STUCK_AFTER, StepView, TransactionView};

@@ -1,6 +1,7 @@
 //! A transaction.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use pactum_core::commit_order::CommitOrder;
@@ -10,6 +11,10 @@ use serde::Serialize;
 
 use crate::branch::BranchView;
 use crate::fields::{branch_id, branch_outcome, gid, millis, moment, plain, text, unknown};
+
+/// The age at which the command and the console list a transaction in doubt as stuck. A participant's restart or a takeover
+/// takes much less.
+pub const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// A transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

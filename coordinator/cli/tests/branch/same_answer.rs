@@ -100,7 +100,7 @@ fn prepare() -> (Scene, Vec<PreparedName>) {
 async fn console(node: &Node) -> String {
     let address = node.coordinator.admin_addr();
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    let request = format!("GET /stuck?all=1 HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    let request = format!("GET /branches HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut page = String::new();
     stream.read_to_string(&mut page).await.unwrap();

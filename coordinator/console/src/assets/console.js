@@ -5,8 +5,10 @@
   const main = () => document.getElementById("main");
   const status = document.getElementById("live");
   const pauseButton = document.getElementById("pause");
+  const SCROLLING = ".scroll, .affected";
   let source = null;
   let paused = false;
+  let postponed = null;
 
   // --- Following what changes -----------------------------------------------------------------
 
@@ -21,16 +23,25 @@
     return "as of " + new Date().toISOString().slice(11, 19) + " UTC";
   }
 
-  // Whoever is typing, or has chosen something, is not to lose it.
+  // An update must not drop what the user is typing, or has selected to copy.
   function busy() {
     const active = document.activeElement;
     const typing = active && main().contains(active) && active.matches("input, textarea, select");
-    return typing || main().querySelector("input[name=gid]:checked") !== null;
+    return typing || getSelection().toString() !== "";
   }
 
   function heldBack() {
-    if (busy()) tell("Changed since you looked; refresh to see it", false);
-    return busy();
+    if (!busy()) return false;
+    tell("Changed since you looked; refresh to see it", false);
+    // No further event may come, so the update is tried again.
+    clearTimeout(postponed);
+    postponed = setTimeout(() => { if (!paused) renew(); }, 1000);
+    return true;
+  }
+
+  // Pairs each element with a key that finds it again after an update. Incidents change places, so they have ids.
+  function keyed(root, selector) {
+    return [...root.querySelectorAll(selector)].map((one, at) => [one.id || one.ariaLabel || at, one]);
   }
 
   async function renew() {
@@ -48,17 +59,18 @@
     }
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     const next = page.getElementById("main");
-    // Something may have been chosen while the page was fetched.
+    // Something may have been typed while the page was fetched.
     if (!next || heldBack()) return;
     const old = main();
     // Focus, opened details and the place on the page stay where they were.
     const focused = old.contains(document.activeElement) && document.activeElement.getAttribute("href");
-    const opened = [...old.querySelectorAll("details")].map((one) => one.open);
-    const sideways = [...old.querySelectorAll(".scroll")].map((one) => one.scrollLeft);
+    const opened = new Map(keyed(old, "details").map(([key, one]) => [key, one.open]));
+    const scrolled = new Map(keyed(old, SCROLLING).map(([key, one]) => [key, [one.scrollLeft, one.scrollTop]]));
     const top = scrollY;
     old.replaceWith(next);
-    [...next.querySelectorAll("details")].forEach((one, at) => { if (at < opened.length) one.open = opened[at]; });
-    [...next.querySelectorAll(".scroll")].forEach((one, at) => { one.scrollLeft = sideways[at] || 0; });
+    document.title = page.title;
+    for (const [key, one] of keyed(next, "details")) one.open = opened.get(key) ?? one.open;
+    for (const [key, one] of keyed(next, SCROLLING)) one.scrollTo(...(scrolled.get(key) ?? [0, 0]));
     if (focused) {
       const again = [...next.querySelectorAll("a[href]")].find((link) => link.getAttribute("href") === focused);
       if (again) again.focus({ preventScroll: true });
@@ -153,14 +165,6 @@
     for (const button of root.querySelectorAll("[data-copy]")) {
       button.hidden = false;
       button.addEventListener("click", () => copy(button));
-    }
-    for (const button of root.querySelectorAll("[data-choose-all]")) {
-      button.hidden = false;
-      button.addEventListener("click", () => {
-        const boxes = [...root.querySelectorAll("input[name=gid]")].slice(0, 50);
-        const all = boxes.every((box) => box.checked);
-        boxes.forEach((box) => { box.checked = !all; });
-      });
     }
     for (const form of root.querySelectorAll("form[data-once]")) {
       form.addEventListener("submit", () => {

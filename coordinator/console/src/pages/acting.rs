@@ -1,4 +1,4 @@
-//! One act: the plan, the form that confirms it, and the result.
+//! One act, or one action on a problem: the plan, the form that confirms it, and the result.
 //!
 //! The plan comes from the coordinator, as for the command. The form carries the plan's hash. If the plan has changed
 //! by the time the form is sent, nothing is done, and the page shows the changes.
@@ -14,12 +14,12 @@ use pactum_proto::v1;
 use tonic::Status;
 
 use super::frame::{Frame, Problem, as_http, refused, render};
-use crate::act::{self, Pairs, value};
+use crate::act::{Change, Pairs, value};
 use crate::console::Console;
 use crate::show::{self, Word};
 
 /// Limit of a reason, as in the service.
-pub(super) const REASON_BYTES_MAX: usize = 512;
+const REASON_BYTES_MAX: usize = 512;
 
 /// Limit of the name that users without a token enter.
 const WHO_BYTES_MAX: usize = 128;
@@ -40,7 +40,7 @@ struct Page {
     asks_who: bool,
     problem: Option<Problem>,
     changed: Option<Changed>,
-    button: &'static str,
+    button: String,
     grave: bool,
     back: String,
 }
@@ -115,18 +115,29 @@ struct Filled {
 pub(super) async fn make_plan(
     console: &Console,
     visitor: &Visitor,
-    act: v1::Act,
+    change: &Change,
 ) -> Result<v1::Plan, Status> {
-    let request = visitor.ask(v1::PlanActRequest { act: Some(act) });
-    let plan = console.service.plan_act(request).await?.into_inner().plan;
+    let plan = match change.clone() {
+        Change::One(act) => {
+            let request = visitor.ask(v1::PlanActRequest { act: Some(act) });
+            console.service.plan_act(request).await?.into_inner().plan
+        }
+        Change::All { problem, action } => {
+            let request = visitor.ask(v1::PlanProblemActRequest { problem, action });
+            console.problems()?.plan_problem_act(request).await?.into_inner().plan
+        }
+    };
     plan.ok_or_else(|| Status::internal("a plan is missing"))
 }
 
-/// Performs the act, if the user may.
-pub(super) async fn do_it(
+/// Makes the change, if the user may.
+async fn do_it(
     console: &Console,
     visitor: &Visitor,
-    request: v1::PerformActRequest,
+    change: Change,
+    plan_hash: String,
+    reason: String,
+    who: String,
 ) -> Result<v1::PerformActResponse, Status> {
     // The gate lets viewers make plans. So the permission to act is checked here, as the gate does it for gRPC.
     if !visitor.may_act() {
@@ -137,15 +148,37 @@ pub(super) async fn do_it(
         };
         return Err(pactum_proto::error::status(ErrorCode::PermissionDenied, why, None));
     }
-    Ok(console.service.perform_act(visitor.ask(request)).await?.into_inner())
+
+    match change {
+        Change::One(act) => {
+            let request = visitor.ask(v1::PerformActRequest { act: Some(act), plan_hash, reason, who });
+            Ok(console.service.perform_act(request).await?.into_inner())
+        }
+        Change::All { problem, action } => {
+            let request =
+                visitor.ask(v1::PerformProblemActRequest { problem, action, plan_hash, reason, who });
+            let done = console.problems()?.perform_problem_act(request).await?.into_inner();
+            Ok(v1::PerformActResponse {
+                summary: done.summary,
+                audit_number: done.audit_number,
+                transaction: None,
+            })
+        }
+    }
 }
 
-fn show_plan(console: &Console, visitor: &Visitor, plan: &v1::Plan, filled: Filled) -> Response {
-    let act = plan.act.clone().unwrap_or_default();
+fn show_plan(
+    console: &Console,
+    visitor: &Visitor,
+    change: &Change,
+    plan: &v1::Plan,
+    filled: Filled,
+) -> Response {
+    let change = change.as_planned(plan);
     let frame = Frame::still(console, visitor, "", "Plan");
     render(&Page {
         frame,
-        hidden: act::pairs(&act),
+        hidden: change.pairs(),
         seen: seen_of(plan).chars().take(SEEN_BYTES_MAX / 4).collect(),
         plan: Shown::new(plan),
         reason: filled.reason,
@@ -153,9 +186,9 @@ fn show_plan(console: &Console, visitor: &Visitor, plan: &v1::Plan, filled: Fill
         asks_who: visitor.operator.name.is_none(),
         problem: filled.problem,
         changed: filled.changed,
-        button: act::button(&act),
-        grave: act::is_grave(&act),
-        back: act::back(&act),
+        button: change.button().to_owned(),
+        grave: change.is_grave(),
+        back: change.back(),
     })
 }
 
@@ -164,13 +197,13 @@ pub(super) async fn plan(
     Extension(visitor): Extension<Visitor>,
     Query(pairs): Query<Pairs>,
 ) -> Response {
-    let act = match act::read(&pairs) {
-        Ok(act) => act,
+    let change = match Change::read(&pairs) {
+        Ok(change) => change,
         Err(problem) => return malformed(&console, &visitor, problem),
     };
-    let back = act::back(&act);
-    match make_plan(&console, &visitor, act).await {
-        Ok(plan) => show_plan(&console, &visitor, &plan, Filled::default()),
+    let back = change.back();
+    match make_plan(&console, &visitor, &change).await {
+        Ok(plan) => show_plan(&console, &visitor, &change, &plan, Filled::default()),
         Err(status) => not_done(&console, &visitor, &status, back),
     }
 }
@@ -209,19 +242,19 @@ pub(super) async fn perform(
     headers: HeaderMap,
     Form(form): Form<Pairs>,
 ) -> Response {
-    let act = match act::read(&form) {
-        Ok(act) => act,
+    let change = match Change::read(&form) {
+        Ok(change) => change,
         Err(problem) => return malformed(&console, &visitor, problem),
     };
-    let back = act::back(&act);
-    let now = match make_plan(&console, &visitor, act).await {
+    let back = change.back();
+    let now = match make_plan(&console, &visitor, &change).await {
         Ok(plan) => plan,
         Err(status) => return not_done(&console, &visitor, &status, back),
     };
     let (reason, who) = (value(&form, "reason").trim().to_owned(), value(&form, "who").trim().to_owned());
     let again = |status: StatusCode, problem: Option<Problem>, changed: Option<Changed>, plan: &v1::Plan| {
         let filled = Filled { reason: reason.clone(), who: who.clone(), problem, changed };
-        (status, show_plan(&console, &visitor, plan, filled)).into_response()
+        (status, show_plan(&console, &visitor, &change, plan, filled)).into_response()
     };
     let wrong = |text: &str| again(StatusCode::BAD_REQUEST, Some(Problem::plain(text)), None, &now);
     if !console.gate.is_own_form(&headers, value(&form, "seal")) {
@@ -243,13 +276,9 @@ pub(super) async fn perform(
     if value(&form, "confirmation").trim() != now.confirmation {
         return wrong("The confirmation does not match. Nothing was done.");
     }
-    let request = v1::PerformActRequest {
-        act: now.act.clone(),
-        plan_hash: hash.to_owned(),
-        reason: reason.clone(),
-        who: who.clone(),
-    };
-    match do_it(&console, &visitor, request).await {
+
+    let planned = change.as_planned(&now);
+    match do_it(&console, &visitor, planned.clone(), now.hash.clone(), reason.clone(), who.clone()).await {
         Ok(done) => {
             let frame = Frame::still(&console, &visitor, "", "Done");
             render(&Done {
@@ -262,7 +291,7 @@ pub(super) async fn perform(
         }
         // The plan changed a moment ago. The new plan shows how.
         Err(status) if ErrorFacts::from_status(&status).known() == Some(ErrorCode::PlanChanged) => {
-            match make_plan(&console, &visitor, now.act.clone().unwrap_or_default()).await {
+            match make_plan(&console, &visitor, &planned).await {
                 Ok(newer) => {
                     let changed = Changed::between(&seen_of(&now), &newer);
                     again(StatusCode::CONFLICT, None, Some(changed), &newer)

@@ -14,7 +14,7 @@ use crate::live::Live;
 use crate::{assets, text};
 
 /// What all pages have around their content.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Frame {
     pub(super) title: String,
     /// The page's section, as in the navigation.
@@ -79,13 +79,11 @@ pub(super) struct Link {
 }
 
 /// The sections: path and title.
-const SECTIONS: [(&str, &str); 9] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("/", "Overview"),
-    ("/in-doubt", "In doubt"),
     ("/transactions", "Transactions"),
-    ("/stuck", "Stuck"),
-    ("/participants", "Participants"),
-    ("/heuristics", "Heuristics"),
+    ("/branches", "Branches"),
+    ("/cluster", "Cluster"),
     ("/audit", "Audit"),
     ("/configuration", "Configuration"),
     ("/help", "Help"),

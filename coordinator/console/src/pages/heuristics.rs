@@ -50,11 +50,11 @@ pub(super) async fn page(
 ) -> Response {
     let first = query.page.is_empty();
     let live = if first { Live::Heuristics } else { Live::Still };
-    let frame = Frame::new(&console, &visitor, "Heuristics", "Heuristic outcomes", live).await;
+    let frame = Frame::new(&console, &visitor, "Branches", "Heuristic outcomes", live).await;
     let request = v1::ListHeuristicsRequest { page_size: PAGE, page_token: query.page };
     let listed = match console.service.list_heuristics(visitor.ask(request)).await {
         Ok(listed) => listed.into_inner(),
-        Err(status) => return failed(&console, &visitor, "Heuristics", &status),
+        Err(status) => return failed(&console, &visitor, "Branches", &status),
     };
     let next = match listed.next_page_token.as_str() {
         "" => String::new(),

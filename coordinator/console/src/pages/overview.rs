@@ -1,4 +1,7 @@
-//! The first page: what waits, and the coordinator's state.
+//! The first page: the incidents, and then what the cluster has done lately.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
 
 use askama::Template;
 use axum::Extension;
@@ -10,136 +13,204 @@ use pactum_proto::v1;
 use super::frame::{Frame, Problem, render};
 use crate::charts::Chart;
 use crate::console::Console;
+use crate::incident::Incident;
 use crate::live::Live;
-use crate::show::{self, Waits};
+use crate::show::{self, Word};
 use crate::{charts, text};
-
-/// How many waiting items are shown here. Other pages list the rest.
-const SHOWN: usize = 12;
 
 #[derive(Template)]
 #[template(path = "overview.html")]
 struct Page {
     frame: Frame,
-    info: Result<Info, Problem>,
-    waiting: Result<Waiting, Problem>,
-    charts: Vec<Chart>,
-}
-
-struct Info {
-    version: String,
-    cluster: String,
-    log: String,
-    log_available: bool,
-    replication: String,
-    replication_warns: bool,
-    /// Whether a server of the log does not answer, if it has several.
-    misses_server: bool,
-    open: u64,
-    participants: u64,
-    uptime: String,
-    incarnation: String,
-    coordinators: Vec<Coordinator>,
-}
-
-struct Coordinator {
-    incarnation: String,
-    address: String,
-    is_own: bool,
-}
-
-struct Waiting {
+    overview: Result<Overview, Problem>,
+    /// What waits, in one sentence. It is shown if no incident is.
     summary: String,
-    tone: show::Tone,
-    /// Transactions that have had a branch in doubt for longer than a moment.
-    transactions: Figure,
-    heuristics: Figure,
-    rows: Vec<Waits>,
-    /// The number of items that are not shown.
-    more: usize,
+    charts: Vec<Chart>,
+    ticks: Vec<charts::Tick>,
 }
 
-/// A number with its tone, and the age of the oldest item.
-struct Figure {
+struct Overview {
+    incidents: Vec<Incident>,
+    cards: [Card; 3],
+    aborts: Vec<Aborts>,
+    outboxes: Vec<Outbox>,
+}
+
+/// A number, with a link to what it counts. It has no tone, because only incidents say what is wrong.
+struct Card {
+    title: &'static str,
+    href: &'static str,
+    figure: String,
+    more: String,
+}
+
+/// Aborts with the same reason.
+struct Aborts {
+    reason: String,
+    resource: String,
+    sqlstate: String,
     count: u64,
-    tone: show::Tone,
+    last_at: String,
+    ago: String,
+    message: String,
+}
+
+/// The messages that wait for one destination.
+struct Outbox {
+    resource: String,
+    severity: Option<Word>,
+    count: u64,
     oldest: String,
+    text: String,
+    next: Vec<(bool, String)>,
 }
 
 pub(super) async fn page(State(console): State<Console>, Extension(visitor): Extension<Visitor>) -> Response {
-    let frame = Frame::new(&console, &visitor, "Overview", "Overview", Live::Overview).await;
-    let info = console.service.get_server_info(visitor.ask(v1::GetServerInfoRequest {})).await;
-    let waiting = console.service.get_waiting(visitor.ask(v1::GetWaitingRequest::default())).await;
+    let mut frame = Frame::new(&console, &visitor, "Overview", "Overview", Live::Overview).await;
+    let overview = console.overview(&visitor).await;
+    if let Ok(count @ 1..) = overview.as_ref().map(|overview| overview.problems.len()) {
+        frame.title = text::count(count, "incident", "incidents");
+    }
+
+    // The page is useful without the summary and the charts, so their errors are not shown.
+    let waiting = if let Ok(overview) = &overview {
+        overview.waiting.clone()
+    } else {
+        let request = visitor.ask(v1::GetWaitingRequest::default());
+        console.service.get_waiting(request).await.ok().map(tonic::Response::into_inner)
+    };
     let history = console.service.get_history(visitor.ask(v1::GetHistoryRequest {})).await;
+
     render(&Page {
         frame,
-        // Without them the rest of the page is still useful.
+        overview: overview.as_ref().map(Overview::new).map_err(Problem::new),
+        summary: waiting.unwrap_or_default().summary,
         charts: history.map(|history| charts::draw(&history.into_inner())).unwrap_or_default(),
-        info: info.map(|info| Info::new(info.into_inner())).map_err(|status| Problem::new(&status)),
-        waiting: waiting
-            .map(|waiting| Waiting::new(&waiting.into_inner()))
-            .map_err(|status| Problem::new(&status)),
+        ticks: charts::ticks(SystemTime::now()),
     })
 }
 
-impl Info {
-    fn new(info: v1::GetServerInfoResponse) -> Self {
-        let servers = info.log_servers.len();
-        let answering = info.log_servers.iter().filter(|server| server.down_for.is_none()).count();
-        let (replication, replication_warns) = match &info.log_replication {
-            None if servers > 0 => (format!("{answering} of {servers} servers answer"), false),
-            None => (String::new(), false),
-            Some(state) if state.required == 0 => ("commits wait for no standby".to_owned(), false),
-            Some(state) => (
-                format!("{} of {} synchronous standbys stream", state.confirmed, state.required),
-                state.confirmed < state.required,
-            ),
-        };
-        let coordinators = info
-            .coordinators
-            .iter()
-            .map(|one| Coordinator {
-                is_own: one.incarnation == info.incarnation,
-                incarnation: text::short(&text::id(&one.incarnation)),
-                address: one.address.clone(),
-            })
-            .collect();
+impl Overview {
+    fn new(from: &v1::GetOverviewResponse) -> Self {
         Self {
-            version: info.version,
-            cluster: info.cluster,
-            log: info.log,
-            log_available: info.log_available,
-            replication,
-            replication_warns,
-            misses_server: answering < servers,
-            open: info.transactions_open,
-            participants: info.participants_attached,
-            uptime: text::age(info.uptime),
-            incarnation: text::id(&info.incarnation),
-            coordinators,
+            incidents: from.problems.iter().map(Incident::new).collect(),
+            cards: [
+                Card::in_doubt(from.waiting.as_ref().unwrap_or(&v1::GetWaitingResponse::default())),
+                Card::databases(&from.resources),
+                Card::nodes(&from.nodes),
+            ],
+            aborts: from.aborts.iter().map(Aborts::new).collect(),
+            outboxes: from.outboxes.iter().map(Outbox::new).collect(),
         }
     }
 }
 
-impl Waiting {
-    fn new(told: &v1::GetWaitingResponse) -> Self {
-        let figure = |kinds: &[v1::WaitingKind]| {
-            let of_them = || told.totals.iter().filter(|total| kinds.contains(&total.kind()));
-            let oldest =
-                of_them().filter_map(|total| total.oldest).max_by_key(|age| (age.seconds, age.nanos));
-            Figure {
-                count: of_them().map(|total| total.count).sum(),
-                tone: of_them().map(v1::WaitingTotal::concern).max().map_or("calm", show::concern),
-                oldest: text::age(oldest),
-            }
-        };
+impl Card {
+    fn in_doubt(waiting: &v1::GetWaitingResponse) -> Self {
+        let oldest = text::age(waiting.in_doubt_oldest);
         Self {
-            summary: told.summary.clone(),
-            tone: show::concern(told.concern()),
-            transactions: figure(&[v1::WaitingKind::Transaction, v1::WaitingKind::Quarantined]),
-            heuristics: figure(&[v1::WaitingKind::Heuristic]),
-            rows: told.waiting.iter().take(SHOWN).map(show::waits).collect(),
-            more: told.waiting.len().saturating_sub(SHOWN),
+            title: "In doubt",
+            href: "/transactions?show=in-doubt",
+            figure: format!("{}{}", waiting.transactions_in_doubt, if waiting.at_least { "+" } else { "" }),
+            more: if oldest.is_empty() { "transactions".to_owned() } else { format!("oldest {oldest}") },
         }
+    }
+
+    fn databases(resources: &[v1::ResourceState]) -> Self {
+        let troubled = resources.iter().filter(|resource| !resource.problems.is_empty()).count();
+        Self {
+            title: "Databases",
+            href: "/cluster#databases",
+            figure: resources.len().to_string(),
+            more: format!("{troubled} with an incident"),
+        }
+    }
+
+    fn nodes(nodes: &[v1::Node]) -> Self {
+        let running = || nodes.iter().filter(|node| !node.vanished);
+        let versions: BTreeSet<&str> =
+            running().map(|node| node.version.as_str()).filter(|version| !version.is_empty()).collect();
+        Self {
+            title: "Nodes",
+            href: "/cluster#nodes",
+            figure: running().count().to_string(),
+            more: versions.into_iter().collect::<Vec<_>>().join(", "),
+        }
+    }
+}
+
+impl Aborts {
+    fn new(from: &v1::AbortGroup) -> Self {
+        Self {
+            reason: from.reason.clone(),
+            resource: from.resource.clone(),
+            sqlstate: from.sqlstate.clone(),
+            count: from.count,
+            last_at: text::second(from.last_at),
+            ago: text::elapsed(from.last_at),
+            message: from.message.clone(),
+        }
+    }
+}
+
+impl Outbox {
+    fn new(from: &v1::Waiting) -> Self {
+        Self {
+            resource: from.resources.join(", "),
+            severity: show::concern(from.concern()),
+            count: from.count,
+            oldest: text::age(from.age),
+            text: from.text.clone(),
+            next: show::commands(&from.next),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn html(overview: Result<Overview, Problem>) -> String {
+        let summary = "2 transactions wait".to_owned();
+        Page { frame: Frame::default(), overview, summary, charts: Vec::new(), ticks: Vec::new() }
+            .render()
+            .unwrap()
+    }
+
+    #[test]
+    fn text_from_participants_and_applications_stays_text() {
+        let text = || "\"><i>`<i>`".to_owned();
+        let problem = v1::Problem {
+            id: text(),
+            kind: text(),
+            part: text(),
+            host: text(),
+            cause: text(),
+            next: text(),
+            transactions: vec![v1::AffectedTransaction {
+                name: text(),
+                ..v1::AffectedTransaction::default()
+            }],
+            actions: vec![text()],
+            ..v1::Problem::default()
+        };
+        let overview = v1::GetOverviewResponse {
+            problems: vec![problem],
+            nodes: vec![v1::Node { version: text(), ..v1::Node::default() }],
+            aborts: vec![v1::AbortGroup { sqlstate: text(), message: text(), ..v1::AbortGroup::default() }],
+            outboxes: vec![v1::Waiting { text: text(), next: text(), ..v1::Waiting::default() }],
+            ..v1::GetOverviewResponse::default()
+        };
+
+        let html = html(Ok(Overview::new(&overview)));
+        assert!(!html.contains("<i>"), "{html}");
+        assert_eq!(html.matches("&#34;&#62;&#60;i&#62;").count(), 12, "each text is shown: {html}");
+    }
+
+    #[test]
+    fn without_the_list_the_page_tells_what_waits_and_does_not_claim_health() {
+        let html = html(Err(Problem::plain("no list")));
+        assert!(html.contains("no list") && html.contains("2 transactions wait"), "{html}");
+        assert!(!html.contains("no incident") && !html.contains("good"), "{html}");
     }
 }

@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use super::acting::make_plan;
 use super::frame::{Frame, failed, render};
+use crate::act::Change;
 use crate::console::Console;
 use crate::live::Live;
 use crate::show::{self, Branch, There, Word};
@@ -230,8 +231,8 @@ impl Page {
     /// The state does not show all that forbids an act, such as a commit that may have been lost. The act's plan does.
     async fn drop_refused_acts(&mut self, console: &Console, visitor: &Visitor) {
         for act in std::mem::take(&mut self.acts) {
-            let asked = v1::Act { act: Some((act.on)(self.gid.clone())) };
-            let refusal = match make_plan(console, visitor, asked).await {
+            let asked = Change::One(v1::Act { act: Some((act.on)(self.gid.clone())) });
+            let refusal = match make_plan(console, visitor, &asked).await {
                 Ok(plan) => plan.refusal.map(|refusal| refusal.message),
                 Err(status) => Some(status.message().to_owned()),
             };

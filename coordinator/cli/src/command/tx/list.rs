@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use pactum_documents::STUCK_AFTER;
 use pactum_proto::v1;
 
 use super::watch_list;
@@ -12,9 +13,6 @@ use crate::failure::Failure;
 use crate::global::{Format, duration};
 use crate::output::view::TransactionView;
 use crate::output::{Output, transaction};
-
-/// The age at which a transaction in doubt counts as stuck. A participant's restart or a takeover takes much less.
-const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// Shown below the help.
 const FILTERS: &str = "\

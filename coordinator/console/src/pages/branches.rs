@@ -1,4 +1,4 @@
-//! Prepared branches that will not end by themselves: orphans and quarantined ones.
+//! The branches that are prepared in the databases. Orphans and quarantined ones may be in no list of transactions.
 
 use askama::Template;
 use axum::Extension;
@@ -10,21 +10,22 @@ use serde::Deserialize;
 
 use super::frame::{Frame, failed, render};
 use crate::console::Console;
-use crate::show::{self, Stuck};
+use crate::show::{self, Prepared};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct StuckQuery {
-    all: String,
+pub(super) struct BranchesQuery {
+    /// `1`: only orphans and quarantined ones.
+    orphans: String,
     resource: String,
 }
 
 #[derive(Template)]
-#[template(path = "stuck.html")]
+#[template(path = "branches.html")]
 struct Page {
     frame: Frame,
-    all: bool,
-    branches: Vec<Stuck>,
+    orphans: bool,
+    branches: Vec<Prepared>,
     problems: Vec<(String, String)>,
     /// Doubted incarnations. Releasing one can free its quarantined branches.
     doubted: Vec<String>,
@@ -34,16 +35,16 @@ struct Page {
 pub(super) async fn page(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Query(query): Query<StuckQuery>,
+    Query(query): Query<BranchesQuery>,
 ) -> Response {
-    let frame = Frame::still(&console, &visitor, "Stuck", "Stuck branches");
-    let all = query.all == "1";
-    let request = v1::ListBranchesRequest { resource: query.resource, stuck: !all, limit: 0 };
+    let frame = Frame::still(&console, &visitor, "Branches", "Branches");
+    let orphans = query.orphans == "1";
+    let request = v1::ListBranchesRequest { resource: query.resource, stuck: orphans, limit: 0 };
     let listed = match console.service.list_branches(visitor.ask(request)).await {
         Ok(listed) => listed.into_inner(),
-        Err(status) => return failed(&console, &visitor, "Stuck", &status),
+        Err(status) => return failed(&console, &visitor, "Branches", &status),
     };
-    let branches: Vec<Stuck> = listed.branches.iter().map(show::stuck).collect();
+    let branches: Vec<Prepared> = listed.branches.iter().map(show::prepared).collect();
     let mut doubted: Vec<String> = branches
         .iter()
         .filter(|branch| branch.quarantined)
@@ -52,5 +53,5 @@ pub(super) async fn page(
     doubted.sort();
     doubted.dedup();
     let problems = listed.problems.into_iter().map(|problem| (problem.resource, problem.problem)).collect();
-    render(&Page { frame, all, branches, problems, doubted })
+    render(&Page { frame, orphans, branches, problems, doubted })
 }

@@ -1,0 +1,131 @@
+//! Turns the problems of a cluster into incidents for the pages.
+
+use pactum_access::link;
+use pactum_proto::v1;
+
+use crate::show::{self, Word};
+use crate::{act, text};
+
+/// More transactions than this are folded.
+const UNFOLDED_MAX: usize = 8;
+
+/// One cause, with all that it affects.
+#[derive(Clone, Debug)]
+pub(super) struct Incident {
+    pub(super) badge: Badge,
+    pub(super) part: String,
+    pub(super) host: String,
+    pub(super) since: String,
+    pub(super) age: String,
+    /// This and `next` are split as by [`show::commands`].
+    pub(super) cause: Vec<(bool, String)>,
+    pub(super) next: Vec<(bool, String)>,
+    /// The number of its transactions. Not all of them need to be listed.
+    pub(super) affected: u64,
+    pub(super) transactions: Vec<Affected>,
+    pub(super) actions: Vec<Action>,
+    /// The path and the title of the page on which its branches are handled one by one.
+    pub(super) branches: Option<(&'static str, &'static str)>,
+}
+
+/// An incident in a word, as it stands beside its database or node.
+#[derive(Clone, Debug)]
+pub(super) struct Badge {
+    pub(super) kind: String,
+    pub(super) severity: Word,
+    /// The id of the incident's element on the first page.
+    pub(super) anchor: String,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Affected {
+    pub(super) gid: String,
+    pub(super) short: String,
+    pub(super) name: String,
+    pub(super) href: String,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Action {
+    pub(super) label: String,
+    /// The URL of its plan.
+    pub(super) href: String,
+}
+
+impl Badge {
+    pub(super) fn new(problem: &v1::Problem) -> Self {
+        Self {
+            kind: problem.kind.replace('_', " "),
+            severity: show::concern(problem.concern()).unwrap_or(Word { text: "note", tone: "plain" }),
+            anchor: link::encode(&problem.id),
+        }
+    }
+}
+
+impl Incident {
+    pub(super) fn new(problem: &v1::Problem) -> Self {
+        let action = |action: &String| Action {
+            label: act::button_for_all(action).to_owned(),
+            href: format!("/act{}", link::query([("do", action.as_str()), ("problem", &problem.id)])),
+        };
+
+        Self {
+            badge: Badge::new(problem),
+            part: problem.part.clone(),
+            host: problem.host.clone(),
+            since: text::second(problem.since),
+            age: text::elapsed(problem.since),
+            cause: show::commands(&problem.cause),
+            next: show::commands(&problem.next),
+            affected: problem.transactions_affected,
+            transactions: problem.transactions.iter().map(Affected::new).collect(),
+            actions: problem.actions.iter().map(action).collect(),
+            branches: match problem.kind.as_str() {
+                "heuristic" => Some(("/heuristics", "Heuristic outcomes")),
+                "quarantined" | "log_history" => Some(("/branches?orphans=1", "Quarantined branches")),
+                _ => None,
+            },
+        }
+    }
+
+    pub(super) fn is_folded(&self) -> bool {
+        self.transactions.len() > UNFOLDED_MAX
+    }
+
+    pub(super) fn lists_all(&self) -> bool {
+        self.transactions.len() as u64 >= self.affected
+    }
+}
+
+impl Affected {
+    fn new(from: &v1::AffectedTransaction) -> Self {
+        let gid = show::gid(from.id.as_ref());
+        let href = if from.branches_only {
+            "/branches".to_owned()
+        } else {
+            format!("/transactions/{gid}?examine=1")
+        };
+        Self { short: text::short(&gid), gid, name: from.name.clone(), href }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_and_an_action_of_a_later_version_are_shown_by_their_names() {
+        let incident = Incident::new(&v1::Problem {
+            id: "disk_full:a&b".into(),
+            kind: "disk_full".into(),
+            concern: v1::Concern::Critical.into(),
+            actions: vec!["sweep".into()],
+            ..v1::Problem::default()
+        });
+
+        assert_eq!((incident.badge.kind.as_str(), incident.badge.severity.tone), ("disk full", "bad"));
+        let [action] = &incident.actions[..] else { panic!("{incident:?}") };
+        assert_eq!(action.label, "sweep");
+        assert_eq!(action.href, "/act?do=sweep&problem=disk_full%3Aa%26b");
+    }
+}
