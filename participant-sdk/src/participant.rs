@@ -77,7 +77,7 @@ const SHUTDOWN_GRACE_DEFAULT: Duration = Duration::from_secs(10);
 
 /// A running participant. It should end with a call to [`shutdown`](Self::shutdown). Dropping it stops it at
 /// once, like a crash: prepared branches stay prepared until a restart, or until another process with the
-/// same resource ends them.
+/// same resource ends them. If the program ends right after that, operators are told that its process has vanished.
 pub struct Participant {
     shared: Arc<Shared>,
     resources: AssertUnwindSafe<Arc<[Arc<dyn DynResource>]>>,

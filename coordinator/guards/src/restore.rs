@@ -20,6 +20,10 @@ pub const UNFINISHED: &str = concat!(
     "): run `pactum backup settle`, or restore into new databases"
 );
 
+/// Begins the names of the banks with which `pactum demo` visits a running coordinator. The demo removes their databases, so no
+/// backup needs them.
+pub const DEMO_PREFIX: &str = "pactum-demo.";
+
 const IS_MARKED: &str = concat!("SELECT pg_catalog.to_regnamespace('", restore_mark!(), "') IS NOT NULL");
 
 /// Whether the session's database has the mark.

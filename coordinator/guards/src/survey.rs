@@ -219,10 +219,23 @@ impl Survey {
 
     /// The same for the database to which these options lead.
     pub fn rivals_of(options: &PgConnectOptions) -> Option<String> {
+        Self::all_of(options).find_map(|survey| survey.rivals())
+    }
+
+    /// All hosts of the database to which these options lead, each as `host:port`, and separated by commas.
+    pub fn hosts_of(options: &PgConnectOptions) -> String {
+        match (Self::all_of(options).next(), options.get_socket()) {
+            (Some(survey), _) => survey.hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(","),
+            (None, Some(folder)) => format!("{}:{}", folder.display(), options.get_port()),
+            (None, None) => format!("{}:{}", options.get_host(), options.get_port()),
+        }
+    }
+
+    /// The surveys that have the host of these options.
+    fn all_of(options: &PgConnectOptions) -> impl Iterator<Item = Arc<Self>> {
         let all = ALL.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let mut of_it =
-            all.iter().filter_map(Weak::upgrade).filter(|it| it.hosts.iter().any(|host| host.is_in(options)));
-        of_it.find_map(|survey| survey.rivals())
+        let running = all.into_iter().filter_map(|survey| survey.upgrade());
+        running.filter(|survey| survey.hosts.iter().any(|host| host.is_in(options)))
     }
 
     /// Whether a connection leads to a server like the chosen one.

@@ -117,6 +117,21 @@ timers! {
     /// How often to check a resource again that was left out.
     RECHECK_INTERVAL = Duration::from_secs(1);
 
+    /// For so long after an attached resource has passed its check, an operator's question starts no new one.
+    FITNESS_TRUSTED = Duration::from_secs(15);
+
+    /// How long an operator's question waits for that check. A slower one counts for the next question.
+    FITNESS_WAIT = Duration::from_millis(500);
+
+    /// A database cannot take part if transactions have held all of its slots for prepared transactions for so long.
+    SLOTS_HELD_MAX = Duration::from_secs(10);
+
+    /// A gateway reports that its database refuses to prepare branches until so long after the last refusal.
+    REFUSALS_KEPT = Duration::from_secs(30);
+
+    /// Waiting messages need an operator once their destination has had no relay for so long. A restart takes less.
+    RELAY_ABSENT_MAX = Duration::from_secs(30);
+
     /// How long a coordinator may take to accept the report of a resource that cannot attach.
     REPORT_ANSWER = Duration::from_secs(2);
 

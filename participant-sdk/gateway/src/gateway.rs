@@ -264,7 +264,11 @@ impl Gateway {
         self.ended.cancel();
         let members = std::mem::take(&mut *self.shared.members());
         let participants: Vec<_> = members.into_values().map(|member| member.participant).collect();
-        participants.iter().for_each(Participant::scan_soon);
+        for participant in &participants {
+            // An embedded coordinator stops before the participants do, and must know that they leave on purpose.
+            participant.drain();
+            participant.scan_soon();
+        }
         let within = until.saturating_duration_since(Instant::now()).max(RECOVER_WITHIN.get());
         // One that was never attached can end no branch.
         let recoveries: Vec<_> =

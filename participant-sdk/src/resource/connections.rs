@@ -16,6 +16,7 @@
 //! 7. The databases of one server may share a [`Budget`].
 
 mod budget;
+mod login;
 mod ping;
 
 use std::fmt;
@@ -34,6 +35,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout, timeout_at};
 
 pub(super) use self::budget::{Budget, Need};
+use self::login::NoSession;
 pub(super) use self::ping::Pings;
 use super::ending::Failed;
 use super::errors::unsettled;
@@ -363,11 +365,15 @@ impl<P: Purpose> Connections<P> {
     }
 
     async fn connect(&self) -> Result<Session<P>, HookError> {
+        self.log_in().await.map_err(|(NoSession::Refused(error) | NoSession::NotNow(error))| error)
+    }
+
+    async fn log_in(&self) -> Result<Session<P>, NoSession> {
         // In a box, since the future is large.
         again_if_moved(&self.shared.pool, || Box::pin(self.connect_once())).await
     }
 
-    async fn connect_once(&self) -> Result<Session<P>, HookError> {
+    async fn connect_once(&self) -> Result<Session<P>, NoSession> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
         let options = self.shared.pool.connect_options();
         // The text of declared statements contains their values.
@@ -391,14 +397,15 @@ impl<P: Purpose> Connections<P> {
         let (connection, known) = match (made, why) {
             (Ok(Ok(made)), _) => made,
             (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), None) => {
-                return Err(HookError::new("no connection to the database: it did not answer in time"));
+                let late = HookError::new("no connection to the database: it did not answer in time");
+                return Err(NoSession::NotNow(late));
             }
             (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), Some(error)) | (Ok(Err(error)), _) => {
-                return Err(purpose.no_connection(&error, &options));
+                return Err(NoSession::after(&error, purpose.no_connection(&error, &options)));
             }
         };
         match purpose.refuse(&known) {
-            Some(refused) => Err(refused),
+            Some(refused) => Err(NoSession::Refused(refused)),
             None => Ok(Session {
                 connection,
                 options,

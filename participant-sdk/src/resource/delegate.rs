@@ -26,8 +26,13 @@ macro_rules! delegate_hooks {
             self.hooks().bind(enlister);
         }
 
+        fn database_host(&self) -> Option<String> {
+            self.hooks().database_host()
+        }
+
         delegate_hooks! {
             check() -> Result<Registration, HookError>;
+            why_unfit() -> Result<Option<String>, HookError>;
             prepare(branch: &BranchContext, operation: Option<&Operation>) -> Result<Prepared, AbortReason>;
             commit(branch: &BranchContext, decided: &Evidence, prepared: Option<&Evidence>) -> Result<BranchOutcome, HookError>;
             abort(branch: &BranchContext, prepared: Option<&Evidence>) -> Result<BranchOutcome, HookError>;

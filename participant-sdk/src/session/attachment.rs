@@ -87,14 +87,14 @@ impl Attachment {
         let mut led_to = None;
         let mut just_passed = BTreeMap::new();
         loop {
-            let opened = tokio::select! {
-                () = self.stop.cancelled() => return,
-                opened = async {
-                    self.wait_in_reserve(led_to).await;
-                    self.open(std::mem::take(&mut just_passed)).await
-                } => opened,
+            let checking = async {
+                self.wait_in_reserve(led_to).await;
+                self.check(std::mem::take(&mut just_passed)).await
             };
-            let end = match opened {
+            let Some(checked) = self.stop.run_until_cancelled(checking).await else { return };
+
+            let opened = async { self.open(checked?).await };
+            let end = match opened.await {
                 Ok((stream, Checked { passed, left_out, .. })) => {
                     let since = Instant::now();
                     said = None;
@@ -201,10 +201,8 @@ impl Attachment {
         });
     }
 
-    async fn open(
-        &self,
-        just_passed: BTreeMap<ResourceName, Registration>,
-    ) -> Result<(Stream, Checked), End> {
+    /// Checks the resources. If none passes, this tells the coordinator why.
+    async fn check(&self, just_passed: BTreeMap<ResourceName, Registration>) -> Result<Checked, End> {
         let checked = check_all(&self.resources, just_passed).await;
         if checked.passed.is_empty() {
             if let Ok(Ok(connection)) = timeout(self.connect_timeout, self.target.connect()).await {
@@ -212,11 +210,15 @@ impl Attachment {
             }
             return Err(End::Broken(checked.problem));
         }
+        Ok(checked)
+    }
+
+    async fn open(&self, checked: Checked) -> Result<(Stream, Checked), End> {
         self.shared.lock_registrations().extend(checked.passed.clone());
         let committed = self.shared.lock_committed().clone();
         let hello = wire::hello(self.shared.instance, &checked.passed, self.shared.cluster(), committed);
         let session = SessionId(self.shared.last_session.fetch_add(1, Ordering::Relaxed) + 1);
-        let opening = Stream::open(&self.target, hello, session, self.clock);
+        let opening = Stream::open(&self.target, hello, session, self.clock, &self.stop);
         let stream = match timeout(self.connect_timeout, opening).await {
             Ok(opened) => opened?,
             Err(_elapsed) => return Err(End::Broken(String::from("no answer within the connect timeout"))),

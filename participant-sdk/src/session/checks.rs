@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pactum_core::id::ResourceName;
+use pactum_proto::settings::DATABASE_HOST;
 use pactum_proto::v1;
 use pactum_timers::sdk::{CHECK_TIMEOUT, RECHECK_INTERVAL, STRAGGLER_WAIT};
 use tokio::time::{sleep, timeout};
@@ -23,7 +24,10 @@ use super::resource::Registration;
 /// Checks one resource.
 pub(crate) async fn check(resource: &dyn DynResource) -> Result<Registration, String> {
     match timeout(CHECK_TIMEOUT.get(), caught(resource.check())).await {
-        Ok(Ok(Ok(registration))) => Ok(registration),
+        Ok(Ok(Ok(registration))) => Ok(match resource.database_host() {
+            Some(host) => registration.with_setting(DATABASE_HOST, host),
+            None => registration,
+        }),
         Ok(Ok(Err(error))) => Err(error.to_string()),
         Ok(Err(panic)) => Err(format!("the check hook panicked: {panic}")),
         Err(_elapsed) => Err(String::from("it did not answer in time")),
@@ -40,9 +44,14 @@ pub(super) struct Checked {
     pub(super) reports: Vec<v1::Waiting>,
 }
 
-pub(super) fn cannot_take_part(resource: &ResourceName, problem: &str) -> v1::Waiting {
+/// The text names the host, since a coordinator has no registration of a resource that cannot attach.
+pub(super) fn cannot_take_part(resource: &dyn DynResource, problem: &str) -> v1::Waiting {
+    let name = resource.name();
+    let at = resource.database_host().map(|host| format!(" at {host}")).unwrap_or_default();
+    let problem = problem.strip_prefix(&format!("resource {name}: ")).unwrap_or(problem);
+
     let next = "start or repair that database: its service or gateway then goes on by itself";
-    of_database(resource, format!("{resource} cannot take part: {problem}"), next)
+    of_database(name, format!("{name} cannot take part{at}: {problem}"), next)
 }
 
 /// Checks all resources at once, except those that have just passed.
@@ -72,7 +81,7 @@ pub(super) async fn check_all(
         let problem = problem.unwrap_or_else(|| String::from("its check has not finished yet"));
         warn!(resource = %resource.name(), problem, "the resource cannot take part now");
         checked.problem = format!("resource {}: {problem}", resource.name());
-        checked.reports.push(cannot_take_part(resource.name(), &problem));
+        checked.reports.push(cannot_take_part(&**resource, &problem));
         checked.left_out.push(Arc::clone(resource));
     }
     checked
@@ -88,7 +97,7 @@ pub(super) async fn recheck<F: Future>(
         loop {
             match check(&*resource).await {
                 Ok(registration) => return (resource.name().clone(), registration),
-                Err(problem) => drop(report(cannot_take_part(resource.name(), &problem)).await),
+                Err(problem) => drop(report(cannot_take_part(&*resource, &problem)).await),
             }
             sleep(RECHECK_INTERVAL.get()).await;
         }

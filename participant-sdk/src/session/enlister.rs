@@ -203,6 +203,11 @@ impl Enlister {
         self.shared.availabilities.of(resource)
     }
 
+    /// Whether the resource is registered with a marker table.
+    pub(crate) fn has_marker(&self, resource: &ResourceName) -> bool {
+        self.shared.has_marker(resource) == Some(true)
+    }
+
     /// How long an interruption is bridged.
     pub(crate) fn patience(&self) -> Duration {
         self.shared.availabilities.patience.get()

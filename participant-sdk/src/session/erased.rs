@@ -20,6 +20,7 @@ macro_rules! hooks {
         pub(crate) trait DynResource: Send + Sync {
             fn name(&self) -> &ResourceName;
             fn bind(&self, enlister: Enlister);
+            fn database_host(&self) -> Option<String>;
             $(fn $hook<'a>(&'a self, $($argument: $type),*) -> BoxFuture<'a, $output>;)*
         }
 
@@ -33,6 +34,10 @@ macro_rules! hooks {
                 Resource::bind(self, enlister);
             }
 
+            fn database_host(&self) -> Option<String> {
+                Resource::database_host(self)
+            }
+
             $(fn $hook<'a>(&'a self, $($argument: $type),*) -> BoxFuture<'a, $output> {
                 Box::pin(Resource::$hook(self, $($argument),*))
             })*
@@ -42,6 +47,7 @@ macro_rules! hooks {
 
 hooks! {
     check() -> Result<Registration, HookError>;
+    why_unfit() -> Result<Option<String>, HookError>;
     prepare(branch: &'a BranchContext, operation: Option<&'a Operation>) -> Result<Prepared, AbortReason>;
     commit(branch: &'a BranchContext, decided: &'a Evidence, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
     abort(branch: &'a BranchContext, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;

@@ -22,6 +22,7 @@ use tracing::{debug, warn};
 use super::checks::cannot_take_part;
 use super::erased::DynResource;
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
+use super::fitness::Fitness;
 use super::hooks::caught;
 use super::reports::report;
 use super::resource::{BranchContext, HookError};
@@ -47,6 +48,7 @@ pub(super) struct Operators {
 #[derive(Clone)]
 struct Turns {
     resource: Arc<dyn DynResource>,
+    fitness: Fitness,
     asking: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
     /// Separate from questions, so that these do not keep an operator from ending a branch.
@@ -58,13 +60,15 @@ impl Operators {
         let turns = resources.iter().map(|resource| {
             let turns = Turns {
                 resource: Arc::clone(resource),
+                fitness: Fitness::new(Arc::clone(resource), Arc::clone(&shared), tasks.clone()),
                 asking: Arc::new(Semaphore::new(AT_ONCE_MAX)),
                 waiting: Arc::new(Semaphore::new(WAITING_MAX)),
                 ending: Arc::new(Semaphore::new(AT_ONCE_MAX)),
             };
             (resource.name().clone(), turns)
         });
-        Self { shared, tasks, turns: turns.collect() }
+        let turns = turns.collect();
+        Self { shared, tasks, turns }
     }
 
     fn turns(&self, resource: &str) -> Result<Turns, String> {
@@ -109,7 +113,9 @@ impl Operators {
         let (inputs, instance) = (self.shared.inputs.clone(), self.shared.instance);
         let connection =
             self.shared.connections.lock().get(&to).filter(|_| matches!(asked, Asked::Prepared(..))).cloned();
+        let wants_problems = matches!(asked, Asked::Prepared(_, 1..));
         self.tasks.spawn(async move {
+            let unfit = async { if wants_problems { turns.fitness.problem().await } else { None } };
             let work = async {
                 // The semaphore is never closed.
                 let turn = turns.asking.acquire().await;
@@ -118,12 +124,16 @@ impl Operators {
                 drop(turn);
                 found
             };
-            let found = timeout(EXAMINE_TIME_MAX.get(), work).await;
-            let problems = match &found {
-                Ok(Ok(found)) => found.problems.clone(),
-                Ok(Err(problem)) => vec![cannot_take_part(turns.resource.name(), problem)],
-                Err(_elapsed) => Vec::new(),
+            let (found, unfit) = tokio::join!(timeout(EXAMINE_TIME_MAX.get(), work), unfit);
+
+            let (unfit, others) = match &found {
+                Ok(Ok(found)) => (unfit.as_ref(), found.problems.clone()),
+                Ok(Err(problem)) => (Some(problem), Vec::new()),
+                Err(_elapsed) => (unfit.as_ref(), Vec::new()),
             };
+            let unfit = unfit.map(|problem| cannot_take_part(&*turns.resource, problem));
+            let problems: Vec<_> = unfit.into_iter().chain(others).collect();
+
             let found =
                 found.unwrap_or_else(|_elapsed| Err(String::from("the resource did not answer in time")));
             if let Err(problem) = &found {

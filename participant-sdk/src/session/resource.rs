@@ -21,7 +21,7 @@ use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFind
 /// Six are required: `name`, `check`, `prepare`, `commit`, `abort` and `recover`. The others have defaults. Write them
 /// for
 /// * one-phase commits: `commit_one_phase` and `settle`
-/// * operators: `examine`, `examine_all` and `overrule`
+/// * operators: `database_host`, `why_unfit`, `examine`, `examine_all` and `overrule`
 /// * deadlocks with other resources: `lock_waits` and `stop_waiting`
 /// * branches that the resource enlists by itself: `bind`
 /// * work that is still owed after a decision: `catch_up`
@@ -33,9 +33,9 @@ pub trait Resource: Send + Sync + 'static {
     /// The resource's name. It must be the same in every process that uses the same database.
     fn name(&self) -> &ResourceName;
 
-    /// Checks that the resource can keep the promises of the hooks, and describes it. Called at start and
-    /// before each attach. If it takes long, its future is dropped, and the resource is attached once it
-    /// passes the check.
+    /// Checks that the resource can keep the promises of the hooks, and describes it. Called at start,
+    /// before each attach, and by the default of [`why_unfit`](Self::why_unfit). If it takes long, its future is dropped,
+    /// and the resource is attached once it passes the check.
     ///
     /// # Errors
     /// A setting or version that would break a promise. Say how to fix it.
@@ -116,6 +116,24 @@ pub trait Resource: Send + Sync + 'static {
     fn settle(&self, branch: &BranchContext) -> impl Future<Output = RegisterAnswer> + Send {
         let _ = branch;
         std::future::ready(RegisterAnswer::Unknown)
+    }
+
+    /// Where the resource's server runs, as `host:port`, for operators. Separate several hosts by commas, and never
+    /// include a password.
+    fn database_host(&self) -> Option<String> {
+        None
+    }
+
+    /// Why the attached resource can no longer take part, and how to fix that. `None` if it can. Operators see the
+    /// answer, and no transaction depends on it.
+    ///
+    /// Called when a coordinator asks for operators: at most every 15 s, and more often after a problem. Runs at the same
+    /// time as other hooks, and is dropped after 10 s. By default this is the error of [`check`](Self::check).
+    ///
+    /// # Errors
+    /// It is not known, so the previous answer stays.
+    fn why_unfit(&self) -> impl Future<Output = Result<Option<String>, HookError>> + Send {
+        async move { Ok(self.check().await.err().map(|error| error.to_string())) }
     }
 
     /// Reports what the resource knows about each of these branches, for an operator. Must not change
@@ -264,7 +282,7 @@ pub struct Registration {
     pub identity: String,
     /// Whether it has a marker table, so that a transaction with one branch needs no record in the log.
     pub marker: bool,
-    /// Settings and versions that help an operator, for example `server_version`. The first 31 are sent. Keys
+    /// Settings and versions that help an operator, for example `server_version`. The first 30 are sent. Keys
     /// are cut to 64 bytes and values to 256. Never include a secret.
     pub settings: BTreeMap<String, String>,
     /// Identities (or their beginnings) of resources that this one has replaced for good. Their branches are

@@ -2,6 +2,8 @@
 //!
 //! The first message says who we are. The driver gets everything that arrives. If the coordinator reads too
 //! slowly, the stream is ended, so that memory stays limited.
+//!
+//! If the participant stops on purpose, its last message is `Draining`. Otherwise operators are told that it has vanished.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,8 +18,9 @@ use pactum_timers::sdk::SESSION_CLOSE;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 use tracing::{debug, info, warn};
 
@@ -88,20 +91,35 @@ impl Stream {
         hello: v1::ParticipantMessage,
         session: SessionId,
         clock: Clock,
+        stop: &CancellationToken,
     ) -> Result<Self, End> {
-        Self::dial(target, hello, session, clock).await.map_err(|end| match end {
+        let opening = async {
+            let connection = stop.run_until_cancelled(target.connect()).await.ok_or(End::Stopped)?;
+
+            // A coordinator that gets the Hello must also hear of a stop, so its Welcome gets a moment.
+            let given_up = async {
+                stop.cancelled().await;
+                sleep(SESSION_CLOSE.get()).await;
+            };
+            tokio::select! {
+                biased;
+                greeted = Self::greet(connection.map_err(broken)?, hello, session, clock) => greeted,
+                () = given_up => Err(End::Stopped),
+            }
+        };
+        opening.await.map_err(|end| match end {
+            _ if stop.is_cancelled() => End::Stopped,
             End::Broken(problem) => End::Broken(target.why(problem)),
             end @ (End::Stopped | End::Again(..) | End::Superseded(_)) => end,
         })
     }
 
-    async fn dial(
-        target: &Target,
+    async fn greet(
+        connection: Connection,
         hello: v1::ParticipantMessage,
         session: SessionId,
         clock: Clock,
     ) -> Result<Self, End> {
-        let connection = target.connect().await.map_err(broken)?;
         let (requests, outgoing) = mpsc::channel(BATCHES_AHEAD);
         let hello = v1::AttachRequest { messages: vec![hello] }.encode_to_vec();
         requests.try_send(hello.into()).map_err(|error| broken(error.to_string()))?;
@@ -136,7 +154,8 @@ impl Attachment {
         info!(address = self.address, session = session.0, incarnation = ?welcome.incarnation, "attached to the coordinator");
         let (outbox, mut waiting) = mpsc::channel(OUTBOX_MAX);
         let attached = Input::Attached { session, place: self.place, welcome: welcome.clone(), outbox };
-        if self.shared.inputs.send(attached).await.is_err() {
+        if self.stop.is_cancelled() || self.shared.inputs.send(attached).await.is_err() {
+            self.close(requests, responses, waiting, Vec::new()).await;
             return End::Stopped;
         }
         self.shared.connections.lock().insert(session, connection.clone());
@@ -274,6 +293,10 @@ impl Attachment {
             while let Ok(message) = waiting.try_recv() {
                 batch.push(message);
             }
+            if self.stop.is_cancelled() && self.shared.failure.get().is_none() {
+                batch.push(wire::operators::draining(true).into());
+            }
+
             while !batch.is_empty() {
                 if requests.send(frame(&cut(&mut batch))).await.is_err() {
                     break;

@@ -19,8 +19,10 @@ use pactum_core::vote::{Evidence, Vote};
 use pactum_proto::frames::read::{self as read_frame, ToParticipant};
 use pactum_proto::frames::write;
 use pactum_proto::hello::{
-    OLDEST_FIRST, REPLACES_MAX, SETTING_KEY_BYTES_MAX, SETTING_VALUE_BYTES_MAX, SETTINGS_MAX,
+    OLDEST_FIRST, ORDERED_OPERATIONS, REPLACES_MAX, SETTING_KEY_BYTES_MAX, SETTING_VALUE_BYTES_MAX,
+    SETTINGS_MAX,
 };
+use pactum_proto::settings::{DATABASE_HOST, PROCESS};
 use pactum_proto::v1::coordinator_message::Message as FromCoordinator;
 use pactum_proto::v1::participant_message::Message as ToCoordinator;
 use pactum_proto::{features, v1};
@@ -298,11 +300,17 @@ pub(crate) fn hello<'a>(
     }))
 }
 
-/// The settings of a resource, cut to what may be sent.
+/// The settings of a resource, cut to what may be sent. Those that coordinators act on are never left out.
 fn settings(registration: &Registration) -> HashMap<String, String> {
     let kind = (!registration.nests_branches).then_some(OLDEST_FIRST);
+    let process = pactum_guards::process::name();
+
     let given = registration.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-    let told = kind.into_iter().chain(given).take(SETTINGS_MAX).map(|(key, value)| {
+    let mut given: Vec<_> = given.filter(|(key, _)| *key != PROCESS).collect();
+    given.sort_by_key(|(key, _)| ![DATABASE_HOST, ORDERED_OPERATIONS.0].contains(key));
+
+    let all = kind.into_iter().chain([(PROCESS, process.as_str())]).chain(given);
+    let told = all.take(SETTINGS_MAX).map(|(key, value)| {
         (cut(key, SETTING_KEY_BYTES_MAX).to_owned(), cut(value, SETTING_VALUE_BYTES_MAX).to_owned())
     });
     told.collect()

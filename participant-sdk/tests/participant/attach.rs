@@ -21,7 +21,12 @@ async fn a_participant_says_first_who_it_is() {
     let bank = v1::Registration {
         resource: "bank-a".into(),
         identity: "memory of bank-a".into(),
-        settings: [("server_version".into(), "1".into()), ("commits".into(), "oldest-first".into())].into(),
+        settings: [
+            ("server_version".into(), "1".into()),
+            ("commits".into(), "oldest-first".into()),
+            ("process".into(), pactum_guards::process::name()),
+        ]
+        .into(),
         ..v1::Registration::default()
     };
     assert_eq!(hello.resources, [bank]);

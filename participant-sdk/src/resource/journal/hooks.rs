@@ -38,6 +38,14 @@ impl<Request: 'static, Receipt: 'static> Resource for Journaled<Request, Receipt
         Box::pin(self.journal.store.check()).await.map(Registration::with_nested_branches)
     }
 
+    fn database_host(&self) -> Option<String> {
+        self.journal.store.database_host()
+    }
+
+    async fn why_unfit(&self) -> Result<Option<String>, HookError> {
+        Box::pin(self.journal.store.why_unfit()).await
+    }
+
     async fn prepare(
         &self,
         branch: &BranchContext,

@@ -46,6 +46,39 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     }
 }
 
+/// The hook `why_unfit`.
+pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
+    let server = inner.server().await?;
+    let mut control = match inner.ending().try_login().await? {
+        Ok(control) => control,
+        Err(refusal) => return Ok(Some(refusal)),
+    };
+
+    let checked = bounded(apply_rules(inner, control.session(), server.kind)).await;
+    control.conclude_check(checked.map(Result::err))
+}
+
+/// Returns the server's variables and the checks that were denied, or why the database cannot take part. Changes nothing.
+async fn apply_rules(
+    inner: &Inner,
+    session: &mut MySqlConnection,
+    kind: Kind,
+) -> Result<Result<(Variables, Vec<Denied>), String>, sqlx::Error> {
+    let mut variables = variables(session).await?;
+    if inner.settings().is_declared_durable {
+        variables.insert(durability::SETTING.to_owned(), "on".to_owned());
+    }
+    if let Some(why) = judge(kind, &variables, !inner.throwaway.is_accepted()) {
+        return Ok(Err(why));
+    }
+
+    let mut denied = Vec::new();
+    if let Some(why) = replication(session, kind, &variables, &mut denied).await? {
+        return Ok(Err(why));
+    }
+    Ok(rights(session, kind).await?.map_or(Ok((variables, denied)), Err))
+}
+
 /// The pool's hooks can give its sessions other settings than the server's defaults. A pool of its own, since the service
 /// may be using all connections.
 async fn check_pool(inner: &Inner) -> Result<(), HookError> {
@@ -77,20 +110,10 @@ async fn ask(
     server: &Server,
 ) -> Result<Result<Registration, HookError>, sqlx::Error> {
     let refuse = |why: String| Ok(Err(HookError::new(format!("resource {}: {why}", inner.name))));
-    let mut variables = variables(session).await?;
-    if inner.settings().is_declared_durable {
-        variables.insert(durability::SETTING.to_owned(), "on".to_owned());
-    }
-    if let Some(why) = judge(server.kind, &variables, !inner.throwaway.is_accepted()) {
-        return refuse(why);
-    }
-    let mut denied = Vec::new();
-    if let Some(why) = replication(session, server.kind, &variables, &mut denied).await? {
-        return refuse(why);
-    }
-    if let Some(why) = rights(session, server.kind).await? {
-        return refuse(why);
-    }
+    let (variables, denied) = match apply_rules(inner, session, server.kind).await? {
+        Ok(found) => found,
+        Err(why) => return refuse(why),
+    };
     if is_new(session).await?
         && let Err(error) = send(session, Sql::default().text(marker::INSTALL)).await
     {

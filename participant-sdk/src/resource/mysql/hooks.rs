@@ -93,6 +93,16 @@ impl Resource for Inner {
             .map(Registration::with_nested_branches)
     }
 
+    fn database_host(&self) -> Option<String> {
+        let options = self.pool.connect_options();
+        let socket = options.get_socket().map(|socket| socket.display().to_string());
+        Some(socket.unwrap_or_else(|| format!("{}:{}", options.get_host(), options.get_port())))
+    }
+
+    async fn why_unfit(&self) -> Result<Option<String>, HookError> {
+        checks::why_unfit(self).await
+    }
+
     fn bind(&self, enlister: Enlister) {
         self.settings().enlister = Some(enlister);
     }

@@ -155,7 +155,36 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
         _ if is_lost(error) => (AbortKind::LocalFailure, ""),
         _ => (AbortKind::VotedNo, ""),
     };
-    AbortReason::new(kind, &format!("{doing}: {}{hint}", describe(error)))
+    match number(error).and_then(|number| Some((number, sqlstate(number)?))) {
+        Some((number, sqlstate)) => {
+            let text = format!("{doing}: {} (error {number}){hint}", message(error));
+            AbortReason::of_statement(kind, sqlstate, None, &text)
+        }
+        None => AbortReason::new(kind, &format!("{doing}: {}{hint}", describe(error))),
+    }
+}
+
+/// PostgreSQL's SQLSTATE for an error that comes from the state of the server. MySQL's own is `HY000` for most of them.
+pub(in crate::resource) fn sqlstate(number: u16) -> Option<&'static str> {
+    match number {
+        // The network has failed.
+        1043 | 1152 | 1158..=1161 | 1184 => Some("08006"),
+        // The server takes no writes.
+        READ_ONLY | 1836 | 1874 => Some("25006"),
+        // The login is refused, locked or has expired.
+        1045 | 1862 | 3118 | 4151 => Some("28000"),
+        // A disk or a tablespace is full.
+        1021 | 1114 => Some("53100"),
+        // Memory has run out.
+        1037 | 1038 | 1041 => Some("53200"),
+        // There are too many connections or threads.
+        1040 | 1135 | 1203 | 1226 => Some("53300"),
+        // The server shuts down.
+        1053 => Some("57P01"),
+        // The storage engine or the binary log cannot write.
+        1026 | 1030 | 1598 => Some("58030"),
+        _ => None,
+    }
 }
 
 /// Whether this is a lock timeout, a deadlock, or a write conflict (MariaDB). The next try may succeed.

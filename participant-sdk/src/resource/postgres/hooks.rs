@@ -8,6 +8,7 @@ use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
+use pactum_guards::survey::Survey;
 
 use super::branch::begin::LocalTransaction;
 use super::branch::probe::{self, Probe};
@@ -102,6 +103,19 @@ impl Resource for Inner {
             .await
             .map(Registration::with_ordered_operations)
             .map(Registration::with_nested_branches)
+    }
+
+    fn database_host(&self) -> Option<String> {
+        Some(Survey::hosts_of(&self.own.connect_options()))
+    }
+
+    async fn why_unfit(&self) -> Result<Option<String>, HookError> {
+        let problem = visits::why_unfit(self).await?;
+        if problem.is_some() {
+            // The problem explains the refusals, so they must not outlast its cure.
+            self.refusals.clear();
+        }
+        Ok(problem.or_else(|| self.refusals.problem()))
     }
 
     fn bind(&self, enlister: Enlister) {

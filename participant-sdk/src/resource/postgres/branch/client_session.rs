@@ -41,7 +41,7 @@ use crate::resource::postgres::sessions::primary::tenant_pool;
 use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
 use crate::resource::postgres::state::Inner;
 use crate::session::erased::DynResource;
-use crate::session::resource::BranchContext;
+use crate::session::resource::{BranchContext, Prepared};
 
 const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
 
@@ -326,6 +326,12 @@ impl LentBranch {
                 return Err(AbortReason::new(AbortKind::Requested, "the transaction has aborted"));
             };
             let voted = voting::vote(&self.inner, session, &self.branch, &self.admitted, commits_first).await;
+            match &voted {
+                Ok((Prepared::Yes(_), _)) => self.inner.refusals.clear(),
+                Ok((Prepared::ReadOnly, _)) => {}
+                Err(reason) => self.inner.refusals.note(reason),
+            }
+
             *vote = Some(voted.as_ref().map(|(prepared, _)| prepared.clone()).map_err(Clone::clone));
             voted.map(|(_, left)| left)
         })

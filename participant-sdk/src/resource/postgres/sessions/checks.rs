@@ -9,11 +9,13 @@ use pactum_guards::is_declared_durable;
 use pactum_guards::restore;
 use pactum_guards::rights::{self, WAL_LEVEL_CURE};
 use pactum_guards::statistics::{self, Tracking};
+use pactum_timers::sdk::SLOTS_HELD_MAX;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
 use super::notices::can_hear;
 use super::sql::names;
+use crate::resource::database::Database as _;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::limits::bounded;
 use crate::resource::pooler;
@@ -62,6 +64,10 @@ const OTHERS: &str = "SELECT string_agg(DISTINCT coalesce(quote_ident(owner), 'a
        AND NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = session_user) \
        AND NOT coalesce(pg_has_role(session_user, owner, 'MEMBER'), false)";
 
+/// How many transactions of the whole server have been prepared for `$1` seconds or more.
+const HELD: &str = "SELECT count(*) FROM pg_catalog.pg_prepared_xacts \
+     WHERE prepared <= clock_timestamp() - make_interval(secs => $1)";
+
 /// The hook `check`.
 pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     let found = inner.follower.found().await;
@@ -88,10 +94,56 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     }
 }
 
-async fn ask(
+/// The hook `why_unfit`.
+pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
+    let mut control = match inner.ending().connections.try_login().await? {
+        Ok(control) => control,
+        Err(refusal) => return Ok(Some(refusal)),
+    };
+
+    let checking = async {
+        match apply_rules(inner, control.session()).await? {
+            Ok(_) if inner.settings().is_journal => Ok(None),
+            Ok(facts) => why_branches_fail(inner, control.session(), &facts).await,
+            Err(refusal) => Ok(Some(refusal.to_string())),
+        }
+    };
+    let checked = bounded(checking).await;
+    control.conclude_check(checked)
+}
+
+/// Finds the problems that do not keep a resource from attaching. It must still end the branches that are prepared.
+async fn why_branches_fail(
     inner: &Inner,
     session: &mut PgConnection,
-) -> Result<Result<Registration, HookError>, sqlx::Error> {
+    facts: &PgRow,
+) -> Result<Option<String>, sqlx::Error> {
+    let needs_markers = inner.enlister().is_some_and(|enlister| enlister.has_marker(&inner.name));
+    if needs_markers && !facts.try_get("marker")? {
+        return Ok(Some(String::from(
+            "the marker tables are gone, so transactions with one branch fail: restore them, or restart the service",
+        )));
+    }
+
+    let room = i64::from(facts.try_get::<i32, _>("room")?);
+    if facts.try_get::<i64, _>("prepared")? < room {
+        return Ok(None);
+    }
+    let held: i64 =
+        sqlx::query_scalar(HELD).bind(SLOTS_HELD_MAX.get().as_secs_f64()).fetch_one(session).await?;
+    Ok((held >= room).then(|| {
+        format!(
+            "all {room} slots of max_prepared_transactions stay in use: end the transactions in pg_prepared_xacts \
+             (`pactum branch list` shows those of Pactum), or raise the setting"
+        )
+    }))
+}
+
+/// Returns the row of [`FACTS`], or why the database cannot take part.
+async fn apply_rules(
+    inner: &Inner,
+    session: &mut PgConnection,
+) -> Result<Result<PgRow, HookError>, sqlx::Error> {
     // Check the version first, since an old server cannot parse the other query.
     let version: i32 = sqlx::query_scalar("SELECT current_setting('server_version_num')::int")
         .fetch_one(&mut *session)
@@ -116,9 +168,8 @@ async fn ask(
     if let Err(error) = judge(inner, &facts)? {
         return Ok(Err(error));
     }
-    let (system, database): (String, String) = (facts.try_get("system")?, facts.try_get("database")?);
     if inner.settings().is_journal {
-        return Ok(Ok(Registration::new(identity(&system, &database))));
+        return Ok(Ok(facts));
     }
     match sqlx::query(POSITION).fetch_one(&mut *session).await {
         Err(error) if names(&error, "wal_level") => {
@@ -131,7 +182,6 @@ async fn ask(
         }
         answer => drop(answer?),
     }
-    warn_of_others(inner, session).await?;
     let marker = facts.try_get::<bool, _>("marker")?;
     if marker
         && !sqlx::query_scalar("SELECT EXISTS (SELECT FROM pactum_participant.marker_floor)")
@@ -150,6 +200,26 @@ async fn ask(
             inner.name
         ))));
     }
+    Ok(Ok(facts))
+}
+
+async fn ask(
+    inner: &Inner,
+    session: &mut PgConnection,
+) -> Result<Result<Registration, HookError>, sqlx::Error> {
+    let facts = match apply_rules(inner, session).await? {
+        Ok(facts) => facts,
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    let (system, database): (String, String) = (facts.try_get("system")?, facts.try_get("database")?);
+    if inner.settings().is_journal {
+        return Ok(Ok(Registration::new(identity(&system, &database))));
+    }
+
+    note_limits(inner, &facts)?;
+    warn_of_others(inner, session).await?;
+
+    let marker = facts.try_get::<bool, _>("marker")?;
     let mut settings = settings(session, &facts).await?;
     if let Some(withheld) = rights::withheld(session, rights::OF_WAITS).await? {
         tracing::warn!(
@@ -259,7 +329,7 @@ async fn settings(
     Ok(settings)
 }
 
-/// Refuses a server that would break a promise, and warns about weak settings.
+/// Refuses a server that would break a promise.
 fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Error> {
     let name = &inner.name;
     let waits_for_standbys = !facts.try_get::<String, _>("standby_names")?.is_empty();
@@ -297,13 +367,12 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
     } else {
         None
     };
-    if let Some(refusal) = refusal {
-        return Ok(Err(HookError::new(format!("resource {name}: {refusal}"))));
-    }
+    Ok(refusal.map_or(Ok(()), |refusal| Err(HookError::new(format!("resource {name}: {refusal}")))))
+}
 
-    if !has_branches {
-        return Ok(Ok(()));
-    }
+/// Notes how many branches can be prepared, and warns about weak settings.
+fn note_limits(inner: &Inner, facts: &PgRow) -> Result<(), sqlx::Error> {
+    let (name, room) = (&inner.name, facts.try_get::<i32, _>("room")?);
     inner.declared.turns.set_room(room.unsigned_abs() as usize);
     let prepared: i64 = facts.try_get("prepared")?;
     let pool = inner.pool.status().max;
@@ -321,5 +390,5 @@ fn judge(inner: &Inner, facts: &PgRow) -> Result<Result<(), HookError>, sqlx::Er
              work on foreign tables cannot be prepared"
         );
     }
-    Ok(Ok(()))
+    Ok(())
 }

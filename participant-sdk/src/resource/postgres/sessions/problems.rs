@@ -6,6 +6,7 @@ use pactum_core::id::ResourceName;
 use pactum_guards::standbys;
 use pactum_guards::survey::{RIVALS_CURE, Survey};
 use pactum_proto::v1;
+use pactum_timers::sdk::RELAY_ABSENT_MAX;
 use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
 
@@ -19,16 +20,18 @@ SELECT CASE count(*) WHEN 2 THEN bool_and(has_schema_privilege(session_user, n.o
   FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
  WHERE n.nspname = 'pactum_participant' AND c.relname IN ('outbox', 'lease')";
 
-/// Each scrape asks this, so it reads a bounded number of rows. Younger messages are just being sent.
+/// Each scrape asks this, so it reads a bounded number of rows. Younger messages are just being sent. The last column says for
+/// how long messages that were not rejected have waited without a relay, and is negative while a relay has the lease.
 const WAITING: &str = "\
 SELECT destination, count(*), count(*) FILTER (WHERE retry_at = 'infinity'), date_part('epoch', now() - min(created_at)),
        coalesce(min(error) FILTER (WHERE retry_at = 'infinity'), min(error)),
-       EXISTS (SELECT FROM pactum_participant.lease WHERE name = 'pactum-relay:' || destination AND until > now())
+       date_part('epoch', now() - greatest(coalesce(min(created_at) FILTER (WHERE retry_at IS DISTINCT FROM 'infinity'), now()),
+           (SELECT until FROM pactum_participant.lease WHERE name = 'pactum-relay:' || destination AND isfinite(until))))
   FROM (SELECT destination, retry_at, created_at, error FROM pactum_participant.outbox LIMIT 50000) messages
  GROUP BY destination HAVING min(created_at) < now() - interval '2 s' OR max(retry_at) = 'infinity'
  ORDER BY 3 DESC, 4 DESC LIMIT 32";
 
-type Row = (String, i64, i64, f64, Option<String>, bool);
+type Row = (String, i64, i64, f64, Option<String>, f64);
 
 /// `None` if the database has no outbox.
 pub(crate) async fn may_read_outbox(session: &mut PgConnection) -> sqlx::Result<Option<bool>> {
@@ -62,20 +65,21 @@ pub(crate) async fn find(
 
 fn messages(
     name: &ResourceName,
-    (destination, count, rejected, seconds, error, has_relay): Row,
+    (destination, count, rejected, seconds, error, without_relay): Row,
 ) -> v1::Waiting {
     let list = "`pactum outbox list --database URL`";
+    let no_relay = |concern| {
+        (concern, "no relay runs".into(), format!("start `pactum relay` with `--destination {destination}`"))
+    };
+
     let (concern, why, next) = match error {
+        _ if without_relay > RELAY_ABSENT_MAX.get().as_secs_f64() => no_relay(v1::Concern::Critical),
         Some(error) if rejected > 0 => (
             v1::Concern::Warning,
             format!("{rejected} rejected: {error}"),
             format!("{list}; then `pactum outbox retry` or `pactum outbox drop`"),
         ),
-        _ if !has_relay => (
-            v1::Concern::None,
-            "no relay runs".into(),
-            format!("start `pactum relay` with `--destination {destination}`"),
-        ),
+        _ if without_relay > 0.0 => no_relay(v1::Concern::None),
         error => (v1::Concern::None, error.unwrap_or_else(|| "its relay is behind".into()), list.into()),
     };
     v1::Waiting {

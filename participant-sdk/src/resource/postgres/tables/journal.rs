@@ -171,11 +171,29 @@ impl Store {
     }
 
     pub(in crate::resource) async fn check(&self) -> Result<Registration, HookError> {
-        let (database, name) = (checks::check(&self.inner).await?, self.name());
+        let database = checks::check(&self.inner).await?;
+        self.check_table().await??;
+        Ok(Registration::new(format!("journal:{}", database.identity)))
+    }
+
+    pub(in crate::resource) fn database_host(&self) -> Option<String> {
+        self.inner.hooks().database_host()
+    }
+
+    pub(in crate::resource) async fn why_unfit(&self) -> Result<Option<String>, HookError> {
+        match checks::why_unfit(&self.inner).await? {
+            Some(problem) => Ok(Some(problem)),
+            None => Ok(self.check_table().await?.err().map(|refusal| refusal.to_string())),
+        }
+    }
+
+    /// The inner error says why the table cannot be used. The outer one means that this is not known.
+    async fn check_table(&self) -> Result<Result<(), HookError>, HookError> {
+        let name = self.name();
         let mut control = self.inner.control().await?;
         let usable = prompt(sqlx::query_as(USABLE).fetch_one(control.session())).await;
-        match control.conclude::<(String, Option<bool>)>(usable, "looking for the journal")? {
-            (_, Some(true)) => Ok(Registration::new(format!("journal:{}", database.identity))),
+        Ok(match control.conclude::<(String, Option<bool>)>(usable, "looking for the journal")? {
+            (_, Some(true)) => Ok(()),
             (role, Some(false)) => Err(HookError::new(format!(
                 "resource {name}: role {role} may not use the journal: GRANT USAGE ON SCHEMA pactum_participant TO {role}; \
                  GRANT SELECT, INSERT, UPDATE, DELETE ON pactum_participant.journal TO {role}"
@@ -184,7 +202,7 @@ impl Store {
                 "resource {name}: the table of the journal is missing: call pactum::journal::install, or run the \
                  statements of install_sql"
             ))),
-        }
+        })
     }
 
     /// Applies a fact, durably. `None` if there is no entry with the change's key.

@@ -180,7 +180,8 @@ impl Lease {
     /// [`LeaseError::Lost`] if another holder has taken over before. After [`LeaseError::Unknown`], the lease may be free
     /// only when its time is up.
     pub async fn release(self) -> Result<(), LeaseError> {
-        self.set_until("releasing a lease", &Sql::default().text("'-infinity'")).await
+        // The row keeps the time of the release, so that a relay that restarts is not reported as missing.
+        self.set_until("releasing a lease", &Sql::default().text("least(until, now())")).await
     }
 
     /// Runs a job, and renews the lease meanwhile. If the lease is lost, or could not be renewed for longer than its

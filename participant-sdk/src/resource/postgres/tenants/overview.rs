@@ -8,10 +8,11 @@ use sqlx::PgConnection;
 
 use crate::resource::postgres::sessions::sql::is_lost;
 
-/// Changes with the name of a database and with its rights. A name itself may not fit the encoding of the session.
+/// Changes with the name of a database, with its rights and with its settings. A name itself may not fit the encoding of the session.
 macro_rules! stamp {
     () => {
-        "hashtextextended(concat(datname, datconnlimit, datacl), 0)"
+        "hashtextextended(concat(datname, datconnlimit, datacl, (SELECT setconfig FROM pg_catalog.pg_db_role_setting \
+             WHERE setdatabase = pg_database.oid AND setrole = 0)), 0)"
     };
 }
 

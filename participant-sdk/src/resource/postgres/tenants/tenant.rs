@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) misled: Option<Instant>,
     /// The result of its last check, and where that was.
     pub(super) checked: Option<(Home, Registration)>,
+    /// When it was last found able to take part. `None` after a problem.
+    pub(super) found_fit: Option<Instant>,
     /// The place at which it was last searched for lost commits.
     pub(super) compared: Option<Arc<str>>,
     /// A turn that was taken for the next visit.

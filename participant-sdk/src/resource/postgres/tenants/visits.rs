@@ -25,8 +25,28 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     let turn = tenant.turn_within(VISIT_QUEUE_MAX.get(), false).await?;
     let registration = tenant.visit(turn, checking()).await?;
     let checked = tenant.home().map(|home| (home, registration.clone()));
-    tenant.state().checked = checked;
+    let mut state = tenant.state();
+    (state.checked, state.found_fit) = (checked, Some(Instant::now()));
     Ok(registration)
+}
+
+/// The hook `why_unfit`. One of many databases is checked again only after a visit: because it has work, because the overview
+/// shows a change, or in rotation.
+pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
+    let checking = || Box::pin(checks::why_unfit(inner));
+    let Some(tenant) = inner.tenant.get().filter(|tenant| tenant.is_one_of_many()) else {
+        return checking().await;
+    };
+    let visited = tenant.state().visited;
+    if tenant.state().found_fit >= visited {
+        return Ok(None);
+    }
+
+    let _turn = tenant.turn(false).await;
+    let began = Instant::now();
+    let problem = checking().await?;
+    tenant.state().found_fit = problem.is_none().then_some(began);
+    Ok(problem)
 }
 
 /// Keeps a session for this branch until it has ended, or a later scan does not find it.

@@ -1,0 +1,78 @@
+//! Whether an attached resource can still take part. A restart or a new setting may have broken it since its check.
+//!
+//! Only the question of an operator starts a check. That runs in a task of its own, so that a slow login does not keep the
+//! question from being answered.
+
+use std::sync::Arc;
+
+use pactum_timers::sdk::{CHECK_TIMEOUT, FITNESS_TRUSTED, FITNESS_WAIT, RECHECK_INTERVAL};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::Shared;
+use super::erased::DynResource;
+use super::hooks::caught;
+use super::tasks::Tasks;
+
+/// The fitness of one resource. Clones share it.
+#[derive(Clone)]
+pub(super) struct Fitness {
+    resource: Arc<dyn DynResource>,
+    shared: Arc<Shared>,
+    tasks: Tasks,
+    last: watch::Sender<Check>,
+}
+
+struct Check {
+    problem: Option<String>,
+    /// `None` while the next check runs.
+    ended: Option<Instant>,
+    /// How many pings had failed when the check began. More of them mean that the server may have restarted.
+    failed_pings: u64,
+}
+
+impl Fitness {
+    pub(super) fn new(resource: Arc<dyn DynResource>, shared: Arc<Shared>, tasks: Tasks) -> Self {
+        let at_start = Check { problem: None, ended: Some(Instant::now()), failed_pings: 0 };
+        Self { resource, shared, tasks, last: watch::Sender::new(at_start) }
+    }
+
+    /// Why the resource cannot take part, according to the newest check.
+    pub(super) async fn problem(&self) -> Option<String> {
+        if self.claim_check() {
+            let (fitness, stop) = (self.clone(), self.shared.stop.clone());
+            self.tasks.spawn(async move { stop.run_until_cancelled(fitness.check()).await.unwrap_or(()) });
+        }
+
+        let mut last = self.last.subscribe();
+        drop(timeout(FITNESS_WAIT.get(), last.wait_for(|check| check.ended.is_some())).await);
+        self.last.borrow().problem.clone()
+    }
+
+    /// Whether the caller must start a check. A resource that is down gets none.
+    fn claim_check(&self) -> bool {
+        let availability = self.shared.availabilities.of(self.resource.name());
+        let pings = availability.state.borrow();
+
+        self.last.send_if_modified(|last| {
+            let is_doubtful = last.problem.is_some() || last.failed_pings != pings.failed_pings;
+            let trusted = if is_doubtful { RECHECK_INTERVAL.get() } else { FITNESS_TRUSTED.get() };
+            let is_due = pings.outage.is_none() && last.ended.is_some_and(|ended| ended.elapsed() >= trusted);
+            if is_due {
+                (last.ended, last.failed_pings) = (None, pings.failed_pings);
+            }
+            is_due
+        })
+    }
+
+    async fn check(&self) {
+        let answer = timeout(CHECK_TIMEOUT.get(), caught(self.resource.why_unfit())).await;
+
+        self.last.send_modify(|last| {
+            last.ended = Some(Instant::now());
+            if let Ok(Ok(Ok(problem))) = answer {
+                last.problem = problem;
+            }
+        });
+    }
+}
