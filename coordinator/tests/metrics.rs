@@ -377,20 +377,22 @@ struct Rules {
 
 #[derive(serde::Deserialize)]
 struct Group {
-    rules: Vec<Alert>,
+    rules: Vec<Rule>,
 }
 
-#[derive(serde::Deserialize)]
-struct Alert {
-    #[serde(rename = "alert")]
-    name: String,
+/// An alert, or a rule that records a series for other rules.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct Rule {
+    alert: String,
+    record: String,
     expr: String,
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
 }
 
-fn alerts() -> Vec<Alert> {
-    let rules: Rules = serde_saphyr::from_str(&written("monitoring/alerts.yaml")).unwrap();
+fn rules(file: &str) -> Vec<Rule> {
+    let rules: Rules = serde_saphyr::from_str(&written(&format!("monitoring/{file}"))).unwrap();
     rules.groups.into_iter().flat_map(|group| group.rules).collect()
 }
 
@@ -431,9 +433,13 @@ async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_
     let documented = named(&written("metrics.md"), &known);
     assert_eq!(documented, exist, "docs/metrics.md has all of them and no other");
 
-    let alerts = alerts();
-    let mut asked: Vec<String> = alerts.iter().map(|alert| alert.expr.clone()).collect();
-    // This is a gateway's metric, which tests/runbooks/test_order.py checks.
+    let rules = rules("alerts.yaml");
+    let mut asked: Vec<String> = rules.iter().map(|rule| rule.expr.clone()).collect();
+    for series in regex::Regex::new(r"\bpactum:[a-z0-9_:]+").unwrap().find_iter(&asked.join(" ")) {
+        assert!(rules.iter().any(|rule| rule.record == series.as_str()), "{}", series.as_str());
+    }
+    // These ask only for Prometheus's own series, or for a gateway's, which tests/runbooks/test_order.py checks.
+    asked.retain(|query| !query.starts_with("up{") && query != "pactum:problem_age_seconds:alerting");
     asked.retain(|query| !query.contains("pactum_gateway_branches_total"));
     let of_alerts = asked.len();
     queries(&serde_json::from_str(&written("monitoring/dashboard.json")).unwrap(), &mut asked);
@@ -471,9 +477,10 @@ fn every_alert_says_how_bad_it_is_and_has_a_runbook() {
     let runbooks = written("monitoring/runbooks.md");
     let headings: BTreeSet<&str> =
         runbooks.lines().filter_map(|line| line.strip_prefix("### Alert: ")).collect();
-    let alerts = alerts();
+    let mut alerts: Vec<Rule> = ["alerts.yaml", "outbox-alerts.yaml"].into_iter().flat_map(rules).collect();
+    alerts.retain(|rule| rule.record.is_empty());
     let mut expected = BTreeSet::new();
-    for Alert { name: alert, labels, annotations, .. } in &alerts {
+    for Rule { alert, labels, annotations, .. } in &alerts {
         let kebab: String = alert
             .char_indices()
             .flat_map(|(place, letter)| {
@@ -481,7 +488,8 @@ fn every_alert_says_how_bad_it_is_and_has_a_runbook() {
                 dash.into_iter().chain([letter.to_ascii_lowercase()])
             })
             .collect();
-        assert!(["page", "ticket"].contains(&labels["severity"].as_str()), "{alert}");
+        // A problem brings its own severity.
+        assert!(alert == "PactumProblem" || ["page", "ticket"].contains(&&*labels["severity"]), "{alert}");
         assert!(!annotations["summary"].is_empty() && !annotations["description"].is_empty(), "{alert}");
         assert_eq!(annotations["runbook"], format!("docs/monitoring/runbooks.md#alert-{kebab}"));
         expected.insert(kebab);

@@ -3,11 +3,41 @@
 # severity: page    call somebody now
 #           ticket  look at it in working hours
 #
+# PactumProblem fires for everything that `pactum problem list` shows. Many other alerts are symptoms of these problems, and
+# alertmanager.yaml keeps them from calling a person again. They also work with coordinators of version 0.3.0, which have no
+# list of problems.
+#
 # The delays assume that participants finish within a second. There is no delay for what always needs an operator,
 # such as a heuristic outcome or a log that went back in time.
 groups:
   - name: pactum
     rules:
+      # The problems that any coordinator has listed within the last minute. That minute bridges a restart.
+      - record: pactum:problem_age_seconds:recent
+        expr: >-
+          max by (kind, part, host, severity)
+          (pactum_problem_age_seconds or max_over_time(pactum_problem_age_seconds[1m]))
+
+      # The problems that deserve an alert, by the four lines of the rule:
+      #   1. those that have lasted for a minute;
+      #   2. those that always need an operator;
+      #   3. those that had an alert and are still listed, even if a restart has reset their age;
+      #   4. those that had an alert, while no coordinator can tell that they are gone, since none runs or has its log.
+      - record: pactum:problem_age_seconds:alerting
+        expr: >-
+          pactum:problem_age_seconds:recent > 60
+          or pactum:problem_age_seconds:recent{kind=~"heuristic|rows_suspect|violation|log_history|recovery_stuck"}
+          or (pactum:problem_age_seconds:recent and pactum:problem_age_seconds:alerting)
+          or (pactum:problem_age_seconds:alerting unless on () (pactum_log_available == 1 and pactum_log_available offset 1m == 1))
+
+      # The coordinators choose the label `severity`.
+      - alert: PactumProblem
+        expr: pactum:problem_age_seconds:alerting
+        annotations:
+          summary: "{{ $labels.kind }}: {{ $labels.part }}{{ with $labels.host }} on {{ . }}{{ end }}"
+          description: "`pactum problem show {{ $labels.kind }}:{{ $labels.part }}` has the cause and the next step."
+          runbook: docs/monitoring/runbooks.md#alert-pactum-problem
+
       - alert: PactumDown
         expr: absent(pactum_build_info)
         for: 2m
@@ -16,6 +46,15 @@ groups:
           summary: No coordinator answers
           description: No coordinator has answered a scrape for two minutes. Either none runs, or Prometheus cannot reach them.
           runbook: docs/monitoring/runbooks.md#alert-pactum-down
+
+      - alert: PactumProcessUnseen
+        expr: up{job=~"pactum-coordinator|pactum-gateway"} == 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} of the job {{ $labels.job }} does not answer"
+          description: The process was stopped and not started again, or Prometheus cannot scrape it.
+          runbook: docs/monitoring/runbooks.md#alert-pactum-process-unseen
 
       - alert: PactumNotReady
         expr: pactum_ready == 0
@@ -72,11 +111,16 @@ groups:
           description: No participant of the resource is connected. Its prepared branches hold locks until one is.
           runbook: docs/monitoring/runbooks.md#alert-pactum-participant-away
 
+      # Here and below, the last part of the rule fires for 15 minutes after an event that no coordinator lists as a problem.
+      # That is so with version 0.3.0.
       - alert: PactumHeuristicOutcome
-        expr: sum by (kind) (increase(pactum_heuristic_total[15m])) > 0
+        expr: >-
+          pactum:problem_age_seconds:alerting{kind="heuristic"}
+          or (sum by (kind) (increase(pactum_heuristic_total[15m])) > 0
+            unless on () max_over_time(pactum_problem_age_seconds{kind="heuristic"}[15m]))
         labels: { severity: page }
         annotations:
-          summary: "A branch ended without the decision: {{ $labels.kind }}"
+          summary: "A branch ended without the decision: {{ or $labels.part $labels.kind }}{{ with $labels.host }} on {{ . }}{{ end }}"
           description: A prepared branch was ended by hand, or its outcome cannot be determined. Databases may differ.
           runbook: docs/monitoring/runbooks.md#alert-pactum-heuristic-outcome
 
@@ -88,20 +132,37 @@ groups:
           description: pactum heuristic list shows whether it agrees with the decision. The audit says who did it and why.
           runbook: docs/monitoring/runbooks.md#alert-pactum-branch-overruled
 
+      # The problem rows_suspect has two causes. The counters tell which of the next two alerts begins, and it then lasts as
+      # long as the problem. If a counter is lost before it is scraped, only PactumProblem fires.
       - alert: PactumCommitOutOfOrder
-        expr: increase(pactum_commits_out_of_order_total[15m]) > 0
+        expr: >-
+          (pactum:problem_age_seconds:alerting{kind="rows_suspect"} and on () increase(pactum_commits_out_of_order_total[15m]) > 0)
+          or (pactum:problem_age_seconds:alerting{kind="rows_suspect"} and on (part) ALERTS{alertname="PactumCommitOutOfOrder"})
+          or (increase(pactum_commits_out_of_order_total[15m]) > 0
+            unless on () max_over_time(pactum_problem_age_seconds{kind="rows_suspect"}[15m]))
         labels: { severity: page }
         annotations:
-          summary: "A transaction at {{ $labels.instance }} has committed out of order"
+          summary: >-
+            A transaction at {{ or $labels.part $labels.instance }}{{ with $labels.host }} on {{ . }}{{ end }}
+            has committed out of order
           description: It freed its locks before all of its databases had committed. An update may be lost.
           runbook: docs/monitoring/runbooks.md#alert-pactum-commit-out-of-order
 
-      # This metric is at a gateway's monitor_listen, by default port 7603.
-      - alert: PactumBranchEscaped
+      - record: pactum:gateway_escapes:increase15m
         expr: sum by (instance, database) (increase(pactum_gateway_branches_total{result="escaped"}[15m])) > 0
+
+      - alert: PactumBranchEscaped
+        expr: >-
+          (pactum:problem_age_seconds:alerting{kind="rows_suspect"} and on (part) (
+            label_replace(pactum:gateway_escapes:increase15m, "part", "$1", "database", "(.*)")
+            or ALERTS{alertname="PactumBranchEscaped"}))
+          or (pactum:gateway_escapes:increase15m
+            unless on () max_over_time(pactum_problem_age_seconds{kind="rows_suspect"}[15m]))
         labels: { severity: page }
         annotations:
-          summary: "A client of {{ $labels.instance }} has committed {{ $labels.database }} alone"
+          summary: >-
+            A client of {{ or $labels.instance "a gateway" }} has committed
+            {{ or $labels.part $labels.database }}{{ with $labels.host }} on {{ . }}{{ end }} alone
           description: The other branches of its transaction were rolled back. Databases may differ.
           runbook: docs/monitoring/runbooks.md#alert-pactum-branch-escaped
 
@@ -179,10 +240,13 @@ groups:
           runbook: docs/monitoring/runbooks.md#alert-pactum-recovery-stuck
 
       - alert: PactumViolation
-        expr: increase(pactum_violations_total[15m]) > 0
+        expr: >-
+          pactum:problem_age_seconds:alerting{kind="violation"}
+          or (increase(pactum_violations_total[15m]) > 0
+            unless on () max_over_time(pactum_problem_age_seconds{kind="violation"}[15m]))
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} noticed a violation of the protocol"
+          summary: "{{ or $labels.part $labels.instance }} noticed a violation of the protocol"
           description: By a participant, an application, the log or the coordinator itself. The coordinator's log has the details.
           runbook: docs/monitoring/runbooks.md#alert-pactum-violation
 
