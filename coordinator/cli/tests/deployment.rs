@@ -1,7 +1,7 @@
 //! The files of `coordinator/deploy`: the Debian package with its unit, the image, and the manifests for Kubernetes. Runs
 //! the commands of docs/install.md up to the first commit on PostgreSQL.
 //!
-//! Nothing is installed into this system, and no container is started.
+//! Nothing is installed into this system, and no container is started. `tests/full image` does that.
 
 mod container;
 mod installed;

@@ -14,7 +14,7 @@ spec:
       targetPort: grpc
 ---
 # Gives each coordinator a name of its own: pactum-0.pactum-coordinators and so on. The name exists also while a
-# coordinator is not ready, because participants then still get decisions from it.
+# coordinator is not ready, because participants then still get decisions from it, and Prometheus scrapes it.
 apiVersion: v1
 kind: Service
 metadata:

@@ -24,9 +24,11 @@ fn documents(folder: &str) -> Vec<Value> {
     let kustomization: Value =
         serde_saphyr::from_str(&read(&format!("{folder}/kustomization.yaml"))).unwrap();
     let files = kustomization["resources"].as_array().unwrap().iter().map(|file| file.as_str().unwrap());
-    files
-        .flat_map(|file| serde_saphyr::from_multiple::<Value>(&read(&format!("{folder}/{file}"))).unwrap())
-        .collect()
+    files.flat_map(|file| documents_in(&format!("{folder}/{file}"))).collect()
+}
+
+pub(crate) fn documents_in(file: &str) -> Vec<Value> {
+    serde_saphyr::from_multiple(&read(file)).unwrap()
 }
 
 /// Reads a manifest strictly: each of its fields must exist in the type.
@@ -197,8 +199,8 @@ fn a_coordinator_with_the_settings_of_the_manifest_answers_the_probes() {
 
 #[test]
 fn the_sidecar_is_valid_and_the_gateway_accepts_its_arguments() {
-    let manifest = serde_saphyr::from_str(&read(&format!("{FOLDER}/gateway/sidecar.yaml"))).unwrap();
-    let pod = typed::<Deployment>(&manifest).spec.unwrap().template.spec.unwrap();
+    let manifests = documents_in(&format!("{FOLDER}/gateway/sidecar.yaml"));
+    let pod = typed::<Deployment>(&manifests[0]).spec.unwrap().template.spec.unwrap();
     let arguments = pod.init_containers.unwrap().remove(0).args.unwrap();
     let told = crate::support::stderr(&run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()));
     assert!(told.contains("/etc/pactum/gateway/databases with the databases cannot be read"), "{told}");
@@ -207,8 +209,10 @@ fn the_sidecar_is_valid_and_the_gateway_accepts_its_arguments() {
 #[test]
 fn manifests_without_a_kustomization_are_valid_and_name_the_version() {
     for file in ["gateway/sidecar.yaml", "relay/relay.yaml"] {
-        let text = read(&format!("{FOLDER}/{file}"));
-        typed::<Deployment>(&serde_saphyr::from_str(&text).unwrap());
-        assert!(text.contains(concat!("image: pactum:", env!("CARGO_PKG_VERSION"), "\n")), "{file}");
+        let file = format!("{FOLDER}/{file}");
+        let [deployment, service] = &documents_in(&file)[..] else { panic!("{file}") };
+        typed::<Deployment>(deployment);
+        typed::<Service>(service);
+        assert!(read(&file).contains(concat!("image: pactum:", env!("CARGO_PKG_VERSION"), "\n")), "{file}");
     }
 }

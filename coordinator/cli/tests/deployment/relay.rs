@@ -3,6 +3,7 @@
 use pactum_postgres_server::PostgresServer;
 use serde_json::Value;
 
+use crate::deployment::kubernetes::documents_in;
 use crate::deployment::{read, succeed};
 use crate::relay::receiver;
 use crate::support::running::Running;
@@ -52,8 +53,7 @@ fn the_unit_delivers_and_the_health_check_accepts_a_relay_and_a_gateway() {
 
 #[test]
 fn the_relay_accepts_the_arguments_of_the_manifest() {
-    let manifest: Value =
-        serde_saphyr::from_str(&read("coordinator/deploy/kubernetes/relay/relay.yaml")).unwrap();
+    let manifest = documents_in("coordinator/deploy/kubernetes/relay/relay.yaml").remove(0);
     let arguments = manifest["spec"]["template"]["spec"]["containers"][0]["args"].as_array().unwrap();
     let told = stderr(&run(&arguments.iter().filter_map(Value::as_str).collect::<Vec<_>>()));
     assert!(told.contains("/etc/pactum/relay/to-url cannot be read"), "{told}");

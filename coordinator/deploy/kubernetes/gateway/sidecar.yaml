@@ -1,6 +1,6 @@
 # A service with a gateway beside it. The service connects to 127.0.0.1:7602 instead of its databases. This needs
 # Kubernetes 1.29 or newer, the coordinators of the parent folder, and a secret pactum-gateway with three files:
-# databases (a line NAME=URL for each), ca.crt and token. See docs/gateway.md.
+# databases (a line NAME=URL for each), ca.crt and token. See docs/install.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -15,6 +15,8 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: shop
+        # For the Service below. Give this label to every pod that has a gateway.
+        pactum-gateway: sidecar
     spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 45
@@ -23,6 +25,14 @@ spec:
       containers:
         - name: shop
           image: shop
+          # The Pod Security Standard `restricted` asks for these. Your image must then name a user other than root.
+          securityContext:
+            runAsNonRoot: true
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+            seccompProfile:
+              type: RuntimeDefault
       # A sidecar starts before the service, and stops after it.
       initContainers:
         - name: gateway
@@ -74,3 +84,17 @@ spec:
           secret:
             secretName: pactum-gateway
             defaultMode: 288 # 0440
+---
+# Prometheus finds the gateways under this name: see docs/monitoring/prometheus-kubernetes.yaml.
+apiVersion: v1
+kind: Service
+metadata:
+  name: pactum-gateway
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    pactum-gateway: sidecar
+  ports:
+    - name: monitor
+      port: 7603

@@ -82,3 +82,17 @@ spec:
           secret:
             secretName: pactum-relay
             defaultMode: 288 # 0440
+---
+# Prometheus finds the relays under this name, also those that fail: see docs/monitoring/prometheus-kubernetes.yaml.
+apiVersion: v1
+kind: Service
+metadata:
+  name: pactum-relay
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: pactum-relay
+  ports:
+    - name: monitor
+      port: 7604
