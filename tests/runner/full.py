@@ -74,6 +74,7 @@ LAYERS = {
     "effects_gauntlet": Layer("the same with payments and messages", f"{SEEDED} {TEST} system effects_gauntlet::"),
     "keys_gauntlet": Layer("the same with repeated requests and failovers", f"{SEEDED} {TEST} system keys_gauntlet::"),
     "traffic": Layer("failed and slow requests in deploys and outages", "tests/checks/traffic"),
+    "incidents": Layer("Prometheus sees staged incidents, and no alert in a healthy site", "tests/checks/incidents"),
     "brokers": Layer("the relay with replicated NATS 2.10, and with Kafka", "tests/checks/brokers"),
     "backups": Layer("twenty dumps under load", f"{LARGE} {TEST} cli runbooks::backup"),
     "provider": Layer("a server as a provider gives it, by the manual alone", "tests/checks/provider"),
@@ -104,6 +105,7 @@ LAYERS = {
     "checkout": Layer("a clone with the line ends and links of Windows", "tests/checks/checkout"),
     "package": Layer("the Debian package's units, and the command from a git address", "tests/checks/package"),
     "release": Layer("a release's files, with the Django tutorial and Kafka over TLS", "tests/checks/release"),
+    "image": Layer("the image is built and run, and Kubernetes admits the manifests", "tests/checks/image"),
     "book": Layer("the manual as a book, with all its links", "tests/checks/book"),
     "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
@@ -126,7 +128,7 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages", "provider")},
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
-    **{name: LAYERS[name] for name in ("serial", "serial_released")},
+    **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
     # At full size, a single gauntlet takes up to an hour.
     **{name: layer.shortened() for name, layer in LAYERS.items() if name.endswith("gauntlet")},
 }

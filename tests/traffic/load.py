@@ -103,13 +103,14 @@ class Load:
                 due += 1 / self._rate
                 time.sleep(max(0, due - time.monotonic()))
                 self.requests.append(Request(len(self.requests), kind, due))
-                senders.append(threading.Thread(target=self._send, args=[self.requests[-1]], daemon=True))
+                senders.append(threading.Thread(target=self.send, args=[self.requests[-1]], daemon=True))
                 senders[-1].start()
 
         for sender in senders:
             sender.join()
 
-    def _send(self, request: Request) -> None:
+    def send(self, request: Request) -> None:
+        """Sends a request, and writes the answer into it."""
         mode = "local" if self._site.is_plain else request.kind.mode
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._site.port, timeout=LIMIT)) as connection:
             try:

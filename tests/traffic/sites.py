@@ -40,10 +40,11 @@ class Node(Program):
 
     def __init__(self, home: Path, name: str, *arguments: str) -> None:
         super().__init__(home, name)
-        self.port = reserve_port()
-        ports = {"listen": self.port, "admin-listen": self.monitor}
-        if arguments[0] == "gateway":
-            ports |= {"admin-listen": reserve_port(), "monitor-listen": self.monitor}
+        is_gateway = arguments[0] == "gateway"
+        self.port, self.admin = reserve_port(), reserve_port() if is_gateway else self.monitor
+        ports = {"listen": self.port, "admin-listen": self.admin}
+        if is_gateway:
+            ports["monitor-listen"] = self.monitor
         self.arguments = [*arguments, *(f"--{option}=127.0.0.1:{port}" for option, port in ports.items())]
 
     def start(self) -> None:

@@ -1,0 +1,99 @@
+"""A site with a relay, light load and monitoring. All of Pactum's processes have their default settings."""
+
+import contextlib
+import json
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from runbooks.clients import Receiver
+from runbooks.programs import Answer, Relay, attempt, pactum
+from runbooks.servers import url
+from runbooks.support import until
+from traffic.load import Kind, Load, Request
+from traffic.sites import Node, Site
+
+from .monitoring import Monitoring
+
+#: Requests per second.
+RATE = 2
+
+#: Sales from this number on wait in their commit while the table `barrier` has a row.
+HELD = 1_000_000
+
+#: Each sale in `orders` publishes a message.
+TRIGGERS = f"""
+    CREATE FUNCTION announce() RETURNS trigger LANGUAGE plpgsql
+        AS $$BEGIN PERFORM pactum_participant.publish('parcels', 'sold', NEW.number::text); RETURN NULL; END$$;
+    CREATE TRIGGER announce AFTER INSERT ON sales FOR EACH ROW EXECUTE FUNCTION announce();
+    CREATE TABLE barrier ();
+    CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN WHILE EXISTS (SELECT FROM barrier) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NULL; END';
+    CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON sales INITIALLY DEFERRED
+        FOR EACH ROW WHEN (NEW.number >= {HELD}) EXECUTE FUNCTION hold()
+"""
+
+
+class Scene:
+    """`nodes` are the two coordinators. At the site `django`, they are inside the gateways."""
+
+    def __init__(self, site: str, home: Path) -> None:
+        self.site = Site(site, is_plain=False, home=home)
+        self.orders, self.stock, self.log = (self.site.servers[name] for name in ("orders", "stock", "log"))
+        self.nodes = [copy for copies in self.site.copies.values() for copy in copies if isinstance(copy, Node)]
+        self.load = Load(self.site, RATE, failed=None)
+
+        pactum("outbox", "install", f"--database={url(self.orders)}")
+        self.orders.sql(f"SET ROLE shop; {TRIGGERS}")
+        self.relay, self._receiver = Relay(home, "relay"), Receiver(set)
+        self.start_relay()
+
+        gateways = [node.monitor for node in self.nodes if node.monitor != node.admin]
+        targets = {7601: [node.admin for node in self.nodes], 7603: gateways, 7604: [self.relay.monitor]}
+        self.monitoring = Monitoring(home, targets)
+
+    def start_relay(self) -> None:
+        self.relay.start(f"--database={url(self.orders)}", f"--to={self._receiver.url}", f"--log={url(self.log)}")
+
+    def running_nodes(self) -> list[Node]:
+        return [node for node in self.nodes if node.process.poll() is None]
+
+    def restart_nodes(self) -> None:
+        """Stops both before it starts one, so that only the log and the participants remember anything."""
+        for node in self.nodes:
+            node.stop()
+        for node in self.nodes:
+            node.spawn(*node.arguments)
+            node.wait_live()
+
+    def ask(self, node: Node, *command: str) -> Answer:
+        return attempt(f"--server=http://127.0.0.1:{node.admin}", *command)
+
+    def problems(self, node: Node) -> list[dict[str, Any]]:
+        code, text = self.ask(node, "--output=json", "problem", "list")
+        assert code == 0, f"`problem list` at {node.name} exits with {code}: {text}"
+        return list(json.loads(text)["problems"])
+
+    def wait_for_sales(self) -> None:
+        """Waits until new requests of all kinds succeed."""
+        first, enough = len(self.load.requests), 16
+        until(
+            "the site sells",
+            lambda: [request.text for request in self.load.requests[first:] if request.status][-enough:],
+            lambda texts: texts == [""] * enough,
+        )
+
+    @contextlib.contextmanager
+    def committing(self, count: int) -> Iterator[list[str]]:
+        """During the block, so many sales are undecided. Yields their prepared branches in `stock`."""
+        self.orders.sql("INSERT INTO barrier DEFAULT VALUES")
+        kind = Kind("held", "atomic", "write-orders,write-stock")
+        for number in range(HELD, HELD + count):
+            threading.Thread(target=self.load.send, args=[Request(number, kind, time.monotonic())], daemon=True).start()
+
+        # The branches of the steady load are prepared only for a moment.
+        lasting = "SELECT gid FROM pg_prepared_xacts WHERE prepared < now() - interval '2 s'"
+        yield until("the sales are prepared", lambda: self.stock.sql(lasting), lambda found: len(found) == count)
+        self.orders.sql("DELETE FROM barrier")
