@@ -26,6 +26,7 @@ mod floor;
 mod heuristics;
 mod hold;
 mod listing;
+mod notes;
 
 pub use audit::{
     acts_that_a_dead_coordinator_had_begun_are_found, an_audit_entry_reads_back_with_all_that_it_says,
@@ -56,6 +57,7 @@ pub use listing::{
     relays_are_told_exactly_what_may_be_unfinished, two_branches_of_one_resource_stand_side_by_side,
     unfinished_ones_are_listed_in_pages_wherever_they_are_kept,
 };
+pub use notes::the_last_write_of_a_note_wins_and_a_removal_is_listed;
 
 use super::{DecisionLog, DecisionWriter, FinishUpdate, Proposal};
 
@@ -80,6 +82,7 @@ macro_rules! decision_log_contract {
             whoever_loses_gets_the_record_that_stands
             a_record_reads_back_with_all_that_it_says
             a_batch_may_hold_one_gid_twice
+            the_last_write_of_a_note_wins_and_a_removal_is_listed
             a_large_batch_is_answered_in_its_order
             commits_of_an_ended_incarnation_are_fenced_and_aborts_are_free
             at_and_under_the_floor_nothing_is_written_and_nothing_answered

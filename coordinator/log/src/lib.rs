@@ -59,6 +59,11 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// The name of the cluster: all coordinators on this log. Generated when the log was created.
     fn cluster(&self) -> &Cluster;
 
+    /// Where the log is, for operators; empty if that is not known.
+    fn location(&self) -> String {
+        self.servers().into_iter().map(|server| server.address).collect::<Vec<_>>().join(",")
+    }
+
     /// The servers of a log that is on several. The default is for all others, which have none to tell apart.
     fn servers(&self) -> Vec<ServerState> {
         Vec::new()
@@ -293,6 +298,23 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// After an error either all of it was written or nothing.
     async fn record_undecided(&self, add: &[UndecidedRecord], remove: &[Gid])
     -> Result<(), DecisionLogError>;
+
+    /// Reads all [notes]. `None` if this log keeps none, which is the default, or if this role may not use them.
+    ///
+    /// # Errors
+    /// The log could not be read.
+    async fn notes(&self) -> Result<Option<notes::Notes>, DecisionLogError> {
+        Ok(None)
+    }
+
+    /// Writes notes, if this log keeps any. Lazy, as [`record_finished`](Self::record_finished).
+    ///
+    /// # Errors
+    /// After an error some may have been written.
+    async fn write_notes(&self, changes: &notes::NoteChanges) -> Result<(), DecisionLogError> {
+        let _ = changes;
+        Ok(())
+    }
 
     /// Stores heuristic outcomes. They are kept below the floor too, until an operator forgets them. Repeatable; a
     /// later outcome of the same branch replaces the earlier one. Durable on return.
@@ -637,6 +659,7 @@ mod listing;
 pub mod log_url;
 pub mod majority;
 pub mod memory;
+pub mod notes;
 pub mod postgres;
 #[cfg(feature = "sqlite")]
 pub mod relocation;

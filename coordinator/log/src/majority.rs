@@ -63,6 +63,7 @@ use self::merging::by_transaction;
 use self::owners::Owners;
 use self::server::{Servers, Told};
 use self::writer::MajorityWriter;
+use super::notes::{self, NoteChanges, Notes};
 use super::postgres::{PostgresLog, PostgresLogOptions};
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
@@ -366,6 +367,20 @@ impl DecisionLog for MajorityLog {
 
     async fn list(&self, page: &ListPage) -> Result<Vec<StoredTransaction>, DecisionLogError> {
         operators::list(&self.servers, page).await
+    }
+
+    async fn notes(&self) -> Result<Option<Notes>, DecisionLogError> {
+        let ask = |server: Arc<PostgresLog>, _| async move { server.notes().await };
+        Ok(notes::newest(server::answers(self.servers.ask(ask).await?)))
+    }
+
+    async fn write_notes(&self, changes: &NoteChanges) -> Result<(), DecisionLogError> {
+        let changes = changes.clone();
+        let ask = move |server: Arc<PostgresLog>, _| {
+            let changes = changes.clone();
+            async move { server.write_notes(&changes).await }
+        };
+        self.servers.ask(ask).await.map(drop)
     }
 
     async fn record_undecided(

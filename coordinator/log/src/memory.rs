@@ -19,11 +19,13 @@ use async_trait::async_trait;
 use pactum_core::id::{BranchId, Cluster, Gid, Incarnation};
 use pactum_core::outcome::{Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::proof::History;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 pub use self::faults::MemoryFaults;
 use self::operators::Kept;
 use self::past::Past;
+use super::notes::{Note, NoteChanges, Notes, REMOVED_KEPT};
 use super::{
     AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
     HeuristicRecord, Hold, IncarnationView, ListPage, LogEventKind, LogStatus, LogView, NumberedCommit,
@@ -57,6 +59,8 @@ struct State {
     undecided: BTreeMap<Gid, (UndecidedRecord, SystemTime)>,
     heuristics: BTreeMap<(Gid, BranchId), Kept>,
     audit: Vec<AuditEntry>,
+    /// The content of each, and when it was written.
+    notes: BTreeMap<String, (Vec<u8>, Instant)>,
     past: Past,
 }
 
@@ -293,6 +297,20 @@ impl DecisionLog for MemoryLog {
         for gid in &update.remove_stragglers {
             state.stragglers.remove(gid);
         }
+        Ok(())
+    }
+
+    async fn notes(&self) -> Result<Option<Notes>, DecisionLogError> {
+        let note = |(name, (content, written)): (&String, &(Vec<u8>, Instant))| {
+            (name.clone(), Note { content: content.clone(), age: written.elapsed() })
+        };
+        Ok(Some(self.state()?.notes.iter().map(note).collect()))
+    }
+
+    async fn write_notes(&self, changes: &NoteChanges) -> Result<(), DecisionLogError> {
+        let notes = &mut self.state()?.notes;
+        notes.retain(|_, (content, written)| !content.is_empty() || written.elapsed() < REMOVED_KEPT);
+        notes.extend(changes.iter().map(|(name, content)| (name.clone(), (content.clone(), Instant::now()))));
         Ok(())
     }
 

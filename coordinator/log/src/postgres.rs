@@ -60,6 +60,7 @@ use self::migration::not_ready_if_denied;
 pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
 pub use self::options::PostgresLogOptions;
+use super::notes::{NoteChanges, Notes};
 pub use super::schema::Migrated;
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
@@ -162,6 +163,10 @@ impl DecisionLog for PostgresLog {
 
     fn is_declared_durable(&self) -> bool {
         self.is_declared_durable
+    }
+
+    fn location(&self) -> String {
+        self.server.hosts.to_string()
     }
 
     fn rival_primaries(&self) -> Option<String> {
@@ -327,6 +332,15 @@ impl DecisionLog for PostgresLog {
                 })
             })
             .await
+    }
+
+    async fn notes(&self) -> Result<Option<Notes>, DecisionLogError> {
+        self.lazy.run(|session| Box::pin(session.notes())).await
+    }
+
+    async fn write_notes(&self, changes: &NoteChanges) -> Result<(), DecisionLogError> {
+        let changes = changes.clone();
+        self.lazy.run(move |session| Box::pin(session.write_notes(changes))).await
     }
 
     async fn record_undecided(

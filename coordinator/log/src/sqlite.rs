@@ -25,6 +25,7 @@ mod heartbeat;
 mod heuristics;
 mod listing;
 mod moving;
+mod notes;
 mod rows;
 mod sql;
 mod undecided;
@@ -50,6 +51,7 @@ use self::file::{connect, lock, run_migrations};
 use self::rows::get;
 use self::values::{database, gids_text, json, millis, now};
 use self::writer::SqliteWriter;
+use super::notes::{NoteChanges, Notes};
 pub use super::schema::Migrated;
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
@@ -150,6 +152,7 @@ impl SqliteLog {
                 run_migrations(&mut connection).await?;
                 generation::advance(&mut connection, path).await?;
                 moving::arrive(&mut connection, path).await?;
+                notes::create(&mut connection).await?;
                 None
             };
             let cluster: String = sqlx::query_scalar("SELECT cluster FROM log_state")
@@ -355,6 +358,15 @@ impl DecisionLog for SqliteLog {
                 })
             })
             .await
+    }
+
+    async fn notes(&self) -> Result<Option<Notes>, DecisionLogError> {
+        self.inner.run(|connection| Box::pin(notes::read(connection))).await
+    }
+
+    async fn write_notes(&self, changes: &NoteChanges) -> Result<(), DecisionLogError> {
+        let changes = changes.clone();
+        self.inner.run(move |connection| Box::pin(notes::write(connection, changes))).await
     }
 
     async fn record_undecided(

@@ -23,7 +23,7 @@ macro_rules! time {
     };
 }
 
-/// All that moves. The generation and the addresses describe the file, and stay.
+/// All that moves. The generation and the addresses describe the file, and stay. So do the notes, which no outcome needs.
 pub(crate) const ALL: [Table; 8] = [
     Table {
         read: "SELECT json_array(cluster, floor, switches, absent_doubted) FROM log_state",

@@ -14,6 +14,7 @@ use super::connections::pooler;
 use super::connections::session::{Commits, Session};
 use super::history::moving;
 use super::member::seat;
+use super::operators::notes;
 use super::options::PostgresLogOptions;
 use super::sql;
 use crate::schema::{self, Migrated};
@@ -63,6 +64,7 @@ fn migrate_as(url: &str, is_member: bool) -> BoxFuture<'_, Result<Migrated, Deci
         // Applied steps do not prove that the tables still exist.
         session.try_write().await?;
         moving::migrate(&mut session.connection).await?;
+        notes::create(&mut session.connection).await?;
         Ok(migrated)
     })
 }
@@ -97,6 +99,7 @@ pub(super) async fn prepare(
     }
     if access != Access::Read {
         moving::prepare(&mut session.connection).await?;
+        notes::create(&mut session.connection).await?;
     }
     Ok(())
 }

@@ -3,4 +3,5 @@
 pub(super) mod audit;
 pub(super) mod heuristics;
 pub(super) mod listing;
+pub(super) mod notes;
 pub(super) mod undecided;

@@ -164,7 +164,7 @@ mod tests {
         drop(SqliteLog::open(&path).await.unwrap());
         let mut source = Source::open(&path).await.unwrap();
         let columns = "SELECT t.name, c.name FROM sqlite_schema AS t, pragma_table_info(t.name) AS c \
-                       WHERE t.type = 'table' AND t.name <> 'migrations' ORDER BY 1, 2";
+                       WHERE t.type = 'table' AND t.name NOT IN ('migrations', 'notes') ORDER BY 1, 2";
         let columns: Vec<(String, String)> =
             sqlx::query_as(columns).fetch_all(&mut source.connection).await.unwrap();
         let is_read = |table: &str, column: &str| {
