@@ -308,6 +308,11 @@ impl Drop for Detach {
             for resource in self.session.resources.keys() {
                 lifecycle.outages.may_be_absent(resource);
             }
+            // A coordinator that stops ends the streams itself.
+            if !lifecycle.is_draining() {
+                let remaining = |resource: &_| registry.sessions().of_resource(resource).count();
+                registry.departures.ended(&self.session, remaining);
+            }
             let lost = Lost {
                 shards: Arc::clone(shards),
                 registry: Arc::clone(registry),

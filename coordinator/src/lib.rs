@@ -44,6 +44,7 @@ mod newcomers;
 mod open;
 mod outages;
 mod outbox;
+mod problems;
 mod recovery;
 mod registry;
 mod reply;

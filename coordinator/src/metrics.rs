@@ -16,10 +16,12 @@
 //!
 //! `docs/metrics.md` lists all metrics; a test compares it with a scrape.
 
+mod aborts;
 mod exposition;
 mod health;
 mod histogram;
 mod history;
+mod problems;
 mod reloads;
 mod resources;
 pub(crate) mod scrape;
@@ -40,6 +42,7 @@ pub(crate) use resources::{Call, ResourceMeter};
 pub(crate) use shards::{Ended, Phase, ShardMeter};
 
 use crate::decision_log::writer::Meter;
+use aborts::Aborts;
 use histogram::Histogram;
 use resources::Resources;
 
@@ -70,6 +73,7 @@ struct Counted {
     /// When the first certificate expires, in seconds since 1970; the largest number if there is none.
     certificate_ends: AtomicU64,
     reloads: Reloads,
+    aborts: Aborts,
 }
 
 impl Default for Counted {
@@ -93,6 +97,7 @@ impl Default for Counted {
             overruled: Default::default(),
             certificate_ends: AtomicU64::new(u64::MAX),
             reloads: Reloads::default(),
+            aborts: Aborts::default(),
         }
     }
 }
@@ -225,6 +230,10 @@ impl Metrics {
     /// An operator ended a branch by hand, with this end.
     pub(crate) fn overruled(&self, end: Decision) {
         add(&self.0.overruled[usize::from(end == Decision::Abort)], 1);
+    }
+
+    pub(crate) fn aborts(&self) -> &Aborts {
+        &self.0.aborts
     }
 
     /// The files that are read again.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_core::outage::Outages;
@@ -42,11 +42,13 @@ struct Troubles {
 struct Trouble {
     problem: String,
     age: Duration,
+    /// For operators.
+    since: SystemTime,
 }
 
 impl Trouble {
     fn new(problem: &str) -> Self {
-        Self { problem: problem.to_owned(), age: Duration::ZERO }
+        Self { problem: problem.to_owned(), age: Duration::ZERO, since: SystemTime::now() }
     }
 }
 
@@ -102,7 +104,7 @@ impl OutageDetector {
     pub(crate) fn reported(&self, resource: ResourceName, instance: InstanceId, problem: Option<&str>) {
         let key = (resource, instance);
         if let (Some(problem), Some(repeated)) = (problem, self.troubles().reports.get_mut(&key)) {
-            *repeated = Trouble::new(problem);
+            *repeated = Trouble { since: repeated.since, ..Trouble::new(problem) };
             return;
         }
         self.change(|Troubles { reports, unreachable, .. }| {
@@ -112,6 +114,15 @@ impl OutageDetector {
                 reports.insert(key, Trouble::new(problem));
             }
         });
+    }
+
+    /// The resources that participants cannot reach: each participant, its words, and since when.
+    pub(crate) fn reports(&self) -> BTreeMap<ResourceName, Vec<(InstanceId, String, SystemTime)>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for ((resource, instance), report) in &self.troubles().reports {
+            all.entry(resource.clone()).or_default().push((*instance, report.problem.clone(), report.since));
+        }
+        all
     }
 
     /// A participant of the resource has left, or cannot attach. The next tick finds out whether another is attached.

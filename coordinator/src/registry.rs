@@ -1,5 +1,6 @@
 //! The attached sessions, by instance and by resource.
 
+mod departures;
 mod incidents;
 mod left_prepared;
 mod lock_waits;
@@ -14,6 +15,7 @@ use pactum_core::id::{Branch, InstanceId, ResourceName};
 use crate::error::ServiceError;
 use crate::session::Session;
 use crate::wire::Registration;
+use departures::Departures;
 use incidents::Incidents;
 use left_prepared::LeftPrepared;
 pub(crate) use lock_waits::LockWaited;
@@ -29,6 +31,7 @@ pub(crate) struct Registry {
     pub(crate) lock_waits: LockWaits,
     pub(crate) reported: Reported,
     pub(crate) incidents: Incidents,
+    pub(crate) departures: Departures,
     participants_max: usize,
 }
 
@@ -286,6 +289,7 @@ impl Registry {
             lock_waits: LockWaits::default(),
             reported: Reported::default(),
             incidents: Incidents::default(),
+            departures: Departures::default(),
             participants_max,
         }
     }

@@ -38,7 +38,7 @@ use crate::metrics::{History, Metrics, not_ready};
 use crate::outages::OutageDetector;
 use crate::recovery::{Keeper, Takeover, complete_for_ever, forget_for_ever};
 use crate::registry::Registry;
-use crate::service::admin::Latest;
+use crate::service::admin::{Admin, Latest};
 use crate::service::snapshots::Readers;
 use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
@@ -123,6 +123,7 @@ pub async fn serve<L: Listener>(
 /// One running coordinator. Dropping it stops it as a crash would.
 pub struct Coordinator {
     parts: Parts,
+    operators: Admin,
     ports: Ports,
     config: Config,
 }
@@ -280,13 +281,14 @@ impl Coordinator {
 
         let (health, health_service) = tonic_health::server::health_reporter();
         let (membership, members) = tokio::sync::watch::channel(None);
+        let address = public.as_ref().map(|_| advertised(&config, addresses.public));
         let keeper = Keeper {
             journal: parts.journal.clone(),
             shards: Arc::clone(&parts.shards),
             lifecycle: Arc::clone(&parts.lifecycle),
             observer: config.observer.clone(),
             metrics: parts.metrics.clone(),
-            address: public.as_ref().map(|_| advertised(&config, addresses.public)).unwrap_or_default(),
+            address: address.clone().unwrap_or_default(),
             serves: public.is_some(),
             heartbeat: config.heartbeat,
             lease: config.lease,
@@ -311,7 +313,8 @@ impl Coordinator {
         let reporting = parts.tasks.outlasting_failure();
         reporting.spawn(report_health(Arc::clone(&parts.lifecycle), health));
 
-        let operators = parts.admin(&config);
+        let operators = parts.admin(&config, address);
+        parts.tasks.spawn(operators.clone().keep_notes(config.heartbeat));
         parts.tasks.spawn(complete_for_ever(operators.clone(), members, config.lease));
         let known = identities.as_ref().filter(|_| config.identities.is_some());
         let server = Server {
@@ -329,7 +332,7 @@ impl Coordinator {
             let gate = ports::gate(&config, addresses.admin, identities.clone());
             let others = crate::metrics::scrape::routes(parts.monitoring(), operators.clone());
             let server = Server { tasks: &reporting, ..server };
-            addresses.serve_operators(&server, socket, gate, operators, others)?;
+            addresses.serve_operators(&server, socket, gate, operators.clone(), others)?;
         }
         let log = parts.journal.log.kind();
         let shown = |address: SocketAddr| (address.port() != 0).then(|| tracing::field::display(address));
@@ -339,7 +342,7 @@ impl Coordinator {
             log,
             "coordinator started"
         );
-        Ok(Self { parts, ports: addresses, config })
+        Ok(Self { parts, operators, ports: addresses, config })
     }
 
     /// The address for applications and participants. `0.0.0.0:0` if there is [none](Self::embed).
@@ -450,6 +453,7 @@ impl Coordinator {
             if let Err(error) = journal.finisher.shut_down().await {
                 tracing::warn!(error = %chain(&error), "the last end records were not written");
             }
+            self.operators.remove_own_note().await;
             let Some(incarnation) = self.parts.lifecycle.own() else { return };
             if let Err(error) = journal.log.end_incarnation(incarnation).await {
                 tracing::warn!(error = %chain(&error), "other coordinators must wait until our lease expires");

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_proto::features;
-use pactum_proto::v1::Feature;
+use pactum_proto::settings::{DATABASE_HOST, PROCESS};
+use pactum_proto::v1::{self, Feature};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::caller::Caller;
 use crate::error::ServiceError;
 use crate::metrics::{Metrics, Reject};
 use crate::outbox::{BATCH_MESSAGES_MAX, NotTaken, Outbox};
+use crate::problems::kind::{host_of, plain_name};
+use crate::problems::note::Attached;
 use crate::wire::{self, Hello, Refused, Registration, ToParticipant};
 
 /// One attached participant.
@@ -25,6 +28,8 @@ pub(crate) struct Session {
     /// Who opened the stream; `None` without identities.
     pub(crate) caller: Option<Caller>,
     pub(crate) attached_at: Instant,
+    /// The same by the calendar.
+    attached_since: SystemTime,
     pub(crate) outbox: Outbox<ToParticipant>,
     features: Vec<i32>,
     /// The number of its refused messages.
@@ -55,6 +60,7 @@ impl Session {
             peer,
             caller,
             attached_at: Instant::now(),
+            attached_since: SystemTime::now(),
             outbox,
             features: hello.features.clone(),
             refused: AtomicU64::new(0),
@@ -64,6 +70,34 @@ impl Session {
             ended: CancellationToken::new(),
             gone: CancellationToken::new(),
         }
+    }
+
+    /// Its process, for operators.
+    pub(crate) fn node(&self) -> v1::Node {
+        let process = self.resources.values().find_map(|registration| registration.settings.get(PROCESS));
+        let name = plain_name(process.unwrap_or(&self.peer));
+        v1::Node {
+            host: host_of(&name),
+            name,
+            role: "participant".to_owned(),
+            version: self.version.replace(char::is_control, " "),
+            since: Some(self.attached_since.into()),
+            ..v1::Node::default()
+        }
+    }
+
+    /// Its resources, for operators.
+    pub(crate) fn attached(&self) -> impl Iterator<Item = Attached> {
+        self.resources.iter().map(|(resource, registration)| Attached {
+            instance: self.instance.as_uuid().as_bytes().to_vec(),
+            resource: resource.to_string(),
+            database_host: registration
+                .settings
+                .get(DATABASE_HOST)
+                .map(|host| plain_name(host))
+                .unwrap_or_default(),
+            node: self.node(),
+        })
     }
 
     /// Puts a message into the outbox. Returns whether it was taken. If not, the participant will certainly not get it.

@@ -64,18 +64,24 @@ impl Call {
 /// The metrics of one resource.
 #[derive(Debug)]
 pub(crate) struct ResourceMeter {
+    pub(crate) name: Arc<str>,
     calls: [AtomicU64; Call::ALL.len()],
     /// Branches that were sent a decision and have not ended.
     unfinished: AtomicI64,
 }
 
-impl Default for ResourceMeter {
-    fn default() -> Self {
-        Self { calls: [const { AtomicU64::new(0) }; Call::ALL.len()], unfinished: AtomicI64::new(0) }
-    }
-}
-
 impl ResourceMeter {
+    fn new(name: &Arc<str>) -> Arc<Self> {
+        let calls = [const { AtomicU64::new(0) }; Call::ALL.len()];
+        Arc::new(Self { name: Arc::clone(name), calls, unfinished: AtomicI64::new(0) })
+    }
+
+    /// How many branches were prepared, or have committed in one phase.
+    pub(super) fn successes(&self) -> u64 {
+        let count = |call: Call| self.calls[call as usize].load(Ordering::Relaxed);
+        count(Call::PrepareCommit) + count(Call::RegisterCommitted)
+    }
+
     pub(crate) fn count(&self, call: Call) {
         add(&self.calls[call as usize], 1);
     }
@@ -114,7 +120,7 @@ impl Resources {
         }
         let mut meters = self.0.write().unwrap_or_else(PoisonError::into_inner);
         let name = if meters.len() < RESOURCES_MAX || meters.contains_key(name) { name } else { OTHER };
-        Arc::clone(meters.entry(name.into()).or_default())
+        Arc::clone(meters.entry(name.into()).or_insert_with_key(ResourceMeter::new))
     }
 
     pub(super) fn all(&self) -> BTreeMap<Arc<str>, Arc<ResourceMeter>> {

@@ -17,7 +17,7 @@ use super::exposition::{self, Page};
 use super::health::{self, Report};
 use super::histogram::{Histogram, to_float};
 use super::shards::{ABORTS, Ended, Phase};
-use super::{Metrics, Shed, waiting};
+use super::{Metrics, Shed, problems, waiting};
 use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::registry::Registry;
@@ -108,7 +108,8 @@ impl Collector for Monitoring {
         let mut page = Page(encoder);
         self.transactions(&mut page)?;
         if let Some(latest) = self.latest.last() {
-            waiting::write(&latest, &mut page)?;
+            problems::write(&latest.problems, &mut page)?;
+            latest.waiting.iter().try_for_each(|waiting| waiting::write(waiting, &mut page))?;
         }
         self.resources(&mut page)?;
         self.log(&mut page)?;

@@ -67,6 +67,10 @@ fn place(reason: &AbortReason) -> usize {
     if reason.is_deadlock() { ABORTS.len() - 1 } else { reason.kind as usize }
 }
 
+pub(super) fn label(reason: &AbortReason) -> &'static str {
+    ABORTS[place(reason)].1
+}
+
 /// No transaction is in doubt.
 const NONE: u64 = u64::MAX;
 

@@ -1,12 +1,17 @@
-//! Past events that may have left wrong rows in a database. Nothing waits for them, so they are listed for a fixed time.
+//! Past events that may have left wrong rows in a database. Each becomes a mark in the log, and so a problem until an operator
+//! dismisses it. Among the things that wait, it is listed for an hour at most.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pactum_core::id::{ResourceName, TransactionId};
+use pactum_core::id::{Gid, ResourceName, TransactionId};
 use pactum_proto::v1;
 use tokio::time::Instant;
+
+use crate::problems::kind::ROWS_SUSPECT;
+use crate::problems::list::causes::began;
+use crate::problems::note::MARK;
 
 /// Long enough for a monitor that runs `pactum check` seldom, and for the person whom it calls.
 const LISTED_FOR: Duration = Duration::from_hours(1);
@@ -15,7 +20,11 @@ const INCIDENTS_MAX: usize = 1024;
 
 /// The newest incident of each resource and source, with the time until which it is listed. Logs and metrics have the others.
 #[derive(Debug, Default)]
-pub(crate) struct Incidents(Mutex<Listed>);
+pub(crate) struct Incidents {
+    listed: Mutex<Listed>,
+    /// The marks that are not in the log yet, by the name of their note.
+    unmarked: Mutex<BTreeMap<String, v1::Problem>>,
+}
 
 type Listed = BTreeMap<(ResourceName, Source), (Instant, v1::Waiting)>;
 
@@ -31,6 +40,7 @@ impl Incidents {
         let incident = v1::Waiting {
             kind: v1::ReportKind::Database.into(),
             concern: v1::Concern::Warning.into(),
+            id: Some(id.into()),
             resources: vec![resource.to_string()],
             count: 1,
             text: format!(
@@ -51,6 +61,8 @@ impl Incidents {
     }
 
     fn keep(&self, key: (ResourceName, Source), incident: v1::Waiting) {
+        self.mark(&key.0, &incident);
+
         let age = incident.age.and_then(|age| age.try_into().ok()).unwrap_or_default();
         let until = Instant::now() + LISTED_FOR.saturating_sub(age);
         let mut all = self.listed();
@@ -61,12 +73,38 @@ impl Incidents {
         }
     }
 
+    fn mark(&self, resource: &ResourceName, incident: &v1::Waiting) {
+        let Some(gid) = incident.id.as_ref().and_then(|id| Gid::from_slice(&id.gid).ok()) else { return };
+        let mark = v1::Problem {
+            since: Some(began(incident).into()),
+            transactions_affected: 1,
+            transactions: vec![v1::AffectedTransaction { id: incident.id.clone(), ..Default::default() }],
+            ..ROWS_SUSPECT.at(resource.as_str(), &incident.text)
+        };
+        let mut unmarked = self.unmarked.lock().unwrap_or_else(PoisonError::into_inner);
+        if unmarked.len() < INCIDENTS_MAX {
+            unmarked.insert(format!("{MARK}{}/{gid}", mark.id), mark);
+        }
+    }
+
+    pub(crate) fn unmarked(&self) -> BTreeMap<String, v1::Problem> {
+        self.unmarked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// These are in the log now.
+    pub(crate) fn marked(&self, marked: &BTreeMap<String, v1::Problem>) {
+        self.unmarked
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|name, _| !marked.contains_key(name));
+    }
+
     pub(crate) fn current(&self) -> Vec<v1::Waiting> {
         self.listed().values().map(|(_, incident)| incident.clone()).collect()
     }
 
     fn listed(&self) -> MutexGuard<'_, Listed> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         all.retain(|_, (until, _)| now < *until);
         all

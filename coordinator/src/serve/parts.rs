@@ -32,7 +32,7 @@ use crate::metrics::{History, Metrics, not_ready};
 use crate::outbox::{BATCH_MESSAGES_MAX, OutboxLimits};
 use crate::registry::Registry;
 use crate::service::UNARY_BYTES_MAX;
-use crate::service::admin::{Admin, Latest, Trail};
+use crate::service::admin::{Admin, Latest, NoteKeeper, Trail};
 use crate::service::decisions::Decisions;
 use crate::service::participants::Participants;
 use crate::service::pipeline::PipelineContext;
@@ -159,8 +159,14 @@ impl Parts {
         }
     }
 
-    /// The service for operators.
-    pub(super) fn admin(&self, config: &Config) -> Admin {
+    /// The service for operators. `address` is where applications reach this coordinator; `None` inside a service.
+    pub(super) fn admin(&self, config: &Config, address: Option<String>) -> Admin {
+        let settings = config.settings();
+        let role = match address {
+            _ if settings.iter().any(|setting| setting.key == "gateway.databases") => "gateway",
+            Some(_) => "coordinator",
+            None => "embedded",
+        };
         Admin {
             shards: Arc::clone(&self.shards),
             registry: Arc::clone(&self.registry),
@@ -170,7 +176,12 @@ impl Parts {
             trail: Trail::new(Arc::clone(&self.journal.log), self.tasks.clone()),
             transactions: self.transactions(config),
             latest: self.latest.clone(),
-            settings: config.settings().into(),
+            notes: Arc::new(NoteKeeper::new(
+                Arc::clone(&self.journal.log),
+                role,
+                address.unwrap_or_default(),
+            )),
+            settings: settings.into(),
             tasks: self.tasks.clone(),
             history: self.history.clone(),
             metrics: self.metrics.clone(),

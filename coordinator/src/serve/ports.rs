@@ -12,6 +12,7 @@ use pactum_access::identities::Identities;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::admin_service_server::AdminServiceServer;
+use pactum_proto::v1::problems_service_server::ProblemsServiceServer;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -120,11 +121,14 @@ impl Ports {
     ) -> Result<(), ServeError> {
         #[cfg(feature = "console")]
         let pages = Arc::new(admin.clone());
+        let problems = ProblemsServiceServer::new(admin.clone()).max_decoding_message_size(UNARY_BYTES_MAX);
         let operators = AdminServiceServer::new(admin).max_decoding_message_size(UNARY_BYTES_MAX);
-        let routes = Routes::new(operators).add_service(server.health.clone());
+        let routes = Routes::new(operators).add_service(problems).add_service(server.health.clone());
         let routes = with_reflection(routes)?;
         #[cfg(feature = "console")]
-        let routes = pactum_console::Console::new(pages, gate, self.let_go.clone()).mount(routes, others);
+        let routes = pactum_console::Console::new(pages.clone(), gate, self.let_go.clone())
+            .with_problems(pages)
+            .mount(routes, others);
         #[cfg(not(feature = "console"))]
         let routes = Arc::new(gate).mount(routes, others, no_pages());
         let hardened = hardened(server.config).add_routes(routes);

@@ -13,7 +13,9 @@ mod find;
 mod heuristics;
 mod info;
 mod log_status;
+mod notes;
 mod participants;
+mod problems;
 mod show;
 pub(crate) mod waiting;
 mod watch;
@@ -39,6 +41,7 @@ use crate::shard::Shards;
 use crate::tasks::Tasks;
 pub(crate) use act::Trail;
 use find::Listing;
+pub(crate) use notes::NoteKeeper;
 pub(crate) use waiting::Latest;
 
 #[derive(Clone, Debug)]
@@ -52,6 +55,7 @@ pub(crate) struct Admin {
     /// The service for applications. Operators' checks use it as an application would.
     pub(crate) transactions: Transactions,
     pub(crate) latest: Latest,
+    pub(crate) notes: Arc<NoteKeeper>,
     pub(crate) settings: Arc<[Setting]>,
     pub(crate) tasks: Tasks,
     pub(crate) history: History,
@@ -85,11 +89,20 @@ impl AdminService for Admin {
         request: Request<v1::InspectTransactionRequest>,
     ) -> Result<Response<v1::InspectTransactionResponse>, Status> {
         let v1::InspectTransactionRequest { gid, examine } = request.into_inner();
-        let found = self.find(&gid).await?;
+        let found = match self.find(&gid).await {
+            // An abort has no record, so only its coordinator knows it.
+            Err(error @ ServiceError::NoTransaction { .. }) => {
+                let transaction = self.driven_elsewhere_as(&gid).await.ok_or(error)?;
+                return Ok(Response::new(v1::InspectTransactionResponse { transaction: Some(transaction) }));
+            }
+            found => found?,
+        };
         let mut transaction =
             if examine { self.examined(&found).await } else { self.shown_one(&found).await };
         let steps = self.shards.steps(found.id().gid).await?;
-        transaction.steps = steps.into_iter().map(show::step).collect();
+        if !steps.is_empty() {
+            transaction.steps = steps.into_iter().map(show::step).collect();
+        }
         transaction.steps.extend(blocked::step(&found, &transaction, examine));
         Ok(Response::new(v1::InspectTransactionResponse { transaction: Some(transaction) }))
     }
@@ -108,8 +121,9 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::GetWaitingRequest>,
     ) -> Result<Response<v1::GetWaitingResponse>, Status> {
-        let waiting = self.waiting(request.into_inner()).await;
-        Ok(Response::new(v1::GetWaitingResponse::clone(&waiting)))
+        let v1::GetWaitingRequest { try_commit, look_anew } = request.into_inner();
+        let overview = self.overview(v1::GetOverviewRequest { try_commit, look_anew }).await;
+        Ok(Response::new(overview.waiting.clone().unwrap_or_default()))
     }
 
     async fn get_config(

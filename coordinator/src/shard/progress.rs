@@ -21,7 +21,7 @@ use pactum_core::coordinator::{Event, RegisterAnswer, RequestId};
 use pactum_core::id::{Branch, BranchId, Gid, ResourceName, TransactionId};
 use pactum_core::outcome::{BranchOutcome, Decision, HeuristicOutcome, ProposalResult};
 use pactum_core::time::Timestamp;
-use pactum_core::vote::Vote;
+use pactum_core::vote::{AbortReason, Vote};
 use smallvec::SmallVec;
 
 use super::history::{Detail, History, Kind, PastStep};
@@ -47,6 +47,10 @@ pub(crate) struct TransactionProgress {
     meter: Arc<ShardMeter>,
     metrics: Metrics,
     spans: Spans,
+    /// Apart from `open`, so that a step costs no second look-up while nothing is traced.
+    traced: HashMap<Gid, Traced, RandomState>,
+    /// The entries of `traced` from the present batch, whose transactions may not be open.
+    newly_traced: Vec<Gid>,
     /// The quickest commit since the last call of `quickest_commit`.
     quickest: Option<Duration>,
     /// Transactions that wait for votes.
@@ -78,8 +82,8 @@ struct Progress {
     /// The second since the origin at which it became in doubt.
     in_doubt: Option<u64>,
     branches: SmallVec<[Asked; 2]>,
-    /// Set if it is traced.
-    traced: Option<Box<Traced>>,
+    /// The resource of the branch that has voted no, or that could not be asked for its vote.
+    failed_at: Option<Arc<ResourceMeter>>,
 }
 
 /// A branch that has received a message and has not ended.
@@ -104,7 +108,7 @@ impl Progress {
             counted: false,
             in_doubt: None,
             branches: SmallVec::new(),
-            traced: None,
+            failed_at: None,
         }
     }
 
@@ -163,6 +167,8 @@ impl TransactionProgress {
             meter: metrics.of_shard(),
             metrics: metrics.clone(),
             spans: Spans::new(tracer, now),
+            traced: HashMap::default(),
+            newly_traced: Vec::new(),
             quickest: None,
             voting: 0,
         }
@@ -223,16 +229,6 @@ impl TransactionProgress {
         }
     }
 
-    /// Calls `tell` if the transaction is traced.
-    fn trace(&mut self, gid: Gid, tell: impl FnOnce(&mut Traced, &Spans)) {
-        if self.spans.tracer.is_on()
-            && let Some(progress) = self.open.get_mut(&gid)
-            && let Some(traced) = &mut progress.traced
-        {
-            tell(traced, &self.spans);
-        }
-    }
-
     // ---- events ------------------------------------------------------------------------------------
 
     /// Records an event before the core gets it.
@@ -248,6 +244,9 @@ impl TransactionProgress {
                     }
                 };
                 self.count(&branch.resource, call);
+                if let Vote::Abort(reason) = vote {
+                    self.voted_no(id.gid, &branch.resource, reason);
+                }
                 // After its vote a branch keeps its locks until it learns the decision.
                 if call == Call::PrepareCommit
                     && let Some(progress) = self.open.get_mut(&id.gid)
@@ -266,16 +265,12 @@ impl TransactionProgress {
                 self.branch_failed(id.gid, branch.id, error, now);
             }
             Event::PrepareNotSent { id, branch } => {
-                let asked = self.open.get(&id.gid).and_then(|progress| progress.asked(*branch));
-                if let Some(Asked { meter, attempt, .. }) = asked {
-                    meter.count(Call::PrepareNotAttached);
-                    if attempt.is_power_of_two() {
-                        let detail = Detail::Plain("no instance that can prepare it is attached");
-                        self.note(id.gid, Kind::Failed, Some(*branch), detail, now);
-                    }
-                }
+                self.prepare_not_sent(id.gid, *branch, now);
             }
             Event::RegisterAnswered { id, branch, answer } => {
+                if let RegisterAnswer::Aborted(reason) = answer {
+                    self.voted_no(id.gid, &branch.resource, reason);
+                }
                 self.register_answered(id.gid, branch.id, answer, now);
             }
             Event::ProposalAnswered { id, proposed, result } => {
@@ -285,10 +280,10 @@ impl TransactionProgress {
                 self.enlisting.push_back((*request, id.gid, branch.clone()));
             }
             Event::InquiryReceived { branch, .. } => self.count(&branch.resource, Call::Inquiry),
-            Event::BeginRequested { .. }
-            | Event::CommitRequested { .. }
-            | Event::SubmitRequested { .. }
-            | Event::AbortRequested { .. }
+            Event::BeginRequested { id, details, .. }
+            | Event::CommitRequested { id, details, .. }
+            | Event::SubmitRequested { id, details, .. } => self.trace_beneath(id.gid, &details.traceparent),
+            Event::AbortRequested { .. }
             | Event::VoteRefused { .. }
             | Event::OutcomeRequested { .. }
             | Event::ResolveRequested { .. }
@@ -303,6 +298,32 @@ impl TransactionProgress {
             | Event::IncarnationEnded
             | Event::IncarnationStarted { .. }
             | Event::FloorRaised { .. } => {}
+        }
+    }
+
+    fn voted_no(&mut self, gid: Gid, resource: &ResourceName, reason: &AbortReason) {
+        let meter = Self::meter_of(&mut self.meters, &self.metrics, resource);
+        let progress = self.open.get_mut(&gid);
+        // A vote can be repeated, and after an abort each branch may vote no.
+        if progress.as_ref().is_some_and(|progress| progress.stage == Stage::Aborting) {
+            return;
+        }
+
+        self.metrics.aborts().voted_no(reason, &meter);
+        if let Some(progress) = progress {
+            progress.failed_at = Some(meter);
+        }
+    }
+
+    fn prepare_not_sent(&mut self, gid: Gid, branch: BranchId, now: Timestamp) {
+        let Some(progress) = self.open.get_mut(&gid) else { return };
+        let Some(Asked { meter, attempt, .. }) = progress.asked(branch) else { return };
+        let (meter, attempt) = (Arc::clone(meter), *attempt);
+        meter.count(Call::PrepareNotAttached);
+        progress.failed_at = Some(meter);
+        if attempt.is_power_of_two() {
+            let detail = Detail::Plain("no instance that can prepare it is attached");
+            self.note(gid, Kind::Failed, Some(branch), detail, now);
         }
     }
 

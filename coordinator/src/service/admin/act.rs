@@ -21,6 +21,7 @@ mod forget;
 mod found;
 mod gather;
 mod given;
+mod on_problem;
 mod overrule;
 mod perform;
 mod plan;
@@ -139,7 +140,7 @@ impl Admin {
         request: Request<v1::PerformActRequest>,
     ) -> Result<v1::PerformActResponse, ServiceError> {
         self.lifecycle.serves()?;
-        let caller = caller(&request)?;
+        let caller = caller(&request, &request.get_ref().who)?;
         let request = request.into_inner();
         let act = Act::try_from(request.act.unwrap_or_default())?;
         let reason = reason(&request.reason)?;
@@ -153,8 +154,8 @@ impl Admin {
 }
 
 /// The caller of a request. Viewers are refused.
-fn caller(request: &Request<v1::PerformActRequest>) -> Result<Caller, ServiceError> {
-    let said = request.get_ref().who.trim();
+fn caller<T>(request: &Request<T>, said: &str) -> Result<Caller, ServiceError> {
+    let said = said.trim();
     if said.len() > WHO_BYTES_MAX || said.contains('\0') {
         return Err(ServiceError::malformed("who", "at most 128 bytes are allowed, and no zero byte"));
     }
@@ -188,9 +189,8 @@ fn reason(given: &str) -> Result<String, ServiceError> {
 mod tests {
     use super::*;
 
-    fn request(operator: Option<Operator>, who: &str) -> Request<v1::PerformActRequest> {
-        let mut request =
-            Request::new(v1::PerformActRequest { who: who.to_owned(), ..v1::PerformActRequest::default() });
+    fn request(operator: Option<Operator>) -> Request<()> {
+        let mut request = Request::new(());
         if let Some(operator) = operator {
             request.extensions_mut().insert(operator);
         }
@@ -203,17 +203,17 @@ mod tests {
 
     #[test]
     fn a_viewer_may_not_act_whatever_he_says_of_himself() {
-        let refused = caller(&request(Some(operator(Some("vera"), Role::Viewer)), "root")).unwrap_err();
+        let refused = caller(&request(Some(operator(Some("vera"), Role::Viewer))), "root").unwrap_err();
         assert!(matches!(refused, ServiceError::Act { code: ErrorCode::PermissionDenied, .. }), "{refused}");
     }
 
     #[test]
     fn a_token_says_who_acts_and_without_one_the_caller_does() {
-        let named = caller(&request(Some(operator(Some("olga"), Role::Operator)), "root")).unwrap();
+        let named = caller(&request(Some(operator(Some("olga"), Role::Operator))), "root").unwrap();
         assert_eq!((named.who.as_str(), named.origin.as_str()), ("olga", "10.0.0.9:4711 console"));
-        let unnamed = caller(&request(Some(operator(None, Role::Operator)), " otto ")).unwrap();
+        let unnamed = caller(&request(Some(operator(None, Role::Operator))), " otto ").unwrap();
         assert_eq!(unnamed.who, "otto");
-        let nobody = caller(&request(None, "")).unwrap();
+        let nobody = caller(&request(None), "").unwrap();
         assert_eq!((nobody.who.as_str(), nobody.origin.as_str()), ("unnamed", "grpc"));
     }
 }

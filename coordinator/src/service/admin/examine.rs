@@ -18,13 +18,14 @@ impl Admin {
     /// The transactions for display, in the same order.
     pub(super) async fn shown(&self, found: &[Found]) -> Vec<v1::Transaction> {
         let around = self.surroundings(found).await;
-        found.iter().map(|found| show::transaction(found, &around)).collect()
+        let mut shown: Vec<_> = found.iter().map(|found| show::transaction(found, &around)).collect();
+        self.add_progress_elsewhere(found, &mut shown).await;
+        shown
     }
 
     /// One transaction for display.
     pub(super) async fn shown_one(&self, found: &Found) -> v1::Transaction {
-        let around = self.surroundings(std::slice::from_ref(found)).await;
-        show::transaction(found, &around)
+        self.shown(std::slice::from_ref(found)).await.pop().unwrap_or_default()
     }
 
     /// One transaction for display, with the reports of its databases. All resources are asked at once. A branch
@@ -34,6 +35,7 @@ impl Admin {
         let mut shown = show::transaction(found, &around);
         self.examine(found, &mut shown.branches).await;
         shown.waits_for = Waits::of(found, &shown.branches, &around).to_string();
+        self.add_progress_elsewhere(std::slice::from_ref(found), std::slice::from_mut(&mut shown)).await;
         shown
     }
 

@@ -1,9 +1,9 @@
-//! What waits, since when, for whom, and how urgent it is. `pactum status`, `check` and `doctor`, the metrics and the
-//! console's first page all show this result.
+//! A *look*: finds out what waits, since when and for whom. With the notes of the other coordinators, that gives the
+//! [problems](crate::problems) of the cluster.
 //!
 //! ```text
 //!  participants: what is prepared ─┐
-//!  shards and log: what is in doubt├─▶ Facts ─▶ judge (pure) ─▶ GetWaitingResponse ─▶ Latest ─▶ metrics
+//!  shards and log: what is in doubt├─▶ Facts ─▶ judge (pure) ─▶ what waits ─▶ overview ─▶ Latest
 //!  log: heuristic outcomes ────────┘
 //! ```
 //!
@@ -13,6 +13,7 @@
 mod in_doubt;
 pub(crate) mod judge;
 mod latest;
+mod overview;
 mod words;
 
 use std::collections::BTreeMap;
@@ -26,11 +27,14 @@ use pactum_proto::v1;
 use pactum_timers::coordinator::{LOG_PATIENCE, NAMES_PATIENCE, TRIAL_TIMEOUT};
 use tonic::{Code, Request, Status};
 
+use super::blocked::Blocked;
 use super::{Admin, branches};
 use crate::decision_log::StoredHeuristic;
 use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
 use crate::metrics::not_ready;
+use crate::problems::kind::ROWS_SUSPECT;
+use crate::problems::note::Cluster;
 use crate::wire::FINDINGS_MAX;
 use in_doubt::InDoubt;
 pub(crate) use latest::Latest;
@@ -59,6 +63,10 @@ struct Facts {
     rival_primaries: Option<String>,
     /// The problems of databases and outboxes.
     reported: Vec<v1::Waiting>,
+    /// Recent events that may have left wrong rows.
+    incidents: Vec<v1::Waiting>,
+    /// What the notes in the log say.
+    cluster: Cluster,
     in_doubt: InDoubt,
     /// Resources without a participant that may hold branches of aborted transactions: how many, and for how long.
     left_prepared: Vec<(ResourceName, u64, Duration)>,
@@ -74,8 +82,8 @@ struct Facts {
 }
 
 impl Admin {
-    /// What waits.
-    pub(super) async fn waiting(&self, request: v1::GetWaitingRequest) -> Arc<v1::GetWaitingResponse> {
+    /// The state of the cluster.
+    pub(super) async fn overview(&self, request: v1::GetOverviewRequest) -> Arc<v1::GetOverviewResponse> {
         if request.try_commit {
             let begun = tokio::time::Instant::now();
             let (mut facts, tried) = tokio::join!(self.facts_now(), self.tried());
@@ -85,15 +93,21 @@ impl Admin {
                 Err(NotCommitted::Failed(why)) if facts.not_ready.is_empty() => facts.not_ready.push(why),
                 Err(NotCommitted::Failed(_)) | Ok(()) => {}
             }
-            return self.latest.keep(judge::judge(&facts), begun);
+            return self.latest.keep(self.overview_of(&facts), begun);
         }
         let wanted = if request.look_anew { Wanted::New } else { Wanted::Recent };
-        self.latest.current(wanted, async || judge::judge(&self.facts_now().await)).await
+        self.latest.current(wanted, async || self.overview_of(&self.facts_now().await)).await
     }
 
     /// Updates the answer for a scrape.
     pub(crate) async fn refresh_waiting(&self) {
-        self.waiting(v1::GetWaitingRequest::default()).await;
+        self.overview(v1::GetOverviewRequest::default()).await;
+    }
+
+    /// Looks now. Also returns the branch to unblock for each transaction that has one, and the notes.
+    pub(super) async fn problems_now(&self) -> (Vec<v1::Problem>, BTreeMap<Gid, Blocked>, Cluster) {
+        let facts = self.facts_now().await;
+        (self.overview_of(&facts).problems, facts.in_doubt.blocked, facts.cluster)
     }
 
     /// Asks all sources. The participants come first, so that a branch that ends meanwhile is still found, open in its
@@ -114,9 +128,10 @@ impl Admin {
             left_prepared: self.left_prepared(&answers, asked_at),
             ..Facts::default()
         };
-        facts.reported.extend(self.registry.incidents.current());
+        let incidents = self.registry.incidents.current();
         // All at once, and with a time limit: if the log hangs, people must still see the rest.
-        let (prepared, listed, heuristics) = tokio::join!(
+        let (cluster, prepared, listed, heuristics) = tokio::join!(
+            self.exchange_notes(Duration::ZERO),
             in_time("state of the prepared branches", self.with_verdicts(answers.clone())),
             in_time("open transactions of other coordinators", self.unfinished()),
             in_time("heuristic outcomes", async {
@@ -124,6 +139,8 @@ impl Admin {
                 kept.map_err(|error| ServiceError::LogFailed { why: chain(&error) })
             }),
         );
+        facts.incidents = self.undismissed(incidents, &cluster);
+        facts.cluster = cluster;
         facts.prepared = prepared.unwrap_or_else(|why| {
             facts.unread.push(why);
             branches::without_verdicts(&answers)
@@ -141,6 +158,16 @@ impl Admin {
         });
         facts.names = self.names(&facts.heuristics).await;
         facts
+    }
+
+    /// The incidents at resources that still have a mark, in the log or on its way there.
+    fn undismissed(&self, mut incidents: Vec<v1::Waiting>, cluster: &Cluster) -> Vec<v1::Waiting> {
+        let unmarked = self.registry.incidents.unmarked();
+        let marks = || cluster.marks.iter().map(|mark| &mark.content).chain(unmarked.values());
+        incidents.retain(|one| {
+            marks().any(|mark| ROWS_SUSPECT.includes(mark) && one.resources.contains(&mark.part))
+        });
+        incidents
     }
 
     /// The names of the newest of these transactions. Without them the list is still right.

@@ -6,12 +6,11 @@ use pactum_core::coordinator::TransactionOutcome;
 use pactum_core::id::{Gid, TransactionId};
 use pactum_core::outcome::Details;
 use pactum_core::time::Timestamp;
+use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::traced::Traced;
 use super::{Progress, Stage, TransactionProgress};
-use crate::metrics::{Ended, Phase};
+use crate::metrics::{Ended, Phase, ResourceMeter};
 use crate::shard::history::{Detail, Kind};
-use crate::trace::SpanRef;
 
 impl TransactionProgress {
     /// A transaction is open. `recovered` is what the application said, if its commit was read from the log.
@@ -22,21 +21,28 @@ impl TransactionProgress {
         recovered: Option<&Details>,
         now: Timestamp,
     ) {
-        let mut progress = Progress::new(own, now);
-        if let Some(details) = recovered
-            && self.spans.tracer.is_on()
-            && let Some(original) = SpanRef::sampled(&details.traceparent)
-        {
-            progress.traced = Some(Box::new(Traced::recovered(original, now)));
+        if let Some(details) = recovered {
+            self.trace_recovered(id.gid, &details.traceparent);
         }
-        self.open.insert(id.gid, Box::new(progress));
+        self.open.insert(id.gid, Box::new(Progress::new(own, now)));
         let detail = if own { "" } else { "taken over from another coordinator" };
         self.note(id.gid, Kind::Begun, None, Detail::Plain(detail), now);
     }
 
+    fn aborted(&self, reason: &AbortReason, failed_at: Option<&Arc<ResourceMeter>>) {
+        self.meter.aborted(reason);
+        self.metrics.aborts().aborted(reason, failed_at.map(Arc::as_ref));
+
+        // An outage has this kind too, but its cause may be another resource.
+        let had_no_participant = reason.kind == AbortKind::NotAttached && reason.cause().is_none();
+        if let Some(meter) = failed_at.filter(|_| had_no_participant) {
+            self.metrics.aborts().failed(reason, meter);
+        }
+    }
+
     /// A transaction has ended; `outcome` is `None` if that was only a question that no caller waits for any more.
     pub(super) fn ended(&mut self, gid: Gid, outcome: Option<&TransactionOutcome>, now: Timestamp) {
-        let Some(mut progress) = self.open.remove(&gid) else { return };
+        let Some(progress) = self.open.remove(&gid) else { return };
         if let Some(second) = progress.in_doubt {
             self.doubts.leave(second);
         }
@@ -56,7 +62,7 @@ impl TransactionProgress {
             }
             Some(TransactionOutcome::Aborted { reason, .. }) => {
                 if progress.own {
-                    self.meter.aborted(reason);
+                    self.aborted(reason, progress.failed_at.as_ref());
                 }
                 (None, Detail::Text(Arc::clone(&reason.message)))
             }
@@ -75,10 +81,6 @@ impl TransactionProgress {
         }
         if !progress.own {
             self.meter.recovered();
-        }
-        if let Some(traced) = progress.traced.take() {
-            let error = matches!(outcome, Some(TransactionOutcome::Forgotten)).then_some("forgotten");
-            traced.over(gid, &detail.text(), error, &self.spans, now);
         }
         self.note(gid, Kind::Finished, None, detail, now);
     }

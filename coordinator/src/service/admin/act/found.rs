@@ -132,6 +132,10 @@ impl Admin {
                 let result = format!("{draining} of {} attached here are draining", state.participants.len());
                 Ok(Now { after: State::Participants(state).json(), result })
             }
+            "retry-all" | "unblock-all" | "forget-all" | "dismiss" => {
+                let result = "it may have been done in part; `pactum problem list` shows what is left";
+                Ok(Now { after: "{}".to_owned(), result: result.to_owned() })
+            }
             // An act of a newer version. A newer coordinator may still complete it, but it must not wait for ever.
             _ => Ok(Now { after: "{}".to_owned(), result: "this version does not know this act".to_owned() }),
         }

@@ -120,7 +120,7 @@ impl Admin {
         members.chain(self.lifecycle.own()).collect()
     }
 
-    async fn carry_out(&self, work: Work, reason: &str) -> End {
+    pub(super) async fn carry_out(&self, work: Work, reason: &str) -> End {
         match work {
             Work::Retry { id, record } => self.retry(id, record),
             Work::Resolve { id, branches } => self.resolve(id, branches, reason).await,
@@ -158,7 +158,7 @@ impl Admin {
     }
 
     /// Writes the end to the audit, and answers the operator.
-    async fn told(
+    pub(super) async fn told(
         &self,
         begun: &Begun,
         end: End,

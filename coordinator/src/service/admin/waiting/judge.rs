@@ -44,14 +44,21 @@ pub(crate) const LABELS: [(i32, &str); 11] = [
 /// A prepared branch, and how long it has been prepared.
 pub(super) type Held<'a> = (&'a v1::PreparedBranch, Option<Duration>);
 
-pub(super) fn judge(facts: &Facts) -> v1::GetWaitingResponse {
+/// All that waits now, in any order, and how long each transaction has been in doubt.
+pub(super) fn entries(facts: &Facts) -> (Vec<v1::Waiting>, Vec<Duration>) {
     let mut all = not_ready(facts);
-    all.extend(log_servers(facts));
+    all.extend(log_servers(facts).map(|(_, one)| one));
     let in_doubt = transactions(facts, &mut all);
     all.extend(facts.heuristics.iter().map(heuristic));
     all.extend(other_clusters(facts));
     all.extend(unanswered(facts));
     all.extend(reported(facts));
+    (all, in_doubt)
+}
+
+pub(super) fn judge(facts: &Facts) -> v1::GetWaitingResponse {
+    let (mut all, in_doubt) = entries(facts);
+    all.extend_from_slice(&facts.incidents);
     let totals: Vec<v1::WaitingTotal> = LABELS.iter().map(|(kind, _)| total(*kind, &all)).collect();
     all.sort_by_key(|one| (harm(one), Reverse(one.concern), Reverse(length(one.age))));
     let names = names(facts);
@@ -94,7 +101,7 @@ fn harm(one: &v1::Waiting) -> u8 {
 }
 
 /// The names that applications gave their transactions, by gid. Control characters are left out.
-fn names(facts: &Facts) -> BTreeMap<&[u8], String> {
+pub(super) fn names(facts: &Facts) -> BTreeMap<&[u8], String> {
     let listed = facts.in_doubt.listed.iter().filter_map(|(transaction, _)| {
         Some((transaction.id.as_ref()?.gid.as_slice(), &transaction.details.as_ref()?.name))
     });
@@ -108,7 +115,7 @@ fn length(length: Option<prost_types::Duration>) -> Option<Duration> {
 }
 
 /// The urgency of something that has waited for this long.
-fn by_age(age: Option<Duration>) -> Concern {
+pub(super) fn by_age(age: Option<Duration>) -> Concern {
     match age {
         Some(age) if age >= CRITICAL_AFTER => Concern::Critical,
         Some(age) if age >= WARNING_AFTER => Concern::Warning,
@@ -152,7 +159,8 @@ fn not_ready(facts: &Facts) -> Vec<v1::Waiting> {
 }
 
 /// The log's servers that are away, that have had no vote on something for a while, or that would fail together.
-fn log_servers(facts: &Facts) -> impl Iterator<Item = v1::Waiting> {
+/// Each entry comes with the addresses of its servers.
+pub(super) fn log_servers(facts: &Facts) -> impl Iterator<Item = (String, v1::Waiting)> {
     let count = facts.servers.len();
     let answering = facts.servers.iter().filter(|(server, _)| server.down_for.is_none()).count();
     let is_enough = answering >= majority(count);
@@ -183,9 +191,12 @@ fn log_servers(facts: &Facts) -> impl Iterator<Item = v1::Waiting> {
             return None;
         };
         let next = next.to_owned();
-        Some(v1::Waiting { next, ..waiting(WaitingKind::LogServer, concern, age, text) })
+        Some((
+            server.address.clone(),
+            v1::Waiting { next, ..waiting(WaitingKind::LogServer, concern, age, text) },
+        ))
     });
-    each.chain(together)
+    each.chain(together.map(|one| (facts.servers_together.join(","), one)))
 }
 
 /// Lists transactions, and resources without a participant. Returns how long each transaction has been in doubt,
@@ -279,7 +290,7 @@ fn without_participant(branch: &v1::BranchStatus) -> Option<&str> {
 }
 
 /// The resources at which it waits: as the databases report, or, without a report, as the votes say.
-fn resources(transaction: &v1::Transaction, held: &[Held<'_>]) -> Vec<String> {
+pub(super) fn resources(transaction: &v1::Transaction, held: &[Held<'_>]) -> Vec<String> {
     let voted = transaction.branches.iter().filter(|branch| is_unfinished(branch));
     let voted = voted.filter_map(|branch| Some(branch.branch.as_ref()?.resource.clone()));
     let mut resources: Vec<String> = held.iter().map(|(branch, _)| branch.resource.clone()).collect();

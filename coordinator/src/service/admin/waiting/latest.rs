@@ -1,4 +1,4 @@
-//! Keeps the latest list of what waits for a short time. Scrapes and pages share it, so that databases are read once a
+//! Keeps the latest overview for a short time. Scrapes and pages share it, so that databases are read once a
 //! second at most, and only for a part of the time. A request from a person starts a new look, which all waiting
 //! requests share.
 
@@ -40,7 +40,7 @@ struct Inside {
 struct Kept {
     begun: Instant,
     good_until: Instant,
-    answer: Arc<v1::GetWaitingResponse>,
+    answer: Arc<v1::GetOverviewResponse>,
 }
 
 impl Latest {
@@ -48,8 +48,8 @@ impl Latest {
     pub(super) async fn current(
         &self,
         wanted: Wanted,
-        look: impl AsyncFnOnce() -> v1::GetWaitingResponse,
-    ) -> Arc<v1::GetWaitingResponse> {
+        look: impl AsyncFnOnce() -> v1::GetOverviewResponse,
+    ) -> Arc<v1::GetOverviewResponse> {
         let asked = Instant::now();
         let _turn = self.0.looking.lock().await;
         let begun = Instant::now();
@@ -66,7 +66,11 @@ impl Latest {
     }
 
     /// Stores an answer that was made separately, by a look that began at `begun`.
-    pub(super) fn keep(&self, answer: v1::GetWaitingResponse, begun: Instant) -> Arc<v1::GetWaitingResponse> {
+    pub(super) fn keep(
+        &self,
+        answer: v1::GetOverviewResponse,
+        begun: Instant,
+    ) -> Arc<v1::GetOverviewResponse> {
         self.put(answer, begun, WAITING_VALID.get())
     }
 
@@ -91,8 +95,23 @@ impl Latest {
     }
 
     /// The last answer, however old; `None` before the first.
-    pub(crate) fn last(&self) -> Option<Arc<v1::GetWaitingResponse>> {
+    pub(crate) fn last(&self) -> Option<Arc<v1::GetOverviewResponse>> {
         self.kept().map(|kept| kept.answer)
+    }
+
+    /// The last answer, if its look began within this time.
+    pub(in crate::service::admin) fn newer_than(
+        &self,
+        age: Duration,
+    ) -> Option<Arc<v1::GetOverviewResponse>> {
+        self.kept().filter(|kept| kept.begun.elapsed() < age).map(|kept| kept.answer)
+    }
+
+    /// The next request gets a new look, since an act has changed the state.
+    pub(in crate::service::admin) fn expire(&self) {
+        if let Some(kept) = self.0.last.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            kept.good_until = kept.begun;
+        }
     }
 
     fn kept(&self) -> Option<Kept> {
@@ -101,10 +120,10 @@ impl Latest {
 
     fn put(
         &self,
-        answer: v1::GetWaitingResponse,
+        answer: v1::GetOverviewResponse,
         begun: Instant,
         good_for: Duration,
-    ) -> Arc<v1::GetWaitingResponse> {
+    ) -> Arc<v1::GetOverviewResponse> {
         let answer = Arc::new(answer);
         let kept = Kept { begun, good_until: Instant::now() + good_for, answer: Arc::clone(&answer) };
         *self.0.last.write().unwrap_or_else(PoisonError::into_inner) = Some(kept);
@@ -116,8 +135,14 @@ impl Latest {
 mod tests {
     use super::*;
 
-    fn answer(summary: &str) -> v1::GetWaitingResponse {
-        v1::GetWaitingResponse { summary: summary.to_owned(), ..v1::GetWaitingResponse::default() }
+    fn answer(summary: &str) -> v1::GetOverviewResponse {
+        let waiting =
+            v1::GetWaitingResponse { summary: summary.to_owned(), ..v1::GetWaitingResponse::default() };
+        v1::GetOverviewResponse { waiting: Some(waiting), ..v1::GetOverviewResponse::default() }
+    }
+
+    fn summary(answer: &v1::GetOverviewResponse) -> &str {
+        &answer.waiting.as_ref().unwrap().summary
     }
 
     #[tokio::test]
@@ -131,10 +156,10 @@ mod tests {
         let recent = Wanted::Recent;
         let (one, two) =
             tokio::join!(latest.current(recent, first), latest.current(recent, async || answer("second")));
-        assert_eq!((one.summary.as_str(), two.summary.as_str()), ("first", "first"));
+        assert_eq!((summary(&one), summary(&two)), ("first", "first"));
         latest.put(answer("old"), Instant::now(), Duration::ZERO);
-        assert_eq!(latest.last().unwrap().summary, "old");
-        assert_eq!(latest.current(recent, async || answer("new")).await.summary, "new");
+        assert_eq!(summary(&latest.last().unwrap()), "old");
+        assert_eq!(summary(&*latest.current(recent, async || answer("new")).await), "new");
     }
 
     #[test]
@@ -162,8 +187,8 @@ mod tests {
         };
         let (_, one, two) =
             tokio::join!(before, latest.current(Wanted::New, &look), latest.current(Wanted::New, &look));
-        assert_eq!((one.summary.as_str(), two.summary.as_str(), looks.get()), ("after it", "after it", 1));
-        assert_eq!(latest.current(Wanted::Recent, &look).await.summary, "after it");
+        assert_eq!((summary(&one), summary(&two), looks.get()), ("after it", "after it", 1));
+        assert_eq!(summary(&*latest.current(Wanted::Recent, &look).await), "after it");
         latest.current(Wanted::New, &look).await;
         assert_eq!(looks.get(), 2, "a later question");
     }

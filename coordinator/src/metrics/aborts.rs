@@ -1,0 +1,188 @@
+//! The recent aborts by reason, and the resources at which transactions keep failing for a reason outside the application.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use pactum_core::vote::{AbortCause, AbortReason};
+use pactum_proto::v1;
+use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_KEPT};
+use tokio::time::Instant;
+
+use super::resources::ResourceMeter;
+use super::shards::label;
+
+/// Aborts are counted in periods of this length, and a period is dropped when it is an hour old.
+const PERIOD: Duration = Duration::from_mins(5);
+const RECENT: Duration = Duration::from_hours(1);
+
+/// The most groups. Aborts of further ones are only counted in the metrics.
+const GROUPS_MAX: usize = 256;
+
+/// Fewer failures at a resource are bad luck, as at a quick restart of its database.
+const FAILURES_MIN: u64 = 3;
+
+/// The beginnings of the SQLSTATEs that tell of the server's state and not of a statement: connection, read-only, login,
+/// resources, a missing prerequisite such as prepared transactions, shutdown, system, configuration file, and internal errors.
+const OF_THE_SERVER: [&str; 9] = ["08", "25006", "28", "53", "55000", "57P", "58", "F0", "XX"];
+
+#[derive(Debug, Default)]
+pub(crate) struct Aborts {
+    /// By reason, resource and SQLSTATE.
+    groups: Mutex<BTreeMap<GroupKey, Group>>,
+    /// By resource. The limit on meters bounds their number.
+    failures: Mutex<BTreeMap<Arc<str>, Failures>>,
+}
+
+type GroupKey = (&'static str, Option<Arc<str>>, String);
+
+#[derive(Debug)]
+struct Group {
+    /// The start of each period, and its count.
+    periods: VecDeque<(Instant, u64)>,
+    last_at: SystemTime,
+    message: Arc<str>,
+}
+
+/// A series of failures at one resource.
+#[derive(Clone, Debug)]
+pub(crate) struct Failures {
+    pub(crate) meter: Arc<ResourceMeter>,
+    pub(crate) count: u64,
+    pub(crate) since: SystemTime,
+    /// That of the latest failure.
+    pub(crate) message: Arc<str>,
+    last_at: Instant,
+    /// How many branches had been prepared at the resource by then.
+    successes: u64,
+}
+
+impl Failures {
+    fn are_over(&self) -> bool {
+        let is_cured = self.meter.successes() > self.successes;
+        self.last_at.elapsed() >= if is_cured { FAILURES_CURED.get() } else { FAILURES_KEPT.get() }
+    }
+}
+
+fn sqlstate(reason: &AbortReason) -> Option<&str> {
+    if let Some(AbortCause::Statement { sqlstate, .. }) = reason.cause() { Some(sqlstate) } else { None }
+}
+
+/// Each change leaves the data valid, so a lock poisoned by a panic can be used.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Aborts {
+    /// A transaction has aborted, because of a branch at this resource if there is one.
+    pub(crate) fn aborted(&self, reason: &AbortReason, at: Option<&ResourceMeter>) {
+        let key = (
+            label(reason),
+            at.map(|meter| Arc::clone(&meter.name)),
+            sqlstate(reason).unwrap_or_default().to_owned(),
+        );
+        let mut groups = lock(&self.groups);
+        if groups.len() >= GROUPS_MAX && !groups.contains_key(&key) {
+            return;
+        }
+
+        let (now, last_at, message) = (Instant::now(), SystemTime::now(), Arc::clone(&reason.message));
+        let mut periods = groups.remove(&key).map(|group| group.periods).unwrap_or_default();
+        match periods.back_mut() {
+            Some((start, count)) if now - *start < PERIOD => *count += 1,
+            Some(_) | None => periods.push_back((now, 1)),
+        }
+        groups.insert(key, Group { periods, last_at, message });
+    }
+
+    /// A branch has voted no. That counts as a failure if the database's server is at fault.
+    pub(crate) fn voted_no(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
+        if sqlstate(reason).is_some_and(|code| OF_THE_SERVER.iter().any(|start| code.starts_with(start))) {
+            self.failed(reason, meter);
+        }
+    }
+
+    /// A transaction has failed at a resource for a reason outside the application.
+    pub(crate) fn failed(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
+        let mut all = lock(&self.failures);
+        let earlier = all.get(&meter.name).filter(|earlier| !earlier.are_over());
+        let failures = Failures {
+            meter: Arc::clone(meter),
+            count: earlier.map_or(0, |earlier| earlier.count) + 1,
+            since: earlier.map_or_else(SystemTime::now, |earlier| earlier.since),
+            message: Arc::clone(&reason.message),
+            last_at: Instant::now(),
+            successes: meter.successes(),
+        };
+        all.insert(Arc::clone(&meter.name), failures);
+    }
+
+    /// The resources at which transactions keep failing.
+    pub(crate) fn failing(&self) -> Vec<Failures> {
+        let mut all = lock(&self.failures);
+        all.retain(|_, failures| !failures.are_over());
+        all.values().filter(|failures| failures.count >= FAILURES_MIN).cloned().collect()
+    }
+
+    /// The aborts of the last hour.
+    pub(crate) fn recent(&self) -> Vec<v1::AbortGroup> {
+        let mut groups = lock(&self.groups);
+        groups.retain(|_, group| {
+            group.periods.retain(|(start, _)| start.elapsed() < RECENT);
+            !group.periods.is_empty()
+        });
+
+        let shown = |((reason, resource, sqlstate), group): (&GroupKey, &Group)| v1::AbortGroup {
+            reason: (*reason).to_owned(),
+            resource: resource.as_deref().unwrap_or_default().to_owned(),
+            sqlstate: sqlstate.clone(),
+            count: group.periods.iter().map(|(_, count)| count).sum(),
+            last_at: Some(group.last_at.into()),
+            message: group.message.replace(char::is_control, " "),
+        };
+        groups.iter().map(shown).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pactum_core::vote::AbortKind;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::metrics::{Call, Metrics};
+
+    fn refusal(sqlstate: &str) -> AbortReason {
+        AbortReason::of_statement(AbortKind::VotedNo, sqlstate, None, "refused")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failures_of_the_server_last_until_a_transaction_succeeds() {
+        let (aborts, stock) = (Aborts::default(), Metrics::default().of_resource("stock"));
+        for sqlstate in ["23505", "40001", "55P03", "57014", "55000", "53300"] {
+            aborts.voted_no(&refusal(sqlstate), &stock);
+        }
+        assert!(aborts.failing().is_empty());
+
+        aborts.voted_no(&refusal("55000"), &stock);
+        advance(FAILURES_CURED.get()).await;
+        assert_eq!(aborts.failing()[0].count, 3);
+
+        stock.count(Call::PrepareCommit);
+        assert!(aborts.failing().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn aborts_are_counted_for_an_hour() {
+        let aborts = Aborts::default();
+        let counts = || aborts.recent().iter().map(|group| group.count).collect::<Vec<_>>();
+        aborts.aborted(&refusal("23505"), None);
+        advance(RECENT / 2).await;
+        aborts.aborted(&refusal("23505"), None);
+        aborts.aborted(&refusal("23514"), None);
+        assert_eq!(counts(), [2, 1]);
+
+        advance(RECENT / 2).await;
+        assert_eq!(counts(), [1, 1]);
+    }
+}

@@ -1,0 +1,37 @@
+//! Gauges for the problems of the cluster. The alerts read these.
+
+use std::fmt;
+
+use pactum_proto::v1;
+
+use super::exposition::{Label, Page};
+use super::histogram::to_float;
+use crate::problems::list::age;
+
+/// The most problems with series of their own. The critical ones come first.
+const PROBLEMS_MAX: usize = 256;
+
+fn labels(problem: &v1::Problem) -> [Label<'_>; 4] {
+    let severity = if problem.concern() == v1::Concern::Critical { "page" } else { "ticket" };
+    [("kind", &problem.kind), ("part", &problem.part), ("host", &problem.host), ("severity", severity)]
+}
+
+pub(super) fn write(problems: &[v1::Problem], page: &mut Page<'_>) -> fmt::Result {
+    page.gauge(
+        "pactum_problems",
+        "The problems of the whole cluster, as `pactum problem list` shows them.",
+        to_float(problems.len() as u64),
+    )?;
+
+    let listed = || problems.iter().take(PROBLEMS_MAX);
+    page.gauges(
+        "pactum_problem_age_seconds",
+        "For how long each problem has lasted.",
+        listed().map(|problem| (labels(problem), to_float(age(problem).as_secs()))),
+    )?;
+    page.gauges(
+        "pactum_problem_transactions",
+        "How many transactions each problem affects.",
+        listed().map(|problem| (labels(problem), to_float(problem.transactions_affected))),
+    )
+}

@@ -1,0 +1,109 @@
+//! This coordinator's access to the notes in the log. It remembers them, so that operators still see them while the log is down.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::note::NODE;
+use crate::decision_log::notes::{Note, NoteChanges, Notes, REMOVED_KEPT};
+use crate::decision_log::{DecisionLog, DecisionLogError};
+
+#[derive(Debug)]
+pub(crate) struct Board {
+    log: Arc<dyn DecisionLog>,
+    /// The name of this coordinator's own note. It stays the same with a new incarnation.
+    pub(crate) own_name: String,
+    known: Mutex<Known>,
+    /// Held during a read or a write, so that an older read cannot replace a newer write in `known`.
+    turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct Known {
+    /// If the log keeps no notes, these are the only ones.
+    notes: Notes,
+    /// The time at which the notes have their ages.
+    aged_at: Instant,
+    read_at: Option<Instant>,
+}
+
+impl Board {
+    pub(crate) fn new(log: Arc<dyn DecisionLog>) -> Self {
+        let known = Known { notes: Notes::new(), aged_at: Instant::now(), read_at: None };
+        let own_name = format!("{NODE}{}", uuid::Uuid::now_v7().simple());
+        Self { log, own_name, known: Mutex::new(known), turn: tokio::sync::Mutex::default() }
+    }
+
+    /// The notes as last read or written.
+    pub(crate) fn notes(&self) -> Notes {
+        self.known().notes.clone()
+    }
+
+    /// Whether the notes were read within this time.
+    pub(crate) fn is_newer_than(&self, age: Duration) -> bool {
+        self.known().read_at.is_some_and(|at| at.elapsed() < age)
+    }
+
+    /// Reads the notes from the log. If the log has lost them, writes back those that no running coordinator would write again.
+    pub(crate) async fn read(&self) -> Result<(), DecisionLogError> {
+        let _turn = self.turn.lock().await;
+        if let Some(mut stored) = self.log.notes().await? {
+            let mut lost = self.notes();
+            if lost.contains_key(&self.own_name) && !stored.contains_key(&self.own_name) {
+                lost.retain(|name, _| !name.starts_with(NODE) && !stored.contains_key(name));
+                let changes = lost.iter().map(|(name, note)| (name.clone(), note.content.clone())).collect();
+                self.log.write_notes(&changes).await?;
+                stored.extend(lost);
+            }
+            self.known().notes = stored;
+        }
+        self.known().read_at = Some(Instant::now());
+        Ok(())
+    }
+
+    pub(crate) async fn write(&self, changes: NoteChanges) -> Result<(), DecisionLogError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+
+        let _turn = self.turn.lock().await;
+        self.log.write_notes(&changes).await?;
+
+        let notes = &mut self.known().notes;
+        notes.retain(|_, note| !note.content.is_empty() || note.age < REMOVED_KEPT);
+        notes
+            .extend(changes.into_iter().map(|(name, content)| (name, Note { content, age: Duration::ZERO })));
+        Ok(())
+    }
+
+    /// The known notes, with their ages as of now.
+    fn known(&self) -> MutexGuard<'_, Known> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        let passed = now - std::mem::replace(&mut known.aged_at, now);
+        for note in known.notes.values_mut() {
+            note.age += passed;
+        }
+        known
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decision_log::memory::MemoryLog;
+
+    #[tokio::test]
+    async fn marks_are_written_back_to_a_log_that_has_lost_them() {
+        let mut board = Board::new(Arc::new(MemoryLog::new()));
+        let names = [board.own_name.as_str(), "node/other", "mark/a"];
+        board.write(names.map(|name| (name.to_owned(), vec![1])).into()).await.unwrap();
+
+        board.log = Arc::new(MemoryLog::new());
+        board.read().await.unwrap();
+        let stored = board.log.notes().await.unwrap().unwrap();
+        assert_eq!(stored.keys().collect::<Vec<_>>(), ["mark/a"]);
+        assert_eq!(board.notes().keys().collect::<Vec<_>>(), ["mark/a"]);
+    }
+}

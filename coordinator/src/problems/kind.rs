@@ -1,0 +1,146 @@
+//! The kinds of problem, with their names, urgency and next steps. `docs/problems.md` has the same table.
+
+use std::time::SystemTime;
+
+use pactum_proto::v1::{self, Concern};
+
+/// The part of problems that concern the decision log.
+pub(crate) const LOG: &str = "log";
+
+/// The longest name of a part or a host.
+const NAME_BYTES_MAX: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Kind {
+    pub(crate) name: &'static str,
+    concern: Concern,
+    /// The next step, unless the problem has its own. `{id}` stands for the problem's id.
+    next: &'static str,
+}
+
+const fn critical(name: &'static str, next: &'static str) -> Kind {
+    Kind { name, concern: Concern::Critical, next }
+}
+
+const fn warning(name: &'static str, next: &'static str) -> Kind {
+    Kind { name, concern: Concern::Warning, next }
+}
+
+pub(crate) const LOG_UNAVAILABLE: Kind = critical(
+    "log_unavailable",
+    "check the log's server: whether it runs, and its disk, connections, rights and read-only mode. Transactions then go on by \
+     themselves",
+);
+pub(crate) const LOG_HISTORY: Kind = critical("log_history", "");
+pub(crate) const LOG_STANDBY: Kind =
+    critical("log_standby", "start the missing standbys, or name others in synchronous_standby_names");
+pub(crate) const LOG_SERVER: Kind = warning("log_server", "");
+pub(crate) const LOG_PRIMARIES: Kind = critical("log_primaries", pactum_guards::survey::RIVALS_CURE);
+pub(crate) const NODE_NOT_READY: Kind =
+    critical("node_not_ready", "send new transactions to another coordinator, and read this one's output");
+pub(crate) const RECOVERY_STUCK: Kind = critical(
+    "recovery_stuck",
+    "the coordinator's output names the record; repair it as docs/monitoring/runbooks.md describes",
+);
+pub(crate) const RELOAD_FAILED: Kind = warning(
+    "reload_failed",
+    "correct the file, which is read again by itself. Until then its previous content is in force",
+);
+pub(crate) const DATABASE_DOWN: Kind = critical(
+    "database_down",
+    "start the database, or repair the network to it. Transactions then go on by themselves",
+);
+pub(crate) const DATABASE_UNFIT: Kind = critical("database_unfit", "");
+pub(crate) const TRANSACTIONS_FAILING: Kind = critical(
+    "transactions_failing",
+    "remove the cause that the error names. The problem ends soon after a transaction has succeeded there",
+);
+pub(crate) const PARTICIPANT_ABSENT: Kind = critical(
+    "participant_absent",
+    "start a process of that service, or its gateway: it finishes the branches by itself",
+);
+pub(crate) const BRANCHES_FAILING: Kind = critical(
+    "branches_failing",
+    "remove the cause that the error names. Pactum keeps trying, and `pactum problem retry {id} --reason TEXT` tries at once",
+);
+pub(crate) const TRANSACTIONS_STUCK: Kind = warning("transactions_stuck", "");
+pub(crate) const QUARANTINED: Kind =
+    critical("quarantined", "`pactum quarantine list` shows the branches, and how to end each");
+pub(crate) const HEURISTIC: Kind = critical(
+    "heuristic",
+    "compare the databases and set the data right (`pactum heuristic list`); then `pactum problem forget {id} --reason TEXT`",
+);
+pub(crate) const ROWS_SUSPECT: Kind = critical(
+    "rows_suspect",
+    "check the rows that these transactions have changed, and set them right; then `pactum problem dismiss {id} --reason TEXT`",
+);
+pub(crate) const VIOLATION: Kind = critical(
+    "violation",
+    "the coordinator's output has the details; keep it, and report the fault. Then `pactum problem dismiss {id} --reason TEXT`",
+);
+pub(crate) const MESSAGES_WAITING: Kind = warning("messages_waiting", "");
+pub(crate) const OTHER_CLUSTER: Kind = warning("other_cluster", "");
+pub(crate) const UNANSWERED: Kind =
+    warning("unanswered", "ask again; if there is still no answer, check its server");
+pub(crate) const PROCESS_VANISHED: Kind = warning(
+    "process_vanished",
+    "find out why it has ended, and start it again. If it is gone for good: `pactum problem dismiss {id} --reason TEXT`",
+);
+
+impl Kind {
+    /// A problem of this kind that has begun now, and affects no known transaction.
+    pub(crate) fn at(self, part: &str, cause: &str) -> v1::Problem {
+        let id = self.id(part);
+        v1::Problem {
+            kind: self.name.to_owned(),
+            concern: self.concern.into(),
+            part: plain_name(part),
+            since: Some(SystemTime::now().into()),
+            cause: cause.replace(char::is_control, " "),
+            next: self.next.replace("{id}", &id),
+            id,
+            ..v1::Problem::default()
+        }
+    }
+
+    pub(crate) fn id(self, part: &str) -> String {
+        format!("{}:{}", self.name, plain_name(part))
+    }
+
+    pub(crate) fn includes(self, problem: &v1::Problem) -> bool {
+        problem.kind == self.name
+    }
+}
+
+/// A name that a participant has sent, made safe as a word of a command and as the label of a metric.
+pub(crate) fn plain_name(name: &str) -> String {
+    let plain = |letter: char| {
+        if letter.is_ascii_alphanumeric() || "-_.:/,@".contains(letter) { letter } else { '_' }
+    };
+    name.chars().map(plain).take(NAME_BYTES_MAX).collect()
+}
+
+/// The machine in the name of a process.
+pub(crate) fn host_of(process: &str) -> String {
+    process.rsplit_once('/').map_or("", |(host, _)| host).to_owned()
+}
+
+/// A time that can be compared. A missing one is the earliest.
+pub(crate) fn time(stamp: Option<prost_types::Timestamp>) -> SystemTime {
+    stamp.and_then(|stamp| stamp.try_into().ok()).unwrap_or(SystemTime::UNIX_EPOCH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_from_a_participant_cannot_leave_a_command_or_a_label() {
+        let problem = PROCESS_VANISHED.at("a\"} $(b)\n/7", "one\ntwo");
+        assert_eq!(
+            (problem.id.as_str(), problem.cause.as_str()),
+            ("process_vanished:a_____b__/7", "one two")
+        );
+        assert!(problem.next.contains("dismiss process_vanished:a_____b__/7 --reason"), "{}", problem.next);
+    }
+}

@@ -1,0 +1,115 @@
+//! The causes of problems, before any transaction is given to them.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use pactum_proto::v1::{self, Concern, ReportKind, WaitingKind};
+
+use super::Findings;
+use crate::problems::kind::{self, Kind, LOG};
+use crate::problems::note::{Cluster, NodeNote};
+
+/// The kinds that only a coordinator with a participant of the resource can find.
+const FOUND_BY_ASKING: [Kind; 5] =
+    [kind::DATABASE_UNFIT, kind::MESSAGES_WAITING, kind::OTHER_CLUSTER, kind::QUARANTINED, kind::UNANSWERED];
+
+/// The causes that this coordinator has found, that any coordinator has observed, and that are marked in the log.
+pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
+    let mut all = findings.problems.clone();
+    all.extend(findings.waiting.iter().filter_map(|(one, _)| of_waiting(one)));
+    all.extend(cluster.marks.iter().map(|mark| mark.content.clone()));
+
+    let participants = cluster.participants();
+    let is_back = |problem: &v1::Problem| {
+        kind::PARTICIPANT_ABSENT.includes(problem) && participants.contains_key(problem.part.as_str())
+    };
+    let observed = cluster.nodes().into_iter().flat_map(|note| &note.observed);
+    all.extend(observed.filter(|problem| !is_back(problem)).cloned());
+
+    // A resource that is attached here was just asked, which is newer than any note.
+    let mut asked = resources(&cluster.own);
+    for note in &cluster.others {
+        let only_there: BTreeSet<&str> = resources(note).difference(&asked).copied().collect();
+        let is_only_there = |problem: &&v1::Problem| {
+            only_there.contains(problem.part.as_str())
+                && FOUND_BY_ASKING.iter().any(|kind| kind.includes(problem))
+        };
+        all.extend(note.listed.iter().filter(is_only_there).map(|problem| v1::Problem {
+            // Waiting transactions are counted again here.
+            transactions_affected: 0,
+            ..problem.clone()
+        }));
+        if !note.listed.is_empty() {
+            asked.extend(only_there);
+        }
+    }
+    all
+}
+
+fn resources(note: &NodeNote) -> BTreeSet<&str> {
+    note.attached.iter().map(|attached| attached.resource.as_str()).collect()
+}
+
+/// The problem that an entry of what waits stands for, unless it is a transaction or has a better source.
+fn of_waiting(one: &v1::Waiting) -> Option<v1::Problem> {
+    let resource = one.resources.first().map(String::as_str);
+    let (kind, part) = match (one.kind(), ReportKind::try_from(one.kind)) {
+        (WaitingKind::LogHistory, _) => (kind::LOG_HISTORY, LOG),
+        (WaitingKind::OtherCluster, _) => (kind::OTHER_CLUSTER, resource?),
+        (WaitingKind::Unanswered, _) => (kind::UNANSWERED, resource.unwrap_or(LOG)),
+        (_, Ok(ReportKind::Database)) => {
+            resource.map_or((kind::LOG_PRIMARIES, LOG), |it| (kind::DATABASE_UNFIT, it))
+        }
+        (_, Ok(ReportKind::Messages)) => (kind::MESSAGES_WAITING, resource?),
+        _ => return None,
+    };
+    (one.concern() > Concern::None).then(|| told(kind, part, one))
+}
+
+/// A problem with the words, the concern and the age of an entry of what waits.
+pub(crate) fn told(kind: Kind, part: &str, one: &v1::Waiting) -> v1::Problem {
+    let problem = kind.at(part, &one.text);
+    v1::Problem {
+        concern: one.concern,
+        since: Some(began(one).into()),
+        next: if one.next.is_empty() { problem.next.clone() } else { one.next.clone() },
+        ..problem
+    }
+}
+
+/// The causes that show only in a waiting transaction: a branch has no participant anywhere, or its hook fails.
+pub(super) fn of_transaction(
+    one: &v1::Waiting,
+    findings: &Findings,
+    is_attached: impl Fn(&str) -> bool,
+) -> Vec<v1::Problem> {
+    let transaction = one.id.as_ref().and_then(|id| findings.transactions.get(&id.gid));
+    let branches = transaction.into_iter().flat_map(|transaction| &transaction.branches);
+    let cause = |status: &v1::BranchStatus| {
+        let resource = &status.branch.as_ref()?.resource;
+        if status.outcome() != v1::BranchOutcome::Unspecified || !one.resources.contains(resource) {
+            return None;
+        }
+        let problem = if !is_attached(resource) {
+            absent(resource)
+        } else if !status.last_error.is_empty() {
+            let cause = format!("branches at {resource} cannot be finished: {}", status.last_error);
+            kind::BRANCHES_FAILING.at(resource, &cause)
+        } else {
+            return None;
+        };
+        Some(v1::Problem { since: Some(began(one).into()), ..problem })
+    };
+    branches.filter_map(cause).collect()
+}
+
+pub(crate) fn absent(resource: &str) -> v1::Problem {
+    kind::PARTICIPANT_ABSENT
+        .at(resource, &format!("{resource} has unfinished branches, and no participant is attached for it"))
+}
+
+/// When an entry began to wait; now, if that is not known.
+pub(crate) fn began(one: &v1::Waiting) -> SystemTime {
+    let age = one.age.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
+    SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH)
+}

@@ -1,0 +1,147 @@
+//! What the notes in the log contain. They are protobuf messages, so that coordinators of different versions can read each other.
+//!
+//! | Name | Content | Removed |
+//! |---|---|---|
+//! | `node/ID` | [`NodeNote`]: what one coordinator sees | when it stops, or has vanished |
+//! | `vanished/PROCESS` | [`Vanished`] | when it is replaced, dismissed or old |
+//! | `mark/PROBLEM/EVENT` | a `Problem`: an event that needs a person | when it is dismissed |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use pactum_proto::v1;
+use prost::Message;
+
+use crate::decision_log::notes::Notes;
+
+pub(crate) const NODE: &str = "node/";
+pub(crate) const VANISHED: &str = "vanished/";
+pub(crate) const MARK: &str = "mark/";
+
+/// What one coordinator sees, and the others cannot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct NodeNote {
+    #[prost(message, required, tag = "1")]
+    pub(crate) node: v1::Node,
+    /// The note counts for as long as this incarnation lives.
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) incarnation: Vec<u8>,
+    /// How many coordinators run, itself included.
+    #[prost(uint64, tag = "3")]
+    pub(crate) coordinators: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) attached: Vec<Attached>,
+    /// The problems that it knows without asking anybody.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) observed: Vec<v1::Problem>,
+    /// Its latest list of problems, without their transactions. Empty if nobody has asked for one lately.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) listed: Vec<v1::Problem>,
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) aborts: Vec<v1::AbortGroup>,
+    /// The oldest transactions in doubt that it works on.
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) driven: Vec<v1::Transaction>,
+}
+
+/// One resource of an attached participant.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Attached {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(crate) instance: Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub(crate) resource: String,
+    #[prost(string, tag = "3")]
+    pub(crate) database_host: String,
+    /// Its process, without the resources.
+    #[prost(message, required, tag = "4")]
+    pub(crate) node: v1::Node,
+}
+
+/// A process that has ended without stopping.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Vanished {
+    #[prost(message, required, tag = "1")]
+    pub(crate) node: v1::Node,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) since: Option<prost_types::Timestamp>,
+    /// How many coordinators ran with it, itself included; 0 if it had none.
+    #[prost(uint64, tag = "3")]
+    pub(crate) coordinators: u64,
+    /// The same for the participants of each of its resources.
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    pub(crate) participants: BTreeMap<String, u64>,
+    /// The host of each of their databases, which nobody else may be left to tell.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub(crate) database_hosts: BTreeMap<String, String>,
+}
+
+/// A note that was read.
+#[derive(Clone, Debug)]
+pub(crate) struct Read<T> {
+    pub(crate) name: String,
+    pub(crate) age: Duration,
+    pub(crate) content: T,
+}
+
+/// The notes whose names have this beginning. Removed and unreadable ones are left out.
+pub(crate) fn read<T: Message + Default>(notes: &Notes, prefix: &str) -> Vec<Read<T>> {
+    let present = notes.iter().filter(|(name, note)| name.starts_with(prefix) && !note.content.is_empty());
+    present
+        .filter_map(|(name, note)| {
+            let content = T::decode(note.content.as_slice()).ok()?;
+            Some(Read { name: name.clone(), age: note.age, content })
+        })
+        .collect()
+}
+
+/// All that the notes say.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cluster {
+    /// This coordinator's own note, as of now.
+    pub(crate) own: NodeNote,
+    /// The notes of the other running coordinators.
+    pub(crate) others: Vec<NodeNote>,
+    pub(crate) vanished: Vec<Read<Vanished>>,
+    pub(crate) marks: Vec<Read<v1::Problem>>,
+}
+
+impl Cluster {
+    /// `is_live` tells whether an incarnation is running.
+    pub(crate) fn new(own: NodeNote, own_name: &str, notes: &Notes, is_live: impl Fn(&[u8]) -> bool) -> Self {
+        let others = read::<NodeNote>(notes, NODE).into_iter();
+        let others = others.filter(|note| note.name != own_name && is_live(&note.content.incarnation));
+        Self {
+            own,
+            others: others.map(|note| note.content).collect(),
+            vanished: read(notes, VANISHED),
+            marks: read(notes, MARK),
+        }
+    }
+
+    /// The notes of all running coordinators, in the same order at each of them.
+    pub(crate) fn nodes(&self) -> Vec<&NodeNote> {
+        let mut nodes: Vec<&NodeNote> = self.others.iter().chain([&self.own]).collect();
+        nodes.sort_by_key(|note| &note.incarnation);
+        nodes
+    }
+
+    /// The participants of each resource, at any coordinator.
+    pub(crate) fn participants(&self) -> BTreeMap<&str, BTreeSet<&[u8]>> {
+        let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+        for attached in self.nodes().into_iter().flat_map(|note| &note.attached) {
+            all.entry(attached.resource.as_str()).or_default().insert(attached.instance.as_slice());
+        }
+        all
+    }
+
+    /// Where the database of each resource runs.
+    pub(crate) fn database_hosts(&self) -> BTreeMap<&str, &str> {
+        let former = self.vanished.iter().flat_map(|note| &note.content.database_hosts);
+        let attached = self.nodes().into_iter().flat_map(|note| &note.attached);
+        let all = former.chain(attached.map(|attached| (&attached.resource, &attached.database_host)));
+        all.filter(|(_, host)| !host.is_empty())
+            .map(|(resource, host)| (resource.as_str(), host.as_str()))
+            .collect()
+    }
+}

@@ -1,0 +1,279 @@
+//! Acts on a problem: one plan, and one beginning and one end in the audit, for all of its transactions.
+//!
+//! Each transaction is still judged by the rules of its own act, just before it is changed. All of these acts may be repeated, so
+//! two operators who act at once do no harm.
+
+use std::collections::BTreeMap;
+
+use futures::StreamExt as _;
+use pactum_core::id::Gid;
+use pactum_proto::error::{self as public, ErrorCode};
+use pactum_proto::v1;
+use sha2::{Digest as _, Sha256};
+use tonic::Request;
+
+use super::super::Admin;
+use super::super::blocked::Blocked;
+use super::gather::log_failed;
+use super::given::Act;
+use super::plan::{Work, count};
+use super::{Caller, End, Refusal, caller, reason};
+use crate::decision_log::{AuditDraft, AuditKind};
+use crate::error::ServiceError;
+use crate::problems::kind::PROCESS_VANISHED;
+use crate::problems::note::Cluster;
+
+/// How many transactions are changed at once.
+const AT_ONCE: usize = 32;
+
+/// Each action, and its name in the audit.
+const ACTIONS: [(&str, &str); 4] =
+    [("retry", "retry-all"), ("unblock", "unblock-all"), ("forget", "forget-all"), ("dismiss", "dismiss")];
+
+/// A plan, with what is needed to perform it.
+#[derive(Debug)]
+struct ProblemPlan {
+    problem: v1::Problem,
+    /// The name in the audit.
+    name: &'static str,
+    shown: v1::Plan,
+    /// One for each transaction.
+    acts: Vec<Act>,
+    /// The notes to remove.
+    notes: Vec<String>,
+}
+
+impl Admin {
+    pub(in crate::service::admin) async fn planned_for_problem(
+        &self,
+        request: v1::PlanProblemActRequest,
+    ) -> Result<v1::PlanProblemActResponse, ServiceError> {
+        let plan = self.plan_for_problem(&request.problem, &request.action).await?;
+        Ok(v1::PlanProblemActResponse { plan: Some(plan.shown) })
+    }
+
+    /// Does what was planned. It runs to its end even if the caller disconnects.
+    pub(in crate::service::admin) async fn performed_for_problem(
+        &self,
+        request: Request<v1::PerformProblemActRequest>,
+    ) -> Result<v1::PerformProblemActResponse, ServiceError> {
+        let caller = caller(&request, &request.get_ref().who)?;
+        let (request, this) = (request.into_inner(), self.clone());
+        let reason = reason(&request.reason)?;
+        let body = async move { this.perform_for_problem(&request, &reason, &caller).await };
+        super::super::finished(self.tasks.spawn(body).await)
+    }
+
+    async fn plan_for_problem(&self, id: &str, action: &str) -> Result<ProblemPlan, ServiceError> {
+        self.lifecycle.serves()?;
+        let Some((_, name)) = ACTIONS.into_iter().find(|(known, _)| *known == action) else {
+            return Err(ServiceError::malformed("action", "it must be retry, unblock, forget or dismiss"));
+        };
+        let (problems, blocked, cluster) = Box::pin(self.problems_now()).await;
+        let Some(problem) = problems.into_iter().find(|problem| problem.id == id) else {
+            let message = "there is no such problem now; `pactum problem list` shows them";
+            return Err(Refusal::new(ErrorCode::NothingToDo, message).into());
+        };
+
+        let is_offered = problem.actions.iter().any(|offered| offered == action);
+        let acts = if is_offered { acts(&problem, action, &blocked) } else { Vec::new() };
+        let notes = if is_offered && action == "dismiss" { notes(&problem, &cluster) } else { Vec::new() };
+        let mut shown = describe(&problem, action, &acts, &notes);
+        if !is_offered {
+            let message = match problem.actions.join(" or ") {
+                offered if offered.is_empty() => format!("{id} has no action. Next: {}", problem.next),
+                offered => format!("{action} does not apply to {id}, but {offered} does"),
+            };
+            shown.steps.clear();
+            shown.refusal = Some(public::call_error(ErrorCode::NothingToDo, &message, None));
+        }
+        Ok(ProblemPlan { problem, name, shown, acts, notes })
+    }
+
+    async fn perform_for_problem(
+        &self,
+        request: &v1::PerformProblemActRequest,
+        reason: &str,
+        caller: &Caller,
+    ) -> Result<v1::PerformProblemActResponse, ServiceError> {
+        let head = self.trail.head().await.map_err(|error| log_failed(&error))?;
+        let plan = self.plan_for_problem(&request.problem, &request.action).await?;
+        if !plan.shown.hash.eq_ignore_ascii_case(&request.plan_hash) {
+            self.metrics.act(plan.name, "changed");
+            let message = "the transactions of the problem have changed since the plan was made";
+            return Err(Refusal::new(ErrorCode::PlanChanged, message).into());
+        }
+
+        let draft = self.beginning_for_problem(&plan, reason, caller);
+        let begun = self.trail.begin(draft, head).await.map_err(|error| log_failed(&error))?;
+        let (number, Caller { who, origin }) = (begun.entry.number, caller);
+        tracing::info!(target: "pactum::audit", number, who, origin, act = plan.name, on = plan.problem.id, reason, "an act begins");
+
+        let (end, after) = match &plan.shown.refusal {
+            Some(refusal) => {
+                (End::Refused(Refusal::new(ErrorCode::NothingToDo, &refusal.message)), BTreeMap::new())
+            }
+            None if plan.notes.is_empty() => self.act_on_each(&plan.acts, reason).await,
+            None => (self.dismiss(&plan.notes).await, BTreeMap::new()),
+        };
+        self.metrics.act(plan.name, end.name());
+        self.latest.expire();
+
+        let after = serde_json::json!({ "not_done": after }).to_string();
+        let v1::PerformActResponse { summary, audit_number, .. } =
+            self.told(&begun, end, after, None).await?;
+        Ok(v1::PerformProblemActResponse { summary, audit_number })
+    }
+
+    fn beginning_for_problem(&self, plan: &ProblemPlan, reason: &str, caller: &Caller) -> AuditDraft {
+        let (v1::Plan { title, steps, risk, hash, .. }, problem) = (&plan.shown, &plan.problem);
+        let targets: Vec<String> =
+            plan.acts.iter().map(Act::target).chain(plan.notes.iter().cloned()).collect();
+        let before = serde_json::json!({ "cause": problem.cause, "host": problem.host, "targets": targets });
+        AuditDraft {
+            kind: AuditKind::Begun,
+            begun: None,
+            who: caller.who.clone(),
+            origin: caller.origin.clone(),
+            act: plan.name.to_owned(),
+            target: problem.id.clone(),
+            reason: reason.to_owned(),
+            plan: format!("{title}\n- {}\nrisk: {risk}\nhash: {hash}", steps.join("\n- ")),
+            before: before.to_string(),
+            after: String::new(),
+            result: String::new(),
+            incarnation: self.lifecycle.own(),
+        }
+    }
+
+    /// Also returns why each transaction that is left was not changed.
+    async fn act_on_each(&self, acts: &[Act], reason: &str) -> (End, BTreeMap<String, String>) {
+        let each: Vec<_> = acts.iter().map(|act| self.act_on_one(act, reason)).collect();
+        let ends: Vec<End> = futures::stream::iter(each).buffered(AT_ONCE).collect().await;
+
+        let (mut left, mut first) = (BTreeMap::new(), None);
+        for (act, end) in acts.iter().zip(ends) {
+            if let End::Refused(refusal) | End::Failed(refusal) = end {
+                left.insert(act.target(), refusal.message.clone());
+                first.get_or_insert(refusal);
+            }
+        }
+
+        let (done, all) = (acts.len() - left.len(), count(acts.len(), "transaction", "transactions"));
+        let end = match first {
+            None => End::Done(format!("done for {all}")),
+            Some(Refusal { code, message }) => End::Failed(Refusal::new(
+                code,
+                format!("done for {done} of {all}. The first of the others: {message}"),
+            )),
+        };
+        (end, left)
+    }
+
+    async fn act_on_one(&self, act: &Act, reason: &str) -> End {
+        let work = match self.plan(act).await {
+            Ok(planned) => planned.work,
+            // The transaction has ended meanwhile, or only its own coordinator knows it and keeps trying.
+            Err(ServiceError::NoTransaction { .. }) => return End::Done(String::new()),
+            Err(error) => Err(Refusal::new(ErrorCode::LogUnavailable, error.to_string())),
+        };
+        match work {
+            Ok(work @ (Work::Retry { .. } | Work::Unblock { .. } | Work::Forget { .. })) => {
+                self.carry_out(work, reason).await
+            }
+            // An unblock is requested as an overrule, and would become one if its branch no longer waited.
+            Ok(_) => {
+                End::Refused(Refusal::new(ErrorCode::PlanChanged, "its branch no longer waits for another"))
+            }
+            Err(Refusal { code: ErrorCode::NothingToDo | ErrorCode::BranchNotPrepared, .. }) => {
+                End::Done(String::new())
+            }
+            Err(refusal) => End::Refused(refusal),
+        }
+    }
+
+    async fn dismiss(&self, notes: &[String]) -> End {
+        match self.notes.board.write(notes.iter().map(|name| (name.clone(), Vec::new())).collect()).await {
+            Ok(()) => End::Done("the problem is dismissed".to_owned()),
+            Err(error) => {
+                End::Failed(Refusal::new(ErrorCode::LogUnavailable, log_failed(&error).to_string()))
+            }
+        }
+    }
+}
+
+/// The act for each transaction of a problem.
+fn acts(problem: &v1::Problem, action: &str, blocked: &BTreeMap<Gid, Blocked>) -> Vec<Act> {
+    let gids = problem.transactions.iter().filter_map(|one| Gid::from_slice(&one.id.as_ref()?.gid).ok());
+    let act = |id: Gid| {
+        let gid = id.to_string();
+        match action {
+            "retry" => Some(Act::Retry { gid }),
+            "forget" => Some(Act::Forget { gid }),
+            "unblock" => blocked.get(&id).map(|Blocked { branch, .. }| Act::Overrule {
+                gid,
+                resource: branch.resource.clone(),
+                branch: Some(branch.id),
+                commit: true,
+            }),
+            _ => None,
+        }
+    };
+    gids.filter_map(act).collect()
+}
+
+/// The notes that a problem comes from.
+fn notes(problem: &v1::Problem, cluster: &Cluster) -> Vec<String> {
+    let marks = cluster.marks.iter().filter(|mark| mark.content.id == problem.id).map(|mark| &mark.name);
+    let vanished =
+        cluster.vanished.iter().filter(|note| PROCESS_VANISHED.id(&note.content.node.name) == problem.id);
+    marks.chain(vanished.map(|note| &note.name)).cloned().collect()
+}
+
+fn describe(problem: &v1::Problem, action: &str, acts: &[Act], notes: &[String]) -> v1::Plan {
+    let (part, all) = (&problem.part, count(acts.len(), "transaction", "transactions"));
+    let (title, step, risk) = match action {
+        "retry" => {
+            (format!("Retry {all} at {part}"), "try their unfinished branches now".to_owned(), String::new())
+        }
+        "unblock" => (
+            format!("Unblock {all}: commit their other branches before {part}"),
+            format!(
+                "commit the branches that wait for their turn, which frees their locks; go on sending the commit to {part}"
+            ),
+            format!(
+                "until the commits reach {part}, other transactions can read the old rows there, and lose an update"
+            ),
+        ),
+        "forget" => (
+            format!("Forget the heuristic outcomes of {all} at {part}"),
+            "delete them from the log, for each transaction whose branches have all ended".to_owned(),
+            "afterwards only the audit shows that the databases may differ".to_owned(),
+        ),
+        _ => (
+            format!("Dismiss {}", problem.id),
+            "stop listing the problem; the audit still shows it".to_owned(),
+            String::new(),
+        ),
+    };
+
+    // A retry risks nothing, so it need not be planned again when more transactions wait.
+    let targets = acts.iter().filter(|_| action != "retry").map(Act::target).chain(notes.iter().cloned());
+    let hashed: Vec<String> = ["pactum problem plan 1", action, &problem.id]
+        .map(str::to_owned)
+        .into_iter()
+        .chain(targets)
+        .collect();
+
+    let host = Some(format!("its host is {}", problem.host)).filter(|_| !problem.host.is_empty());
+    v1::Plan {
+        title,
+        facts: [problem.cause.clone()].into_iter().chain(host).collect(),
+        steps: vec![step],
+        risk,
+        hash: hex::encode(Sha256::digest(hashed.join("\n"))),
+        command: format!("pactum problem {action} {}", problem.id),
+        confirmation: part.clone(),
+        ..v1::Plan::default()
+    }
+}

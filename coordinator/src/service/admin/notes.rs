@@ -1,0 +1,185 @@
+//! Tells the other coordinators what this one sees, and hears what they see. See [`crate::problems`].
+//!
+//! A note is written only when it has changed, so an idle cluster costs the log one read a minute.
+
+mod elsewhere;
+mod own;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use pactum_proto::v1;
+use pactum_timers::coordinator::{LOG_PATIENCE, NOTES_PERIOD};
+use prost::Message as _;
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::Admin;
+use crate::decision_log::causes::chain;
+use crate::decision_log::notes::NoteChanges;
+use crate::decision_log::{DecisionLog, DecisionLogError};
+use crate::problems::board::Board;
+use crate::problems::kind::{VIOLATION, host_of, plain_name};
+use crate::problems::note::{self, Cluster, MARK, NODE, NodeNote};
+use crate::problems::vanished;
+
+/// The notes are read at least this often, to notice that the log has lost them.
+const READ_EVERY: Duration = Duration::from_mins(1);
+
+/// The most marks in the log. With so many, more would tell an operator nothing.
+const MARKS_MAX: usize = 2000;
+
+/// What this coordinator needs to keep its notes.
+#[derive(Debug)]
+pub(crate) struct NoteKeeper {
+    pub(super) board: Board,
+    /// This process.
+    node: v1::Node,
+    /// Held during an exchange.
+    exchanged: Mutex<Exchanged>,
+}
+
+/// The state after the last exchange.
+#[derive(Debug, Default)]
+struct Exchanged {
+    /// How many violations of the protocol were marked.
+    violations: u64,
+    /// Whether a note was too young to be judged.
+    must_look_again: bool,
+}
+
+impl NoteKeeper {
+    /// `role` and `address` are as in [`v1::Node`].
+    pub(crate) fn new(log: Arc<dyn DecisionLog>, role: &str, address: String) -> Self {
+        let name = plain_name(&pactum_guards::process::name());
+        let node = v1::Node {
+            host: host_of(&name),
+            name,
+            role: role.to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            address,
+            since: Some(SystemTime::now().into()),
+            ..v1::Node::default()
+        };
+        Self { board: Board::new(log), node, exchanged: Mutex::default() }
+    }
+}
+
+impl Admin {
+    /// Keeps the notes up to date for as long as the coordinator runs.
+    pub(crate) async fn keep_notes(self, heartbeat: Duration) {
+        // Between two heartbeats, so that both can use one connection.
+        sleep(heartbeat / 2).await;
+        loop {
+            self.exchange_notes(READ_EVERY).await;
+            sleep(NOTES_PERIOD.get()).await;
+        }
+    }
+
+    /// Removes our note, so that the others do not take this stop for a crash. Call it while the coordinator drains.
+    pub(crate) async fn remove_own_note(&self) {
+        self.exchange_notes(Duration::MAX).await;
+    }
+
+    /// Writes what has changed, and returns all that is known. The others' notes are at most `age_max` old, if the log answers.
+    pub(super) async fn exchange_notes(&self, age_max: Duration) -> Cluster {
+        if self.lifecycle.is_log_available() {
+            match timeout(LOG_PATIENCE.get(), self.exchange(age_max)).await {
+                Ok(Ok(cluster)) => return cluster,
+                Ok(Err(error)) => {
+                    tracing::debug!(error = %chain(&error), "the notes for operators were not exchanged");
+                }
+                Err(_elapsed) => tracing::debug!("the notes for operators were not exchanged in time"),
+            }
+        }
+        self.cluster(self.own_note().await)
+    }
+
+    /// If this is cancelled, the next call does the same again.
+    async fn exchange(&self, age_max: Duration) -> Result<Cluster, DecisionLogError> {
+        let (board, registry) = (&self.notes.board, &self.registry);
+        let mut exchanged = self.notes.exchanged.lock().await;
+        let own = self.own_note().await;
+        let (departed, incidents) = (registry.departures.unnoted(), registry.incidents.unmarked());
+        let violations = self.shards.violations();
+        let has_news = exchanged.must_look_again
+            || violations > exchanged.violations
+            || !(departed.is_empty() && incidents.is_empty())
+            || self.change_of(&own).is_some();
+        if !has_news && board.is_newer_than(age_max) {
+            return Ok(self.cluster(own));
+        }
+
+        board.read().await?;
+        let cluster = self.cluster(own);
+        let mut marks = incidents.clone();
+        marks.extend(
+            (violations > exchanged.violations).then(|| self.violation(&cluster, violations)).flatten(),
+        );
+        let mut changes = self.new_marks(&cluster, marks);
+        changes.extend(self.change_of(&cluster.own).map(|content| (board.own_name.clone(), content)));
+
+        // A participant inside this process has not vanished.
+        let outside =
+            departed.values().filter(|gone| gone.node.name != self.notes.node.name).cloned().collect();
+        let (of_vanished, must_look_again) = vanished::update(&cluster, self.ended_nodes(), outside);
+        changes.extend(of_vanished);
+
+        board.write(changes).await?;
+        registry.departures.noted(&departed);
+        registry.incidents.marked(&incidents);
+        *exchanged = Exchanged { violations, must_look_again };
+        Ok(self.cluster(cluster.own))
+    }
+
+    fn cluster(&self, own: NodeNote) -> Cluster {
+        let board = &self.notes.board;
+        Cluster::new(own, &board.own_name, &board.notes(), |incarnation| self.is_running(incarnation))
+    }
+
+    fn is_running(&self, incarnation: &[u8]) -> bool {
+        self.lifecycle.members().iter().any(|member| member.incarnation.as_uuid().as_bytes() == incarnation)
+    }
+
+    /// The notes of other coordinators that do not run. Without an incarnation of our own, we cannot tell.
+    fn ended_nodes(&self) -> Vec<note::Read<NodeNote>> {
+        let board = &self.notes.board;
+        let can_tell = self.lifecycle.own().is_some() && !self.lifecycle.is_draining();
+        let mut nodes = note::read::<NodeNote>(&board.notes(), NODE);
+        nodes.retain(|node| {
+            can_tell && node.name != board.own_name && !self.is_running(&node.content.incarnation)
+        });
+        nodes
+    }
+
+    /// The new content of our note, if it has changed.
+    fn change_of(&self, own: &NodeNote) -> Option<Vec<u8>> {
+        let board = &self.notes.board;
+        let stored = board.notes().remove(&board.own_name).map(|note| note.content).unwrap_or_default();
+        let content = if self.lifecycle.is_draining() {
+            Vec::new()
+        } else {
+            self.lifecycle.own().map(|_| own.encode_to_vec())?
+        };
+        (content != stored).then_some(content)
+    }
+
+    /// The mark for new violations of the protocol, unless an earlier one is still there.
+    fn violation(&self, cluster: &Cluster, count: u64) -> Option<(String, v1::Problem)> {
+        let v1::Node { name, host, .. } = &self.notes.node;
+        let cause =
+            format!("{name} has noticed a violation of the protocol, by a participant, the log or itself");
+        let mark = v1::Problem { host: host.clone(), ..VIOLATION.at(name, &cause) };
+        let is_new = cluster.marks.iter().all(|other| other.content.id != mark.id);
+        is_new.then(|| (format!("{MARK}{}/{}/{count}", mark.id, self.notes.board.own_name), mark))
+    }
+
+    /// An event can be reported again, also to other coordinators. It is marked once, so that a dismissed mark stays away.
+    fn new_marks(&self, cluster: &Cluster, marks: BTreeMap<String, v1::Problem>) -> NoteChanges {
+        let known = self.notes.board.notes();
+        let new = marks.into_iter().filter(|(name, _)| !known.contains_key(name));
+        let room = MARKS_MAX.saturating_sub(cluster.marks.len());
+        new.take(room).map(|(name, mark)| (name, mark.encode_to_vec())).collect()
+    }
+}

@@ -1,0 +1,166 @@
+//! This coordinator's note: what it knows without asking the log or a participant.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use pactum_core::id::ResourceName;
+use pactum_proto::v1;
+use pactum_timers::coordinator::ORDINARY_DOUBT;
+
+use super::super::show::{self, Surroundings};
+use super::super::{Admin, find::Found};
+use crate::metrics::not_ready;
+use crate::problems::kind::{self, Kind, LOG};
+use crate::problems::list::causes;
+use crate::problems::note::NodeNote;
+use crate::problems::onsets::LIST_VALID;
+
+/// The most transactions in a note, and the most of them with their steps. The oldest come first.
+const DRIVEN_MAX: usize = 256;
+const WITH_STEPS_MAX: usize = 16;
+
+impl Admin {
+    pub(super) async fn own_note(&self) -> NodeNote {
+        let mut attached: Vec<_> =
+            self.registry.sessions().iter().flat_map(|session| session.attached()).collect();
+        attached.sort_by(|a, b| (&a.resource, &a.instance).cmp(&(&b.resource, &b.instance)));
+
+        let latest = self.latest.newer_than(LIST_VALID);
+        let listed = latest.iter().flat_map(|overview| &overview.problems);
+        let listed =
+            listed.map(|problem| v1::Problem { transactions: Vec::new(), ..problem.clone() }).collect();
+
+        let mut observed = self.problems_of_node();
+        observed.extend(self.problems_of_resources());
+        NodeNote {
+            node: self.notes.node.clone(),
+            incarnation: self
+                .lifecycle
+                .own()
+                .map(|own| own.as_uuid().as_bytes().to_vec())
+                .unwrap_or_default(),
+            coordinators: self.lifecycle.members().len() as u64,
+            attached,
+            observed,
+            listed,
+            aborts: self.metrics.aborts().recent(),
+            driven: self.driven().await,
+        }
+    }
+
+    /// A problem of this process.
+    pub(in crate::service::admin) fn problem_here(&self, kind: Kind, cause: &str) -> v1::Problem {
+        let v1::Node { name, host, .. } = &self.notes.node;
+        v1::Problem { host: host.clone(), ..kind.at(name, &format!("{name} {cause}")) }
+    }
+
+    fn problems_of_node(&self) -> Vec<v1::Problem> {
+        let mut all = Vec::new();
+        let reasons = not_ready(&self.lifecycle);
+        if !self.lifecycle.is_log_available() {
+            let why = self.lifecycle.log_problem();
+            let cause =
+                format!("the log cannot be written: {}", why.as_deref().unwrap_or("no reason is known"));
+            let since = SystemTime::now().checked_sub(self.lifecycle.outages.log_away_for()).map(Into::into);
+            all.push(v1::Problem { since, ..kind::LOG_UNAVAILABLE.at(LOG, &cause) });
+        } else if !reasons.is_empty() && !self.lifecycle.is_draining() {
+            all.push(self.problem_here(
+                kind::NODE_NOT_READY,
+                &format!("takes no transactions: {}", reasons.join("; ")),
+            ));
+        }
+
+        if self.lifecycle.recovery().stuck > 0 {
+            let cause = "cannot finish the commits of an ended coordinator, because a record in the log cannot be read";
+            all.push(self.problem_here(kind::RECOVERY_STUCK, cause));
+        }
+        for (file, why) in self.metrics.reloads().problems() {
+            all.extend(why.map(|why| {
+                self.problem_here(kind::RELOAD_FAILED, &format!("cannot use its changed {file} file: {why}"))
+            }));
+        }
+        all
+    }
+
+    fn problems_of_resources(&self) -> Vec<v1::Problem> {
+        let mut all = Vec::new();
+        for (resource, reports) in self.lifecycle.outages.reports() {
+            let Some((_, why, since)) = reports.iter().min_by_key(|(_, _, since)| since) else { continue };
+            let cause = match self
+                .only_cut_off(&resource, |instance| reports.iter().any(|report| report.0 == instance))
+            {
+                None => format!("{resource} is down: {why}"),
+                Some(processes) => format!("{resource} cannot be reached from {processes}: {why}"),
+            };
+            all.push(v1::Problem {
+                since: Some((*since).into()),
+                ..kind::DATABASE_DOWN.at(resource.as_str(), &cause)
+            });
+        }
+
+        for failures in self.metrics.aborts().failing() {
+            let cause = format!("transactions keep failing at {}: {}", failures.meter.name, failures.message);
+            all.push(v1::Problem {
+                since: Some(failures.since.into()),
+                transactions_affected: failures.count,
+                ..kind::TRANSACTIONS_FAILING.at(&failures.meter.name, &cause)
+            });
+        }
+
+        // These transactions have aborted, and no participant was there to roll their branches back.
+        for (resource, left) in self.registry.left_prepared.all() {
+            if left.since.elapsed() >= ORDINARY_DOUBT.get()
+                && !self.registry.sessions().is_attached(&resource)
+            {
+                all.push(v1::Problem {
+                    transactions_affected: left.count,
+                    ..causes::absent(resource.as_str())
+                });
+            }
+        }
+        all
+    }
+
+    /// The processes that cannot reach a resource, if others can.
+    fn only_cut_off(
+        &self,
+        resource: &ResourceName,
+        has_reported: impl Fn(pactum_core::id::InstanceId) -> bool,
+    ) -> Option<String> {
+        let sessions = self.registry.sessions();
+        let (cut_off, others): (Vec<_>, Vec<_>) =
+            sessions.of_resource(resource).partition(|it| has_reported(it.instance));
+        let names: Vec<String> = cut_off.iter().map(|session| session.node().name).collect();
+        (!names.is_empty() && !others.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Our oldest transactions in doubt, with their attempts and errors.
+    async fn driven(&self) -> Vec<v1::Transaction> {
+        let shards = self.shards.in_doubt(Arc::from([])).await.unwrap_or_default();
+        let mut views: Vec<_> = shards.into_iter().flat_map(|shard| shard.shown).collect();
+        views.sort_by_key(|(view, age)| (Reverse(*age), view.id.gid));
+
+        // What only the log knows is left out, since the others read it there.
+        let around = Surroundings {
+            own: self.lifecycle.own(),
+            members: self.lifecycle.members(),
+            doubted: None,
+            surviving: std::collections::BTreeSet::new(),
+            log_problem: self.lifecycle.log_problem(),
+            registry: Arc::clone(&self.registry),
+        };
+        let mut driven = Vec::new();
+        for (view, _) in views.into_iter().take(DRIVEN_MAX) {
+            let gid = view.id.gid;
+            let mut shown = show::transaction(&Found { open: Some(view), stored: None }, &around);
+            shown.driven_by.clone_from(&self.notes.node.address);
+            if driven.len() < WITH_STEPS_MAX {
+                shown.steps =
+                    self.shards.steps(gid).await.unwrap_or_default().into_iter().map(show::step).collect();
+            }
+            driven.push(shown);
+        }
+        driven
+    }
+}

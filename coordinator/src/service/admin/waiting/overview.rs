@@ -1,0 +1,111 @@
+//! Turns the facts of a look into the overview of the cluster.
+
+use std::time::Duration;
+
+use pactum_proto::v1::{self, Concern, ReportKind, WaitingKind};
+
+use super::super::Admin;
+use super::{Facts, judge, words};
+use crate::problems::kind::{self, LOG, plain_name};
+use crate::problems::list::{Findings, causes, list};
+use crate::problems::overview;
+
+impl Admin {
+    pub(super) fn overview_of(&self, facts: &Facts) -> v1::GetOverviewResponse {
+        let (cluster, findings) = (&facts.cluster, self.findings(facts));
+        let list = list(&findings, cluster);
+
+        let has_note =
+            |incarnation: &[u8]| cluster.nodes().iter().any(|note| note.incarnation == incarnation);
+        let members = self.lifecycle.members().into_iter();
+        let silent = members.filter(|member| !has_note(member.incarnation.as_uuid().as_bytes()));
+        let waiting = findings.waiting.into_iter().map(|(one, _)| one);
+        v1::GetOverviewResponse {
+            nodes: overview::nodes(cluster, silent.map(|member| member.address.to_string())),
+            resources: overview::resources(cluster, &list.of_resources),
+            aborts: overview::aborts(cluster),
+            outboxes: waiting.filter(|one| one.kind == ReportKind::Messages as i32).collect(),
+            problems: list.problems,
+            waiting: Some(judge::judge(facts)),
+        }
+    }
+
+    fn findings(&self, facts: &Facts) -> Findings {
+        let names = judge::names(facts);
+        let with_name = |one: v1::Waiting| {
+            let name = one.id.as_ref().and_then(|id| names.get(id.gid.as_slice())).cloned();
+            (one, name.unwrap_or_default())
+        };
+        let listed = facts.in_doubt.listed.iter();
+        let mut findings = Findings {
+            waiting: judge::entries(facts).0.into_iter().map(with_name).collect(),
+            transactions: listed
+                .filter_map(|(it, _)| Some((it.id.as_ref()?.gid.clone(), it.clone())))
+                .collect(),
+            blocked: facts.in_doubt.blocked.keys().copied().collect(),
+            problems: self.problems_found(facts),
+            log_host: self.log.location(),
+        };
+        for transaction in facts.cluster.others.iter().flat_map(|note| &note.driven) {
+            add_unrecorded(&mut findings, transaction);
+        }
+        // The words of a problem are those of its worst and oldest entry.
+        findings.waiting.sort_by_key(|(one, _)| (-one.concern, one.id.as_ref().map(|id| id.gid.clone())));
+        findings
+    }
+
+    /// The problems of the log's servers, and of a test transaction.
+    fn problems_found(&self, facts: &Facts) -> Vec<v1::Problem> {
+        let servers = judge::log_servers(facts).filter(|(_, one)| one.concern() > Concern::None);
+        let mut all: Vec<v1::Problem> = servers
+            .map(|(address, one)| v1::Problem {
+                host: plain_name(&address),
+                ..causes::told(kind::LOG_SERVER, &address, &one)
+            })
+            .collect();
+
+        let replication = self.lifecycle.log_facts().replication.map(crate::wire::replication);
+        if let Some(v1::LogReplication { required, confirmed, .. }) =
+            replication.filter(|it| it.visible && it.confirmed < it.required)
+        {
+            let cause = format!(
+                "all commits are blocked: the log has {confirmed} of {required} synchronous standbys"
+            );
+            all.push(kind::LOG_STANDBY.at(LOG, &cause));
+        }
+
+        if !facts.not_ready.is_empty() && self.lifecycle.is_log_available() && !self.lifecycle.is_draining() {
+            let cause = format!("takes no transactions: {}", facts.not_ready.join("; "));
+            all.push(self.problem_here(kind::NODE_NOT_READY, &cause));
+        }
+        all.extend(facts.sheds.iter().map(|why| v1::Problem {
+            concern: Concern::Warning.into(),
+            next: words::SHEDS_NEXT.to_owned(),
+            ..self.problem_here(kind::NODE_NOT_READY, &format!("is overloaded: {why}"))
+        }));
+        all
+    }
+}
+
+/// Adds a transaction of another coordinator that the log does not show, such as an abort that cannot be finished.
+fn add_unrecorded(findings: &mut Findings, transaction: &v1::Transaction) {
+    let Some(id) = &transaction.id else { return };
+    findings.transactions.entry(id.gid.clone()).or_insert_with(|| transaction.clone());
+
+    let is_listed = |one: &v1::Waiting| one.id.as_ref() == Some(id) && one.kind() != WaitingKind::Heuristic;
+    let has_failed =
+        transaction.branches.iter().any(|status| !status.last_error.is_empty() || !status.attached);
+    if has_failed && !findings.waiting.iter().any(|(one, _)| is_listed(one)) {
+        let one = v1::Waiting {
+            kind: WaitingKind::Transaction.into(),
+            concern: judge::by_age(transaction.age.and_then(|age| Duration::try_from(age).ok())).into(),
+            age: transaction.age,
+            id: Some(id.clone()),
+            resources: judge::resources(transaction, &[]),
+            text: words::transaction(transaction, &[]),
+            ..v1::Waiting::default()
+        };
+        let name = transaction.details.as_ref().map(|details| details.name.replace(char::is_control, ""));
+        findings.waiting.push((one, name.unwrap_or_default()));
+    }
+}
