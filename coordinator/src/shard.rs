@@ -150,11 +150,6 @@ impl Shard {
                 return;
             }
             // Whichever queue was ready first, the others take part in the same batch.
-            while inputs.len() < BATCH_MAX
-                && let Ok(input) = self.inputs.try_recv()
-            {
-                inputs.push(input);
-            }
             // While new transactions are shed, all waiting calls are answered now. This is cheap, and callers learn at
             // once that they were shed.
             let is_shedding = self.admission.is_shedding();
@@ -163,6 +158,12 @@ impl Shard {
                 && let Ok(call) = self.calls.try_recv()
             {
                 calls.push(call);
+            }
+            // After the calls, so that an abort does not overtake the description that was sent before it.
+            while inputs.len() < BATCH_MAX
+                && let Ok(input) = self.inputs.try_recv()
+            {
+                inputs.push(input);
             }
             let now = self.now();
             self.new_gids = self.lifecycle.new_gids();
@@ -186,6 +187,7 @@ impl Shard {
             self.hand_over(now);
             self.gauge.publish(self.core.len(), self.core.start_floor());
             self.progress.publish();
+            self.progress.forget_unused_traces();
         }
     }
 
@@ -238,7 +240,10 @@ impl Shard {
                 }
                 self.core.unblock(id, branch, now);
             }
-            Input::Describe(id, details) => self.core.describe(id, details, now),
+            Input::Describe(id, details) => {
+                self.progress.trace_beneath(id.gid, &details.traceparent);
+                self.core.describe(id, details, now);
+            }
             Input::Inspect(inspect) => inspect.answer(&self.core, now),
             Input::InDoubt(gids, reply) => {
                 if reply.send(self.progress.in_doubt(&gids, &self.core, now)).is_err() {

@@ -12,8 +12,7 @@
 //! set. Each Prepare then carries the `traceparent` of its own span, which becomes the parent of the participant's
 //! spans.
 //!
-//! A span is passed on as plain data when it has ended, so shards need no tracing library. Without a tracer, they only
-//! check that there is none. The tracer decides how to export spans.
+//! Spans are passed on as plain data, so shards need no tracing library. The tracer decides how to export them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -77,7 +76,7 @@ pub enum SpanKind {
     Internal,
 }
 
-/// A span that has ended.
+/// A span, as plain data.
 #[derive(Clone, Debug)]
 pub struct Span {
     /// Its id.
@@ -102,26 +101,52 @@ pub struct Span {
     pub error: Option<String>,
 }
 
-type Take = Arc<dyn Fn(Span) + Send + Sync>;
+/// A span that a [`Tracer`] has started.
+pub struct Started {
+    /// Its id, which its children and the participants get as their parent.
+    pub id: SpanRef,
+    /// Gets the whole span when it has ended. It is dropped instead if the coordinator does not learn the outcome.
+    pub end: Box<dyn FnOnce(Span) + Send + Sync>,
+}
+
+impl fmt::Debug for Started {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Started").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+type Start = Arc<dyn Fn(&Span) -> Started + Send + Sync>;
 
 /// Receives spans; the default ignores them.
 #[derive(Clone, Default)]
-pub struct Tracer(Option<Take>);
+pub struct Tracer(Option<Start>);
 
 impl Tracer {
-    /// A tracer that passes each span to `take`. `take` must not block: it runs on the task that serves a share of all
-    /// transactions.
+    /// A tracer that passes each span to `take` when it has ended. `take` must not block: it runs on the task that
+    /// serves a share of all transactions.
     pub fn new(take: impl Fn(Span) + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(take)))
+        let take = Arc::new(take);
+        Self::with_start(move |span| {
+            let take = Arc::clone(&take);
+            Started { id: span.id, end: Box::new(move |span| take(span)) }
+        })
     }
 
-    pub(crate) fn is_on(&self) -> bool {
+    /// A tracer for a library that draws the ids itself. `start` gets each span when it begins, without its end and its
+    /// result. It must not block either.
+    pub fn with_start(start: impl Fn(&Span) -> Started + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(start)))
+    }
+
+    /// Whether it receives spans, unlike the default.
+    pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    pub(crate) fn take(&self, span: Span) {
-        if let Some(take) = &self.0 {
-            take(span);
+    pub(crate) fn start(&self, span: &Span) -> Started {
+        match &self.0 {
+            Some(start) => start(span),
+            None => Started { id: span.id, end: Box::new(drop) },
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::common::{Node, config, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::trace::{Span, Tracer};
+use pactum_core::spelling::DESCRIPTION_LABEL;
 use pactum_proto::v1;
 
 /// An application's span.
@@ -118,6 +119,61 @@ async fn a_no_vote_is_an_error_of_its_branch_and_not_of_the_transaction() {
     soon("the outcome", aborted).await.unwrap().unwrap();
     assert_eq!(kept.named("prepare", 1).await[0].error.as_deref(), Some("no money"));
     assert_eq!(kept.named("pactum transaction", 1).await[0].error, None);
+    node.end().await;
+}
+
+/// The spans of a transaction whose only branch was aborted without a Prepare.
+async fn assert_aborted_without_prepare(kept: &Kept, reason: &str) {
+    let transaction = &kept.named("pactum transaction", 1).await[0];
+    assert_eq!((transaction.id.trace, transaction.parent), (TRACE, Some(SPAN)));
+    assert_eq!(attribute(transaction, "pactum.outcome"), "aborted");
+    assert!(attribute(transaction, "pactum.reason").contains(reason), "{transaction:?}");
+
+    assert_eq!(kept.named("abort", 1).await[0].parent, Some(transaction.id.span));
+    kept.named("prepare", 0).await;
+}
+
+#[tokio::test]
+async fn an_abort_before_any_prepare_has_spans_after_a_begin_or_a_description() {
+    for is_begun in [true, false] {
+        let kept = Kept::default();
+        let node = Node::with(kept.config(), MemoryLog::new()).await;
+        let (mut a, mut application) = (node.participant("bank-a").await, node.application());
+        let mut details = v1::Details { traceparent: APPLICATION.to_owned(), ..v1::Details::default() };
+        let id = if is_begun {
+            let begin = v1::BeginRequest { details: Some(details.clone()), ..v1::BeginRequest::default() };
+            application.begin(begin).await.unwrap().into_inner().id.unwrap()
+        } else {
+            node.draw().await
+        };
+        let in_a = a.enlist(&id, 1).await;
+        if !is_begun {
+            details.labels.insert(DESCRIPTION_LABEL.to_owned(), String::new());
+            let (id, details) = (Some(id.clone()), Some(details));
+            application.submit(v1::SubmitRequest { id, details, ..Default::default() }).await.unwrap();
+        }
+
+        let abort =
+            v1::AbortRequest { id: Some(id.clone()), branches: vec![], message: "sold out".to_owned() };
+        let (aborted, ()) = tokio::join!(application.abort(abort), a.ack_abort(&id, &in_a));
+        aborted.unwrap();
+        assert_aborted_without_prepare(&kept, "sold out").await;
+        node.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_commit_that_aborts_at_once_has_spans() {
+    let kept = Kept::default();
+    let node = Node::with(kept.config(), MemoryLog::new()).await;
+    let mut a = node.participant("bank-a").await;
+    let id = node.draw().await;
+    let in_a = a.enlist(&id, 1).await;
+
+    let without_its_branch = commit(&node, &id, &[], APPLICATION);
+    a.ack_abort(&id, &in_a).await;
+    let outcome = soon("the outcome", without_its_branch).await.unwrap().unwrap().into_inner().outcome;
+    assert_aborted_without_prepare(&kept, &outcome.unwrap().reason.unwrap().message).await;
     node.end().await;
 }
 

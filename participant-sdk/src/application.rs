@@ -79,6 +79,7 @@ mod pipeline;
 mod repeatable;
 mod runs;
 mod snapshot;
+pub(crate) mod spans;
 mod submit;
 mod transaction;
 mod unfinished;

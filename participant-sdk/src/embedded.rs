@@ -177,6 +177,8 @@ impl Embedded {
 
     async fn start_and_connect(self) -> Result<Pactum, EmbeddedError> {
         let Self { log, config, admin, tls, credentials, mode } = self;
+        #[cfg(feature = "opentelemetry")]
+        let config = if config.tracer.is_on() { config } else { Config { tracer: tracer(), ..config } };
         let (credentials, last_branches) = (credentials.map(|given| given.0), LastBranches::default());
         let settings = Settings { log, config, admin, credentials, last_branches: last_branches.clone() };
         let coordinator = settings.start().await?;
@@ -207,6 +209,13 @@ impl Embedded {
         }));
         Ok(pactum)
     }
+}
+
+/// The tracer that an embedded coordinator has unless [`Config::tracer`] is set. It passes spans to the layer of
+/// `tracing-opentelemetry`, or else to the global tracer provider. Needs the feature `opentelemetry`.
+#[cfg(feature = "opentelemetry")]
+pub fn tracer() -> pactum_coordinator::trace::Tracer {
+    crate::application::spans::recorded::tracer()
 }
 
 /// What a coordinator is started with.

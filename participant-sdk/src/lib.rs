@@ -101,6 +101,7 @@
 //!   the four hooks of a [`Store`] of your own.
 //! * [`testing`] has a Pactum for the tests of your service.
 //! * The feature `outbox` adds messages and idempotency keys, and `journal` adds remote systems such as a payment provider.
+//! * With the feature `opentelemetry`, commits and aborts appear in the current trace.
 //! * Before migrations, wait for [`Pactum::recovered`].
 
 // `ARCHITECTURE.md` describes the layers of these modules.

@@ -1,15 +1,24 @@
-//! Exports the coordinator's trace spans to an OpenTelemetry collector (OTLP over gRPC).
+//! Exports trace spans to an OpenTelemetry collector (OTLP over gRPC).
 //!
 //! Only with the feature `otlp`. Without it the option does not exist, and no OpenTelemetry crate is linked. The
-//! coordinator passes finished spans as plain data. This module converts them for the exporter, which sends them in
-//! batches from its own thread. If the collector is unavailable or slow, spans are dropped and nothing waits.
+//! exporter sends spans in batches from its own thread. If the collector is unavailable or slow, spans are dropped and
+//! nothing waits.
 
 #[cfg(not(feature = "otlp"))]
 mod absent;
 #[cfg(feature = "otlp")]
+mod collector;
+#[cfg(feature = "otlp")]
 mod export;
+#[cfg(feature = "otlp")]
+mod failures;
 
 use clap::Args;
+
+#[cfg(not(feature = "otlp"))]
+use self::absent::Spans;
+#[cfg(feature = "otlp")]
+use self::export::Spans;
 
 /// The collector that receives the spans.
 #[derive(Debug, Default, Args)]
@@ -19,4 +28,12 @@ pub(crate) struct Otlp {
     #[cfg(feature = "otlp")]
     #[arg(long, env = "OTEL_EXPORTER_OTLP_ENDPOINT", value_name = "URL")]
     otlp_endpoint: Option<String>,
+}
+
+impl Otlp {
+    /// Goes on without spans if the settings cannot be used. A gateway often shares the variables of its application, which
+    /// may be meant for another exporter.
+    pub(crate) fn start_or_warn(&self) -> Spans {
+        self.start().inspect_err(|error| tracing::warn!(%error, "no spans will be sent")).unwrap_or_default()
+    }
 }

@@ -23,6 +23,7 @@ use http::header::{CONTENT_TYPE, LOCATION, ORIGIN};
 use http::request::Parts;
 use http::{StatusCode, Version};
 use pactum_core::id::TransactionId;
+use pactum_core::spelling::DESCRIPTION_LABEL;
 use pactum_proto::error::{ErrorCode, ErrorFacts, invalid_argument, status};
 use pactum_proto::frames::transactions_service_server::TransactionsService as _;
 use pactum_proto::headers::EnlistedHeader;
@@ -35,7 +36,7 @@ pub(crate) use self::answers::refused;
 use self::answers::{Refusal, name, outcome};
 use self::owners::Heard;
 pub(crate) use self::owners::{Authorities, Owners};
-use self::requests::{Abort, Ask, Begin, Commit, Draw, Submit, details, enlisted_in, read};
+use self::requests::{Abort, Ask, Begin, Commit, Draw, Submit, details, enlisted_in, read, traced};
 use crate::access::caller::Caller;
 use crate::given_id::GivenId;
 
@@ -106,7 +107,7 @@ async fn draw(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer 
 async fn begin(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
     let Begin { name, labels, timeout_seconds: timeout, request_id } = read(&body)?;
     let mut request =
-        Request::new(v1::BeginRequest { details: Some(details(name, labels)), timeout, request_id });
+        Request::new(v1::BeginRequest { details: Some(details(name, labels, &from)), timeout, request_id });
     if let Some(caller) = from.extensions.get::<Caller>() {
         request.extensions_mut().insert(caller.clone());
     }
@@ -119,7 +120,7 @@ async fn submit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answe
     let Submit { transaction, operations, name, labels, timeout_seconds: timeout, wait, order } =
         read(&body)?;
     let id = id_of(&owners, &transaction, &from).await?;
-    let details = Some(requests::ordered(details(name, labels), order.as_deref())?);
+    let details = Some(requests::ordered(details(name, labels, &from), order.as_deref())?);
     let call = |form| {
         let operations = requests::operations(&operations, form)?;
         let (id, details) = (Some(id.into()), details.clone());
@@ -157,7 +158,7 @@ async fn commit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answe
         id: Some(id.into()),
         branches: branches.into_iter().map(Into::into).collect(),
         wait: wait.into(),
-        details: Some(requests::ordered(v1::Details::default(), order.as_deref())?),
+        details: Some(requests::ordered(traced(&from), order.as_deref())?),
         timeout: None,
     });
     Ok(answer(id, owners.outcome(id, call, &from).await?, &from))
@@ -167,8 +168,22 @@ async fn abort(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer
     let Abort { transaction, enlisted, message } = read(&body)?;
     let id = id_of(&owners, &transaction, &from).await?;
     let branches = enlisted_in(&enlisted)?.branches.into_iter().map(Into::into).collect();
+    pass_on_traceparent(&owners, id, &from).await;
     let call = Call::Abort(v1::AbortRequest { id: Some(id.into()), branches, message });
     Ok(answer(id, owners.outcome(id, call, &from).await?, &from))
+}
+
+/// An abort has no field for the `traceparent`, so a description brings it to the shard.
+async fn pass_on_traceparent(owners: &Owners, id: TransactionId, from: &Parts) {
+    let mut details = traced(from);
+    if details.traceparent.is_empty() {
+        return;
+    }
+
+    details.labels.insert(DESCRIPTION_LABEL.into(), String::new());
+    let description = v1::SubmitRequest { id: Some(id.into()), details: Some(details), ..Default::default() };
+    // If this is refused, so is the abort.
+    owners.here.outcome(Call::Submit(description), from.extensions.get().cloned()).await.ok();
 }
 
 async fn ask(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {

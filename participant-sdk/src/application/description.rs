@@ -67,6 +67,17 @@ impl Descriptions {
     }
 }
 
+/// Sends a description to the transaction's owner, and does not wait.
+pub(super) fn send(shared: &Shared, id: TransactionId, details: v1::Details) {
+    if let Some(pipeline) = shared.choose(&id, 0) {
+        pipeline.send_and_forget(Call::Submit(v1::SubmitRequest {
+            id: Some(id.into()),
+            details: Some(details),
+            ..v1::SubmitRequest::default()
+        }));
+    }
+}
+
 /// Starts the task that sends the descriptions. It ends when `shared` is dropped.
 pub(super) fn start(shared: &Arc<Shared>) {
     let open = shared.descriptions.0.subscribe();
@@ -80,13 +91,7 @@ async fn run(shared: Weak<Shared>, mut open: watch::Receiver<Open>) {
         sleep(DESCRIBE_AFTER.get() / 4).await;
         let Some(shared) = shared.upgrade() else { return };
         for (id, details) in shared.descriptions.take_due(Instant::now()) {
-            if let Some(pipeline) = shared.choose(&id, 0) {
-                pipeline.send_and_forget(Call::Submit(v1::SubmitRequest {
-                    id: Some(id.into()),
-                    details: Some(details),
-                    ..v1::SubmitRequest::default()
-                }));
-            }
+            send(&shared, id, details);
         }
     }
 }

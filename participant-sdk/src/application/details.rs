@@ -81,6 +81,12 @@ impl Details {
         }
     }
 
+    /// Whether its `traceparent` has the flag *sampled*, which is the lowest bit.
+    pub(super) fn is_traced(&self) -> bool {
+        let last = self.traceparent.as_ref().and_then(|text| text.chars().next_back()?.to_digit(16));
+        last.is_some_and(|flags| flags & 1 == 1)
+    }
+
     pub(super) fn wire(&self) -> v1::Details {
         self.with_label(CommitOrder::LABEL, self.commit_order.name())
     }
@@ -153,7 +159,8 @@ macro_rules! details_options {
             self
         }
 
-        /// Makes the transaction part of a trace, given as a W3C `traceparent`. An invalid value is ignored.
+        /// Makes the transaction part of a trace, given as a W3C `traceparent`. An invalid value is ignored. With
+        /// the feature `opentelemetry`, the default is the span that is current when the transaction begins.
         pub fn traceparent(mut self, traceparent: impl Into<String>) -> Self {
             self.details.traceparent =
                 Some(traceparent.into()).filter(|text| crate::context::is_traceparent(text));

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::Shared;
 use super::ask::{Ask, Asked, Whom, query};
 use super::details::{Details, details_options};
+use super::spans::{CallSpan, join_current_trace};
 use super::transaction::{BoxFuture, settle, settle_look_up};
 use crate::context::BRANCHES_MAX;
 use crate::error::{CommitError, InvalidInput, Refusal, TransactionError};
@@ -124,6 +125,14 @@ impl Submit {
     }
 
     async fn run(mut self) -> Result<(TransactionId, Outcome), CommitError> {
+        join_current_trace(&mut self.details);
+        let span = CallSpan::commit(self.details.traceparent.as_deref());
+        let result = self.ask().await;
+        span.end_commit(result.as_ref().ok().map(|(id, _)| *id), result.as_ref().map(|(_, outcome)| outcome));
+        result
+    }
+
+    async fn ask(&mut self) -> Result<(TransactionId, Outcome), CommitError> {
         self.check()?;
         if let Some(first) = self.operations.first() {
             self.details.or_name(&first.name);

@@ -13,9 +13,10 @@ use pactum_proto::v1::pipeline_call::Call;
 use pactum_timers::sdk::ABORT_WAIT;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::Shared;
 use super::ask::{Ask, Asked, Whom, query, wire_branches};
 use super::details::{Details, as_name, details_options};
+use super::spans::{CallSpan, join_current_trace};
+use super::{Shared, description};
 use crate::context::{BranchSet, Context};
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
 use crate::lone_commit;
@@ -70,11 +71,12 @@ impl Begin {
 
     /// Begins it even during a shutdown, which waits for `running`. It has the age of `earlier`.
     pub(super) async fn begin_admitted(
-        self,
+        mut self,
         running: TaskTrackerToken,
         earlier: Option<Gid>,
     ) -> Result<Transaction, BeginError> {
         self.details.check()?;
+        join_current_trace(&mut self.details);
         let (id, hold) = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
         if self.shared.mode.is_strict {
@@ -86,6 +88,7 @@ impl Begin {
             context,
             details: self.details,
             ended: false,
+            has_span: false,
             _running: running,
             _hold: hold,
         })
@@ -112,6 +115,8 @@ pub struct Transaction {
     details: Details,
     /// A coordinator was told how it should end, so that dropping sends nothing.
     ended: bool,
+    /// Its commit or abort has started a span, so that dropping records none.
+    has_span: bool,
     /// A shutdown waits until this is dropped.
     _running: TaskTrackerToken,
     /// So does the stop of its coordinator.
@@ -217,7 +222,15 @@ impl Transaction {
     }
 
     fn tell_abort(&self, set: &BranchSet, message: &str) {
+        self.send_traceparent();
         self.shared.tell_abort(self.id(), &set.branches, message);
+    }
+
+    /// An abort has no field for the `traceparent`, so a description brings it to the coordinator.
+    fn send_traceparent(&self) {
+        if self.details.is_traced() {
+            description::send(&self.shared, self.id(), self.details.description());
+        }
     }
 }
 
@@ -252,6 +265,9 @@ impl Drop for Transaction {
             }
         }
         self.context.end();
+        if !self.has_span {
+            CallSpan::abort(self.context.traceparent()).end_abort(self.id(), DROPPED, None);
+        }
     }
 }
 
@@ -304,6 +320,8 @@ impl Commit {
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, CommitError> {
+        let (id, span) = (self.transaction.id(), CallSpan::commit(self.transaction.context.traceparent()));
+        self.transaction.has_span = true;
         if self.transaction.shared.mode.is_strict {
             self.transaction.context.await_work().await;
         }
@@ -313,7 +331,9 @@ impl Commit {
         self.transaction.ended =
             !result.as_ref().is_err_and(|error| error.certainty() == Certainty::DidNotHappen);
         if !self.transaction.ended || matches!(result, Ok(Outcome::Aborted { .. })) {
-            return self.transaction.rolled_back(result).await;
+            let result = self.transaction.rolled_back(result).await;
+            span.end_commit(Some(id), result.as_ref());
+            return result;
         }
         if let Ok(Outcome::Committed { unfinished, .. }) = &result {
             for branch in unfinished.iter().filter(|_| self.wait == v1::Wait::Finished) {
@@ -324,6 +344,7 @@ impl Commit {
             }
             self.transaction.context.committed(unfinished).await;
         }
+        span.end_commit(Some(id), result.as_ref());
         result
     }
 
@@ -453,9 +474,13 @@ impl Abort {
     }
 
     async fn run(mut self) -> Result<Outcome, AbortError> {
-        self.transaction.shared.descriptions.remove(self.transaction.id());
+        let (id, span) = (self.transaction.id(), CallSpan::abort(self.transaction.context.traceparent()));
+        self.transaction.has_span = true;
+        self.transaction.shared.descriptions.remove(id);
         let result = self.ask().await;
-        self.transaction.rolled_back(result).await
+        let result = self.transaction.rolled_back(result).await;
+        span.end_abort(id, &self.message, result.as_ref().ok());
+        result
     }
 
     async fn ask(&mut self) -> Result<Outcome, AbortError> {
@@ -466,6 +491,7 @@ impl Abort {
             transaction.ended = true;
             return Ok(Outcome::aborted(AbortReason::new(AbortKind::Requested, &self.message)));
         }
+        transaction.send_traceparent();
         let until = tokio::time::Instant::now() + ABORT_WAIT.get();
         let ask = Ask {
             shared: &transaction.shared,

@@ -26,6 +26,7 @@ use crate::config::gateway::{Named, Settings, shown};
 use crate::exit::Exit;
 use crate::failure::{Context as _, Failure};
 use crate::global::Global;
+use crate::otlp::Otlp;
 use crate::output::Output;
 use crate::server::{self, Running, Started};
 use crate::service::{Signals, write_ready_file};
@@ -104,6 +105,8 @@ pub(crate) struct GatewayCommand {
     /// File to which the bound addresses are written as JSON, once ready
     #[arg(long, env = "PACTUM_READY_FILE", value_name = "FILE")]
     ready_file: Option<PathBuf>,
+    #[command(flatten)]
+    otlp: Otlp,
 }
 
 /// Where a gateway listens. A ready file contains this.
@@ -120,9 +123,11 @@ impl GatewayCommand {
     /// Serves until it is asked to stop.
     pub(crate) async fn run(mut self, global: &Global, output: &Output) -> Result<Exit, Failure> {
         let (started, ready_file) = (Started::now(), self.ready_file.take());
+        let spans = self.otlp.start_or_warn();
         let sources = self.sources();
         let credentials = sources.log_credentials();
         let (mut config, settings) = sources.read_all()?;
+        config.tracer = spans.tracer();
         let databases = Databases::read(&settings)?;
         let named = databases.named();
         check_coordinator(&config, &settings)?;
@@ -177,7 +182,9 @@ impl GatewayCommand {
             let Some(coordinator) = served else { return Ok(()) };
             coordinator.stop().await.context("the coordinator did not stop cleanly")
         };
-        signals.stop(output, stopping).await
+        let stopped = signals.stop(output, stopping).await;
+        spans.stop().await;
+        stopped
     }
 
     fn sources(self) -> Sources {

@@ -6,7 +6,7 @@ use super::Otlp;
 use crate::failure::Failure;
 
 /// Drops all spans.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Spans;
 
 impl Otlp {

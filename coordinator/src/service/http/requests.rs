@@ -5,9 +5,10 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
+use http::request::Parts;
 use pactum_core::commit_order::CommitOrder;
 use pactum_proto::error::invalid_argument;
-use pactum_proto::headers::{EnlistedHeader, parse_enlisted};
+use pactum_proto::headers::{EnlistedHeader, is_traceparent, parse_enlisted};
 use pactum_proto::v1;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor};
@@ -170,8 +171,15 @@ pub(super) fn operations(given: &[Operation], form: Form) -> Result<Vec<v1::Oper
     (1..).zip(given).map(operation).collect()
 }
 
-pub(super) fn details(name: String, Labels(labels): Labels) -> v1::Details {
-    v1::Details { name, labels: labels.into_iter().collect(), traceparent: String::new() }
+pub(super) fn details(name: String, Labels(labels): Labels, from: &Parts) -> v1::Details {
+    v1::Details { name, labels: labels.into_iter().collect(), ..traced(from) }
+}
+
+/// Details with nothing but the request's header `traceparent`. An invalid one is ignored.
+pub(super) fn traced(from: &Parts) -> v1::Details {
+    let header = from.headers.get("traceparent").and_then(|value| value.to_str().ok());
+    let traceparent = header.filter(|text| is_traceparent(text)).unwrap_or_default().to_owned();
+    v1::Details { traceparent, ..v1::Details::default() }
 }
 
 /// Adds the commit order.

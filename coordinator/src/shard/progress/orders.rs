@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use pactum_core::coordinator::{Answer, Command, RequestId};
-use pactum_core::id::{Branch, BranchId, Gid, Incarnation};
+use pactum_core::id::{Branch, Gid, Incarnation};
 use pactum_core::outcome::Decision;
 use pactum_core::time::Timestamp;
 
-use super::traced::Traced;
 use super::{Stage, TransactionProgress, decided};
 use crate::metrics::{Call, Phase};
 use crate::shard::history::{Detail, Kind};
-use crate::trace::SpanRef;
 
 impl TransactionProgress {
     /// Records an order before it is carried out.
@@ -20,12 +18,15 @@ impl TransactionProgress {
             Command::Opened { id, recovered } => {
                 self.opened(*id, Some(id.incarnation) == own, recovered.as_deref(), now);
             }
-            Command::Ended { id, outcome } => self.ended(id.gid, outcome.as_ref(), now),
-            Command::SendPrepare { id, branch, one_phase, details, attempt, .. } => {
+            Command::Ended { id, outcome } => {
+                self.end_trace(id.gid, outcome.as_ref(), now);
+                self.ended(id.gid, outcome.as_ref(), now);
+            }
+            Command::SendPrepare { id, branch, one_phase, attempt, .. } => {
                 if !self.asks(id.gid, branch, Some(*one_phase), None, *attempt, now) {
                     return;
                 }
-                self.trace_prepare(id.gid, branch, &details.traceparent, now);
+                self.trace(id.gid, |traced, spans| traced.begin("prepare", Some(branch), spans, now));
                 let what = if *one_phase { &"one-phase" } else { &"" };
                 let detail = if *attempt == 1 && !one_phase {
                     Detail::Resource(branch.resource.clone())
@@ -36,18 +37,14 @@ impl TransactionProgress {
             }
             Command::SendCommit { id, branch, attempt, .. } => {
                 if self.asks(id.gid, branch, None, Some(Stage::Committing), *attempt, now) {
-                    self.trace(id.gid, |traced, _| {
-                        traced.begin("commit", Some(branch.id), branch.resource.as_str(), now);
-                    });
+                    self.trace(id.gid, |traced, spans| traced.begin("commit", Some(branch), spans, now));
                     let detail = attempt_of(&"commit", *attempt);
                     self.note_if(*attempt, id.gid, Kind::Sent, branch, detail, now);
                 }
             }
             Command::SendAbort { id, branch, attempt } => {
                 if self.asks(id.gid, branch, None, Some(Stage::Aborting), *attempt, now) {
-                    self.trace(id.gid, |traced, _| {
-                        traced.begin("abort", Some(branch.id), branch.resource.as_str(), now);
-                    });
+                    self.trace(id.gid, |traced, spans| traced.begin("abort", Some(branch), spans, now));
                     let detail = attempt_of(&"abort", *attempt);
                     self.note_if(*attempt, id.gid, Kind::Sent, branch, detail, now);
                 }
@@ -130,7 +127,7 @@ impl TransactionProgress {
         }
         self.voting -= usize::from(progress.stage == Stage::Preparing);
         progress.enter(Stage::Deciding, now);
-        self.trace(gid, |traced, _| traced.begin("decide", None, "", now));
+        self.trace(gid, |traced, spans| traced.begin("decide", None, spans, now));
         self.note(gid, Kind::Deciding, None, Detail::Plain(decided(decision)), now);
     }
 
@@ -155,30 +152,6 @@ impl TransactionProgress {
             Decision::Abort => Call::AbortNotAttached,
         };
         self.count(&branch.resource, call);
-    }
-
-    /// Begins a span for preparing a branch. The first one also begins the span of the transaction.
-    fn trace_prepare(&mut self, gid: Gid, branch: &Branch, traceparent: &str, now: Timestamp) {
-        if !self.spans.tracer.is_on() {
-            return;
-        }
-        if let Some(progress) = self.open.get_mut(&gid) {
-            if progress.traced.is_none() {
-                let parent = SpanRef::sampled(traceparent);
-                progress.traced = parent.map(|parent| Box::new(Traced::beneath(parent, now)));
-            }
-            if let Some(traced) = &mut progress.traced {
-                traced.begin("prepare", Some(branch.id), branch.resource.as_str(), now);
-            }
-        }
-    }
-
-    /// The `traceparent` for a Prepare, instead of the application's, if the transaction is traced.
-    pub(in crate::shard) fn traceparent(&self, gid: Gid, branch: BranchId) -> Option<String> {
-        if !self.spans.tracer.is_on() {
-            return None;
-        }
-        self.open.get(&gid)?.traced.as_ref()?.traceparent(branch)
     }
 }
 

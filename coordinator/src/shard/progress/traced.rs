@@ -1,18 +1,82 @@
-//! The tracing spans of an open transaction.
+//! The tracing spans of open transactions.
+//!
+//! The `traceparent` comes with a begin, a commit, a submit or a description. The spans start later, with the first
+//! message to a branch, so that they mean the same for all kinds of application.
 
 use std::time::SystemTime;
 
-use pactum_core::id::{BranchId, Gid};
+use pactum_core::coordinator::TransactionOutcome;
+use pactum_core::id::{Branch, BranchId, Gid};
 use pactum_core::time::Timestamp;
 
-use crate::trace::{Span, SpanKind, SpanRef, Tracer};
+use super::TransactionProgress;
+use crate::trace::{Span, SpanKind, SpanRef, Started, Tracer};
 
-/// Converts the shards' timestamps into time of day, for spans.
+impl TransactionProgress {
+    /// The application has named its span. A later one replaces it, until the transaction's own span has started.
+    pub(in crate::shard) fn trace_beneath(&mut self, gid: Gid, traceparent: &str) {
+        if self.spans.tracer.is_on()
+            && let Some(parent) = SpanRef::sampled(traceparent)
+            && self.traced.get(&gid).is_none_or(|traced| traced.own.is_none())
+        {
+            self.traced.insert(gid, Traced::new(gid, Origin::Application(parent)));
+            self.newly_traced.push(gid);
+        }
+    }
+
+    /// The commit of a transaction was read from the log, with this `traceparent`.
+    pub(super) fn trace_recovered(&mut self, gid: Gid, traceparent: &str) {
+        if self.spans.tracer.is_on()
+            && let Some(original) = SpanRef::sampled(traceparent)
+        {
+            self.traced.insert(gid, Traced::new(gid, Origin::Recovery(original)));
+        }
+    }
+
+    /// Forgets the `traceparent` of each request that has opened no transaction. All orders must have been recorded.
+    pub(in crate::shard) fn forget_unused_traces(&mut self) {
+        for gid in self.newly_traced.drain(..).filter(|gid| !self.open.contains_key(gid)) {
+            self.traced.remove(&gid);
+        }
+    }
+
+    /// Calls `tell` if the transaction is traced.
+    pub(super) fn trace(&mut self, gid: Gid, tell: impl FnOnce(&mut Traced, &Spans)) {
+        if let Some(traced) = self.traced.get_mut(&gid) {
+            tell(traced, &self.spans);
+        }
+    }
+
+    /// Ends the spans of a transaction that is over.
+    pub(super) fn end_trace(&mut self, gid: Gid, outcome: Option<&TransactionOutcome>, now: Timestamp) {
+        if !self.traced.is_empty()
+            && let Some(traced) = self.traced.remove(&gid)
+            && let Some(outcome) = outcome
+        {
+            traced.over(outcome, &self.spans, now);
+        }
+    }
+
+    /// The `traceparent` for a Prepare, instead of the application's, if the transaction is traced.
+    pub(in crate::shard) fn traceparent(&self, gid: Gid, branch: BranchId) -> Option<String> {
+        let traced = self.traced.get(&gid)?;
+        Some(traced.children[traced.place("prepare", Some(branch))?].1.span.id.traceparent())
+    }
+}
+
+/// Starts and ends spans, and converts the shards' timestamps into time of day for them.
 #[derive(Debug)]
 pub(super) struct Spans {
-    pub(super) tracer: Tracer,
+    tracer: Tracer,
     /// The time of day at the shards' origin.
     origin: SystemTime,
+}
+
+/// A span that has not ended.
+#[derive(Debug)]
+struct OpenSpan {
+    span: Span,
+    started: Started,
 }
 
 impl Spans {
@@ -22,83 +86,106 @@ impl Spans {
         Self { tracer, origin: today.checked_sub(now.since_origin()).unwrap_or(today) }
     }
 
-    fn day(&self, at: Timestamp) -> SystemTime {
-        self.origin + at.since_origin()
+    /// A span that begins now, and of which the tracer knows nothing yet.
+    fn draft(&self, name: &'static str, parent: Option<SpanRef>, now: Timestamp) -> Span {
+        let start = self.origin + now.since_origin();
+        Span {
+            id: parent.as_ref().map_or_else(SpanRef::root, SpanRef::child),
+            parent: parent.map(|parent| parent.span),
+            parent_is_remote: false,
+            links: Vec::new(),
+            name,
+            kind: SpanKind::Internal,
+            start,
+            end: start,
+            attributes: Vec::new(),
+            error: None,
+        }
+    }
+
+    fn start(&self, span: Span) -> OpenSpan {
+        let started = self.tracer.start(&span);
+        OpenSpan { span: Span { id: started.id, ..span }, started }
+    }
+
+    fn end(&self, open: OpenSpan, result: (&'static str, &str), error: Option<&str>, now: Timestamp) {
+        let OpenSpan { mut span, started } = open;
+        span.attributes.push((result.0, result.1.to_owned()));
+        (started.end)(Span {
+            end: self.origin + now.since_origin(),
+            error: error.map(str::to_owned),
+            ..span
+        });
     }
 }
 
 /// One traced transaction.
 #[derive(Debug)]
 pub(super) struct Traced {
-    own: SpanRef,
-    name: &'static str,
-    parent: Option<[u8; 8]>,
-    link: Option<SpanRef>,
-    began: Timestamp,
-    open: Vec<Open>,
+    gid: Gid,
+    origin: Origin,
+    own: Option<OpenSpan>,
+    /// Each with its branch. The span of the decision has none.
+    children: Vec<(Option<BranchId>, OpenSpan)>,
 }
 
-/// A child span that has not ended.
-#[derive(Debug)]
-struct Open {
-    name: &'static str,
-    /// `None` for the span of the decision.
-    branch: Option<BranchId>,
-    resource: String,
-    id: SpanRef,
-    began: Timestamp,
+/// How the application's span is related to the transaction's.
+#[derive(Clone, Copy, Debug)]
+enum Origin {
+    /// It is the parent.
+    Application(SpanRef),
+    /// It has ended long ago, so a new trace links to it.
+    Recovery(SpanRef),
 }
 
 impl Traced {
-    /// The span of our own transaction, as a child of the application's span.
-    pub(super) fn beneath(parent: SpanRef, now: Timestamp) -> Self {
-        let parent_span = Some(parent.span);
-        let own = parent.child();
-        Self {
-            own,
-            name: "pactum transaction",
-            parent: parent_span,
-            link: None,
-            began: now,
-            open: Vec::new(),
-        }
+    fn new(gid: Gid, origin: Origin) -> Self {
+        Self { gid, origin, own: None, children: Vec::new() }
     }
 
-    /// The span of another coordinator's transaction that we recover. The application's span ended long ago, so this
-    /// begins a new trace with a link to it.
-    pub(super) fn recovered(original: SpanRef, now: Timestamp) -> Self {
-        let link = Some(original);
-        Self {
-            own: SpanRef::root(),
-            name: "pactum recover",
-            parent: None,
-            link,
-            began: now,
-            open: Vec::new(),
-        }
+    /// Takes the transaction's own span, and starts it if necessary.
+    fn take_own(&mut self, spans: &Spans, now: Timestamp) -> OpenSpan {
+        self.own.take().unwrap_or_else(|| {
+            let span = match self.origin {
+                Origin::Application(parent) => Span {
+                    kind: SpanKind::Server,
+                    parent_is_remote: true,
+                    ..spans.draft("pactum transaction", Some(parent), now)
+                },
+                Origin::Recovery(original) => {
+                    Span { links: vec![original], ..spans.draft("pactum recover", None, now) }
+                }
+            };
+            spans.start(Span { attributes: vec![("pactum.gid", self.gid.to_string())], ..span })
+        })
     }
 
     /// Begins a child span, unless it exists already because of an earlier attempt. Branches for calls get none.
     pub(super) fn begin(
         &mut self,
         name: &'static str,
-        branch: Option<BranchId>,
-        resource: &str,
+        branch: Option<&Branch>,
+        spans: &Spans,
         now: Timestamp,
     ) {
-        if !branch.is_some_and(BranchId::is_for_call) && self.place(name, branch).is_none() {
-            let id = self.own.child();
-            self.open.push(Open { name, branch, resource: resource.to_owned(), id, began: now });
+        let id = branch.map(|branch| branch.id);
+        if id.is_some_and(BranchId::is_for_call) || self.place(name, id).is_some() {
+            return;
         }
+
+        let own = self.take_own(spans, now);
+        let mut span = spans.draft(name, Some(own.span.id), now);
+        self.own = Some(own);
+        if let Some(branch) = branch {
+            span.kind = SpanKind::Client;
+            span.attributes.push(("pactum.branch", branch.id.to_string()));
+            span.attributes.push(("pactum.resource", branch.resource.to_string()));
+        }
+        self.children.push((id, spans.start(span)));
     }
 
     fn place(&self, name: &str, branch: Option<BranchId>) -> Option<usize> {
-        self.open.iter().position(|open| open.name == name && open.branch == branch)
-    }
-
-    /// The `traceparent` for a participant that is asked to prepare.
-    pub(super) fn traceparent(&self, branch: BranchId) -> Option<String> {
-        Some(self.open[self.place("prepare", Some(branch))?].id.traceparent())
+        self.children.iter().position(|(of, open)| open.span.name == name && *of == branch)
     }
 
     /// Ends a child span, with an error if it failed.
@@ -112,55 +199,27 @@ impl Traced {
         now: Timestamp,
     ) {
         if let Some(place) = self.place(name, branch) {
-            let open = self.open.swap_remove(place);
-            self.tell(open, how, error, spans, now);
+            spans.end(self.children.swap_remove(place).1, ("pactum.result", how), error, now);
         }
-    }
-
-    fn tell(&self, open: Open, how: &str, error: Option<&str>, spans: &Spans, now: Timestamp) {
-        let Open { name, branch, resource, id, began } = open;
-        let mut attributes = vec![("pactum.result", how.to_owned())];
-        if let Some(branch) = branch {
-            attributes.push(("pactum.branch", branch.to_string()));
-            attributes.push(("pactum.resource", resource));
-        }
-        spans.tracer.take(Span {
-            id,
-            parent: Some(self.own.span),
-            parent_is_remote: false,
-            links: Vec::new(),
-            name,
-            kind: if branch.is_some() { SpanKind::Client } else { SpanKind::Internal },
-            start: spans.day(began),
-            end: spans.day(now),
-            attributes,
-            error: error.map(str::to_owned),
-        });
     }
 
     /// Ends the transaction's span and all open child spans.
-    pub(super) fn over(
-        mut self,
-        gid: Gid,
-        outcome: &str,
-        error: Option<&str>,
-        spans: &Spans,
-        now: Timestamp,
-    ) {
-        for open in std::mem::take(&mut self.open) {
-            self.tell(open, "not awaited", None, spans, now);
+    fn over(mut self, outcome: &TransactionOutcome, spans: &Spans, now: Timestamp) {
+        let (how, reason, error) = match outcome {
+            TransactionOutcome::Committed { read_only: true, .. } => ("committed, read-only", None, None),
+            TransactionOutcome::Committed { .. } => ("committed", None, None),
+            TransactionOutcome::Aborted { reason, .. } => ("aborted", Some(&reason.message), None),
+            TransactionOutcome::Forgotten => ("forgotten", None, Some("forgotten")),
+            TransactionOutcome::Pending | TransactionOutcome::Unknown | TransactionOutcome::NoRecord => {
+                return;
+            }
+        };
+
+        let mut own = self.take_own(spans, now);
+        own.span.attributes.extend(reason.map(|reason| ("pactum.reason", reason.to_string())));
+        for (_, child) in self.children {
+            spans.end(child, ("pactum.result", "not awaited"), None, now);
         }
-        spans.tracer.take(Span {
-            id: self.own,
-            parent: self.parent,
-            parent_is_remote: self.parent.is_some(),
-            links: self.link.into_iter().collect(),
-            name: self.name,
-            kind: if self.parent.is_some() { SpanKind::Server } else { SpanKind::Internal },
-            start: spans.day(self.began),
-            end: spans.day(now),
-            attributes: vec![("pactum.gid", gid.to_string()), ("pactum.outcome", outcome.to_owned())],
-            error: error.map(str::to_owned),
-        });
+        spans.end(own, ("pactum.outcome", how), error, now);
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::savepoints::Name;
-use super::scan::{Argument, Function, Statement, Verb};
+use super::scan::{Argument, Function, Statement, Verb, traceparent};
 use super::wire::{NAME_MAX, Reader};
 
 /// A name is kept as long as the server has it. But a client may never free its statements, or do so unseen. So a [`Shelf`] has
@@ -23,7 +23,8 @@ pub(super) enum Meaning {
     Commit,
     RollBack,
     Savepoint(Verb, Name),
-    Call(Function, Value),
+    /// With the `traceparent` from the comment of a `pactum.begin`.
+    Call(Function, Value, Option<Arc<str>>),
 }
 
 /// The argument of a call.
@@ -59,7 +60,8 @@ impl Value {
 }
 
 impl Meaning {
-    pub(super) fn of(statement: Statement<'_>) -> Self {
+    /// `text` is that of the statement, if all of it has arrived.
+    pub(super) fn of(statement: Statement<'_>, text: Option<&[u8]>) -> Self {
         let call = match statement {
             Statement::Commit => return Self::Commit,
             Statement::RollBack => return Self::RollBack,
@@ -72,14 +74,15 @@ impl Meaning {
             Argument::Parameter => Value::Parameter,
             Argument::TooLong => Value::TooLong,
         };
-        Self::Call(call.function, value)
+        let traceparent = text.filter(|_| call.function == Function::Begin).and_then(traceparent);
+        Self::Call(call.function, value, traceparent.map(Arc::from))
     }
 
     /// The same for a portal.
     pub(super) fn bound(self, bind: Reader<'_>) -> Self {
         match self {
-            Self::Call(function, Value::Parameter) => {
-                Self::Call(function, Value::bound(function, bind).unwrap_or(Value::TooLong))
+            Self::Call(function, Value::Parameter, traceparent) => {
+                Self::Call(function, Value::bound(function, bind).unwrap_or(Value::TooLong), traceparent)
             }
             Self::Commit | Self::RollBack | Self::Savepoint(..) | Self::Call(..) => self,
         }
@@ -88,8 +91,8 @@ impl Meaning {
     /// Whether each transaction may prepare another one of its kind.
     fn is_passing(&self) -> bool {
         match self {
-            Self::Savepoint(..) => true,
-            Self::Call(function, Value::Known(_)) => {
+            Self::Savepoint(..) | Self::Call(_, _, Some(_)) => true,
+            Self::Call(function, Value::Known(_), None) => {
                 matches!(function, Function::Join | Function::Include | Function::Outcome)
             }
             Self::Commit | Self::RollBack | Self::Call(..) => false,
@@ -98,7 +101,7 @@ impl Meaning {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Call(_, Value::Known(Some(argument))) => ENTRY_BYTES + argument.len(),
+            Self::Call(_, Value::Known(Some(argument)), _) => ENTRY_BYTES + argument.len(),
             _ => ENTRY_BYTES,
         }
     }

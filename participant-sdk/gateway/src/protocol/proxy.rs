@@ -153,6 +153,8 @@ pub struct Proxy {
     begin: Begin,
     /// The name of the last call.
     called: &'static str,
+    /// The `traceparent` in the comment of the last call.
+    pub(crate) traceparent: Option<Arc<str>>,
     /// What has arrived of the answer to the gateway's own message.
     reply: Option<Reply>,
 }

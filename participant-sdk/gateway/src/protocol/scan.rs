@@ -4,6 +4,8 @@
 //! against COMMIT. It must never see one where the server would not. So it gives up at everything that depends on a
 //! setting or an encoding, such as a backslash in a string.
 
+use pactum_proto::headers::is_traceparent;
+
 /// The calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Function {
@@ -127,6 +129,14 @@ pub fn scan(text: &[u8]) -> Option<Statement<'_>> {
         return None;
     };
     text.ends().then_some(statement)
+}
+
+/// The `traceparent` in a comment of the text, as sqlcommenter writes it: `/*traceparent='00-…'*/`.
+pub(super) fn traceparent(text: &[u8]) -> Option<&str> {
+    const KEY: &[u8] = b"traceparent='";
+    let start = text.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();
+    let value = text[start..].split(|byte| *byte == b'\'').next()?;
+    str::from_utf8(value).ok().filter(|value| is_traceparent(value))
 }
 
 /// The call with which a text begins whose end is not known.

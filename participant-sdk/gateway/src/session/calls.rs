@@ -80,12 +80,15 @@ impl Session {
             return Err(refusals::invalid("the timeout of pactum.begin is invalid", hint).into());
         };
         self.admit().await?;
-        let mut root =
-            self.shared.pactum.begin().timeout(time).await.map_err(|error| refusals::not_begun(&error))?;
+        let mut begin = self.shared.pactum.begin().timeout(time);
+        if let Some(traceparent) = self.link.proxy.traceparent.take() {
+            begin = begin.traceparent(&*traceparent);
+        }
+        let mut root = begin.clone().await.map_err(|error| refusals::not_begun(&error))?;
         let mut joined = self.lend(root.context()).await;
         // Its coordinator may have begun to stop after it was chosen.
         if let Err(JoinError::Branch(BranchError::NotEnlisted(_))) = joined
-            && let Some(Ok(other)) = self.shared.pactum.begin().timeout(time).into_future().now_or_never()
+            && let Some(Ok(other)) = begin.into_future().now_or_never()
             && other.id().incarnation != root.id().incarnation
             && self.link.commands(&["CLOSE pactum_guard"]).await.is_ok()
         {

@@ -92,7 +92,7 @@ impl Proxy {
             }
         }
         let runs = match kind {
-            Frontend::Query => statement.map(Meaning::of),
+            Frontend::Query => statement.map(|statement| Meaning::of(statement, text)),
             Frontend::Execute => self.portals.get(first).filter(|_| reader.0.len() == 4),
             _ => None,
         };
@@ -108,7 +108,7 @@ impl Proxy {
             // So its tag is not taken for that of a ROLLBACK TO.
             self.block.savepoints = Savepoints::default();
         }
-        let undo = self.note_names(kind, first, statement, reader);
+        let undo = self.note_names(kind, first, statement, text, reader);
         self.flow.sent(kind, Owner::Client, undo, &mut self.statements);
         if let Some(Meaning::Savepoint(_, name)) = runs {
             self.flow.is_about(name);
@@ -147,7 +147,7 @@ impl Proxy {
     /// Whether the gateway's statements can be sent together with a delayed BEGIN, and with the Parse and Bind of an Execute.
     fn may_follow_at_once(&self, kind: Frontend, meaning: &Meaning) -> bool {
         let asks_the_server =
-            matches!(meaning, Meaning::Call(Function::Begin | Function::Join | Function::Include, _))
+            matches!(meaning, Meaning::Call(Function::Begin | Function::Join | Function::Include, ..))
                 || *meaning == Meaning::Commit && self.block.role.is_some() && self.block.flaw().is_none();
         let is_open = self.block.status == Status::Open && self.block.doom.is_none();
         let runs_nothing =
@@ -163,11 +163,11 @@ impl Proxy {
         mut rest: Reader<'_>,
     ) -> bool {
         let meaning = match kind {
-            Frontend::Parse => parsed.map(Meaning::of),
+            Frontend::Parse => parsed.map(|parsed| Meaning::of(parsed, None)),
             Frontend::Bind => rest.text().and_then(|statement| self.statements.get(statement)),
             _ => None,
         };
-        matches!(meaning, Some(Meaning::Call(Function::Begin | Function::Join, _)))
+        matches!(meaning, Some(Meaning::Call(Function::Begin | Function::Join, ..)))
     }
 
     /// Whether the statement must wait for all earlier ones. This is asked again then.
@@ -190,6 +190,7 @@ impl Proxy {
         kind: Frontend,
         first: &[u8],
         statement: Option<Statement<'_>>,
+        text: Option<&[u8]>,
         mut rest: Reader<'_>,
     ) -> Option<Box<Undo>> {
         match kind {
@@ -202,7 +203,7 @@ impl Proxy {
                     self.up.is_hidden = true;
                     put(&mut self.to_server, Frontend::Parse, &[first, &[0], &text, &[0], rest.0]);
                 }
-                return self.statements.set(first, statement.map(Meaning::of));
+                return self.statements.set(first, statement.map(|statement| Meaning::of(statement, text)));
             }
             Frontend::Bind => {
                 let meaning = rest.text().and_then(|statement| self.statements.get(statement));
@@ -259,17 +260,18 @@ impl Proxy {
             // unwind. At the server it stays failed, so nothing else can run or commit.
             Meaning::Savepoint(Verb::Release, _) => self.complete(b"RELEASE\0"),
             Meaning::Savepoint(..) => self.complete(b"ROLLBACK\0"),
-            Meaning::Call(_, Value::Parameter) => {
+            Meaning::Call(_, Value::Parameter, _) => {
                 self.refuse(Report::error("42P02", "there is no parameter $1"));
             }
-            Meaning::Call(function, Value::TooLong) => {
+            Meaning::Call(function, Value::TooLong, _) => {
                 let problem =
                     format!("a call of pactum.{} may have at most {CALL_MAX} bytes", function.name());
                 self.refuse(Report::error("54000", &problem));
             }
-            Meaning::Call(function, Value::Known(ref argument)) => {
+            Meaning::Call(function, Value::Known(ref argument), ref traceparent) => {
                 let Some(refusal) = self.block.refusal(function) else {
                     self.called = function.name();
+                    self.traceparent.clone_from(traceparent);
                     return Some(Event::Call(function, argument.clone()));
                 };
                 self.refuse(refusal);

@@ -1,0 +1,65 @@
+//! The collector's address and its TLS, from the option and the variables of OpenTelemetry.
+
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+
+use crate::failure::Failure;
+
+/// The URL of the collector, or `None` if no spans are to be sent. `option` may have come from the variable for all signals.
+pub(super) fn url(option: Option<&str>) -> Option<String> {
+    if is_true(variable("OTEL_SDK_DISABLED")) {
+        return None;
+    }
+
+    let general = variable("OTEL_EXPORTER_OTLP_ENDPOINT");
+    let address = match option.filter(|option| Some(*option) != general.as_deref()) {
+        Some("") => variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")?,
+        None => setting("ENDPOINT")?,
+        Some(option) => option.to_owned(),
+    };
+    if address.contains("://") {
+        return Some(address);
+    }
+
+    let scheme = if is_true(setting("INSECURE")) { "http" } else { "https" };
+    Some(format!("{scheme}://{address}"))
+}
+
+/// The settings for a collector with TLS. Without an authority of its own, those of the system are trusted.
+pub(super) fn tls() -> Result<ClientTlsConfig, Failure> {
+    let tls = match file("CERTIFICATE")? {
+        Some(authority) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)),
+        None => ClientTlsConfig::new().with_native_roots(),
+    };
+
+    match (file("CLIENT_CERTIFICATE")?, file("CLIENT_KEY")?) {
+        (Some(certificate), Some(key)) => Ok(tls.identity(Identity::from_pem(certificate, key))),
+        (None, None) => Ok(tls),
+        _ => Err(Failure::usage("a client certificate for the collector needs its key")
+            .next("set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY")),
+    }
+}
+
+/// The content of the file that a setting names.
+fn file(name: &str) -> Result<Option<Vec<u8>>, Failure> {
+    let Some(path) = setting(name) else { return Ok(None) };
+    std::fs::read(&path).map(Some).map_err(|error| {
+        Failure::usage(format!("cannot read {path}, which the TLS of the collector needs"))
+            .because(&error)
+            .next(format!("check OTEL_EXPORTER_OTLP_{name}"))
+    })
+}
+
+/// A setting of the exporter. The variable for traces comes before that for all signals.
+fn setting(name: &str) -> Option<String> {
+    variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
+        .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
+}
+
+/// OpenTelemetry treats an empty variable as one that is not set.
+pub(super) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|text| !text.is_empty())
+}
+
+fn is_true(value: Option<String>) -> bool {
+    value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}

@@ -1,0 +1,18 @@
+//! Without the feature `opentelemetry`: there is no current trace, and no span is recorded.
+
+pub(super) fn current_traceparent() -> Option<String> {
+    None
+}
+
+/// No value of this type exists.
+pub(super) enum Span {}
+
+impl Span {
+    pub(super) fn beneath(_traceparent: &str, _name: &'static str) -> Option<Self> {
+        None
+    }
+
+    pub(super) fn end(self, _attributes: Vec<(&'static str, String)>, _error: Option<String>) {
+        match self {}
+    }
+}
