@@ -4,7 +4,7 @@
 * `backend`, `base`: the database backend. It reports each block and statement to a `shared` transaction.
 * `branches`: the local transactions of that, and their commit. `gateway`: the statements for the gateway.
 * `waiting`: the wait before a statement in another database. `reading`: one database's part of a snapshot.
-* `hooks`: when `on_commit` hooks run. `config`: the settings.
+* `hooks`: when `on_commit` hooks run. `config`: the settings. `traces`: spans for OpenTelemetry.
 * `foreign`: databases with another backend. `statements`: early warnings from the words of SQL.
 * `digests`, `responses`: what is stored for an idempotency key.
 * `tenants`: for which tenant a request works. `testing`: test databases, which have no gateway.

@@ -16,6 +16,7 @@ from .errors import Aborted, OutcomeUnknown, is_outage, sqlstate
 from .gateway import Status
 from .hooks import when_committed, when_visible
 from .splits import read_branches, warn_of_split_work
+from .traces import EndSpan
 from .waiting import program
 
 logger = logging.getLogger("pactum_django")
@@ -222,6 +223,27 @@ class Branches:
             self.begun.remove(member)
             self._joined.pop(member, None)
             self._in_transaction.discard(member)
+
+    def end(self, commit: bool) -> None:
+        """Commits or rolls back, within a span of the current trace."""
+        if not commit:
+            name, outcome = "pactum abort", "aborted"
+        elif self.has_caller:
+            name, outcome = "pactum prepare", "prepared"
+        else:
+            name, outcome = "pactum commit", "committed"
+
+        span = EndSpan(name, self.context)
+        try:
+            try:
+                if commit:
+                    self.commit()
+            finally:
+                self.close()
+        except BaseException as error:
+            span.end("unknown" if self.may_have_committed else "aborted", error, is_error=True)
+            raise
+        span.end(outcome, self.failure)
 
     def commit(self) -> None:
         if self.context and (self.has_caller or self.remote):

@@ -9,7 +9,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, OperationalError, ProgrammingError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from . import origin
+from . import origin, traces
 from .errors import as_database_errors, is_outage, sqlstate
 
 #: The longest timeout of a transaction, in seconds.
@@ -71,7 +71,7 @@ def check_is_postgres(database: BaseDatabaseWrapper) -> None:
 
 def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
     check_is_postgres(database)
-    comment = origin.comment() if function == "begin" else ""
+    comment = origin.comment() + traces.comment() if function == "begin" else ""
     try:
         return run(database, f"SELECT pactum.{function}(%s){comment}", argument)
     except ProgrammingError as error:

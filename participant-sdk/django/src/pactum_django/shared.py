@@ -181,11 +181,7 @@ class SharedTransaction:
         self._guards.close()
         for member in self.members:
             member.unshare()
-        try:
-            if commit:
-                self.branches.commit()
-        finally:
-            self.branches.close()
+        self.branches.end(commit)
         if commit and hooks:
             self.branches.after_commit(lambda: _run_hooks(hooks))
 

@@ -7,6 +7,7 @@ import contextlib
 import functools
 import os
 import time
+import uuid
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextvars import Token
@@ -34,6 +35,7 @@ from ._stalls import stalled_by
 from ._store import Store
 from ._store_resource import StoreResource
 from ._threads import Threads, result_of
+from ._traces import Trace
 from .errors import Aborted, HeuristicOutcome, OutcomeUnknown, PactumError, Refused
 from .v1 import transactions_pb2 as t
 from .v1 import types_pb2 as types
@@ -199,10 +201,12 @@ class Transaction:
         self._token: Token[Context | None] | None = None
         #: The surrounding transaction, while this block is a part of it.
         self._joined: Context | None = None
+        self._trace: Trace | None = None
 
     def __enter__(self) -> Context:
         if (outer := self._outer()) is not None:
             return outer
+        self._join_trace()
         context = self._enter(self._begin())
         context._blocks = True
         return context
@@ -225,7 +229,10 @@ class Transaction:
             self._end(context, error)
 
     async def __aenter__(self) -> Context:
-        return self._outer() or self._enter(await result_of(self._pactum._threads.submit(self._begin)))
+        if (outer := self._outer()) is not None:
+            return outer
+        self._join_trace()
+        return self._enter(await result_of(self._pactum._threads.submit(self._begin)))
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -292,6 +299,11 @@ class Transaction:
             outer._joined.add(self)
         return self._joined
 
+    def _join_trace(self) -> None:
+        """Must run in the program's own thread or task, which has the current span."""
+        self._trace = Trace.current()
+        self._request.details.traceparent = self._trace.traceparent if self._trace else ""
+
     def _enter(self, context: Context) -> Context:
         context._tasks.note_owner()
         self._context, self._token = context, active.set(context)
@@ -333,7 +345,11 @@ class Transaction:
 
     def _end(self, context: Context, error: BaseException | None) -> None:
         try:
-            self._commit_or_abort(context, error)
+            if self._trace is None:
+                self._commit_or_abort(context, error)
+            else:
+                with self._trace.ending(str(uuid.UUID(bytes=context._id.gid)), error):
+                    self._commit_or_abort(context, error)
         finally:
             if participant := self._pactum._participant:
                 participant.forget_transaction(context)
