@@ -3,10 +3,13 @@
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
 
+mod embedded;
+
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use crate::support::{Coordinator, LONG, pactum};
+use crate::gateway::PYTHON;
+use crate::support::{Coordinator, LONG, pactum, stdout};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -177,6 +180,19 @@ impl Participant {
         assert_eq!(outcome.state(), v1::OutcomeState::Committed);
         prepare
     }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
+fn django_python_and_plain_clients_reach_a_collector_with_tls() {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    let output = std::process::Command::new(&*PYTHON)
+        .args(["-B", "-m", "pytest", "--quiet"])
+        .current_dir(format!("{root}/tests/traces"))
+        .env("PACTUM", env!("CARGO_BIN_EXE_pactum"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", stdout(&output));
 }
 
 #[tokio::test(flavor = "multi_thread")]

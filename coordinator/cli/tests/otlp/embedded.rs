@@ -1,0 +1,118 @@
+//! A Rust program with an embedded coordinator, which has set up `tracing-opentelemetry` and nothing else.
+
+use std::sync::{Arc, Mutex};
+
+use opentelemetry::trace::{Status, TracerProvider as _};
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
+use pactum::{BoxError, Pactum, PostgresResource};
+use pactum_postgres_server::PostgresServer;
+use pactum_process::wait::eventually;
+use sqlx::PgPool;
+use tracing::Instrument as _;
+use tracing_subscriber::layer::SubscriberExt as _;
+
+/// Stores the spans that have ended.
+#[derive(Clone, Debug, Default)]
+struct Kept(Arc<Mutex<Vec<SpanData>>>);
+
+impl SpanExporter for Kept {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        self.0.lock().unwrap().extend(batch);
+        Ok(())
+    }
+}
+
+impl Kept {
+    /// Records the spans of this thread, on which all tasks of the test run.
+    fn record(&self, activates_context: bool) -> tracing::subscriber::DefaultGuard {
+        let provider = SdkTracerProvider::builder().with_simple_exporter(self.clone()).build();
+        let layer = tracing_opentelemetry::layer()
+            .with_tracer(provider.tracer("shop"))
+            .with_context_activation(activates_context);
+        tracing::subscriber::set_default(tracing_subscriber::registry().with(layer))
+    }
+
+    /// Waits for the span of the request and that of the coordinator. Returns the request's trace, as sorted lines
+    /// "parent > child: outcome", and forgets all spans.
+    async fn take_trace(&self) -> Vec<String> {
+        let find = |name| self.0.lock().unwrap().iter().find(|span| span.name == name).cloned();
+        let request = eventually("the spans", async || find("pactum transaction").and(find("request"))).await;
+
+        let mut spans = std::mem::take(&mut *self.0.lock().unwrap());
+        spans.retain(|span| span.span_context.trace_id() == request.span_context.trace_id());
+        let line = |span: &SpanData| {
+            let parent = spans.iter().find(|it| it.span_context.span_id() == span.parent_span_id);
+            let keys = ["pactum.resource", "pactum.outcome"];
+            let fact = span.attributes.iter().find(|it| keys.contains(&it.key.as_str()));
+            let fact = fact.map(|it| format!(": {}", it.value)).unwrap_or_default();
+            let error = if span.status == Status::Unset { "" } else { " (error)" };
+            format!("{} > {}{fact}{error}", parent.map_or("?", |it| &it.name), span.name)
+        };
+        let mut lines: Vec<_> = spans.iter().filter(|span| span.name != "request").map(line).collect();
+        lines.sort();
+        lines
+    }
+}
+
+/// Inserts a number into both databases, and then fails if `is_refused`. Returns whether it has committed.
+async fn insert(pactum: &Pactum, databases: &[PostgresResource], number: i32, is_refused: bool) -> bool {
+    let inserted = pactum.atomic(async |tx| -> Result<_, BoxError> {
+        for database in databases {
+            let insert = sqlx::query("INSERT INTO numbers VALUES ($1)").bind(number);
+            insert.execute(&mut *database.begin(&tx).await?).await?;
+        }
+        if is_refused { Err("sold out".into()) } else { Ok(()) }
+    });
+    inserted.await.is_ok()
+}
+
+#[tokio::test]
+async fn commits_and_aborts_are_in_the_trace_of_the_current_span() {
+    let server = PostgresServer::start().unwrap();
+    let pactum = Pactum::embedded_strict(server.create_database("log").unwrap()).await.unwrap();
+    let mut databases = Vec::new();
+    for name in ["orders", "stock"] {
+        let pool = PgPool::connect(&server.create_database(name).unwrap()).await.unwrap();
+        server.psql(name, "CREATE TABLE numbers (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)").unwrap();
+        databases.push(pactum.postgres(name, pool).await.unwrap());
+    }
+    let request = || tracing::info_span!("request");
+
+    for (number, activates_context) in [(1, true), (2, false)] {
+        let kept = Kept::default();
+        let _recording = kept.record(activates_context);
+
+        assert!(insert(&pactum, &databases, -number, false).await);
+        assert!(
+            !kept.0.lock().unwrap().iter().any(|span| span.name.starts_with("pactum")),
+            "it is not traced"
+        );
+
+        assert!(insert(&pactum, &databases, number, false).instrument(request()).await);
+        let committed = [
+            "pactum transaction > commit: orders",
+            "pactum transaction > commit: stock",
+            "pactum transaction > decide",
+            "pactum transaction > prepare: orders",
+            "pactum transaction > prepare: stock",
+            "request > pactum commit: committed",
+            "request > pactum transaction: committed",
+        ];
+        assert_eq!(kept.take_trace().await, committed);
+
+        assert!(!insert(&pactum, &databases, 0, true).instrument(request()).await);
+        let aborted = [
+            "pactum transaction > abort: orders",
+            "pactum transaction > abort: stock",
+            "request > pactum abort: aborted",
+            "request > pactum transaction: aborted",
+        ];
+        assert_eq!(kept.take_trace().await, aborted);
+
+        assert!(!insert(&pactum, &databases, number, false).instrument(request()).await);
+        let voted_no = kept.take_trace().await;
+        assert!(voted_no.contains(&"request > pactum commit: aborted (error)".to_owned()), "{voted_no:?}");
+    }
+    pactum.shutdown().await;
+}

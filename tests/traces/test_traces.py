@@ -1,0 +1,204 @@
+"""Programs with the usual set-up of OpenTelemetry get Pactum's spans in their traces."""
+
+import asyncio
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+import requests
+from gateway_stage import ENVIRONMENT, processes, start_gateway
+from opentelemetry import trace
+from opentelemetry.instrumentation.utils import suppress_instrumentation
+from receiver import Receiver
+from stage import PACTUM, Coordinator, start_gateway_of, start_service, url_of
+
+import pactum
+
+FAILED_EXPORT = "spans could not be sent to the collector"
+
+
+@contextmanager
+def request() -> Iterator[int]:
+    """A span of the application. Yields the id of its trace."""
+    with trace.get_tracer(__name__).start_as_current_span("request") as span:
+        yield span.get_span_context().trace_id
+
+
+def traceparent() -> str:
+    span = trace.get_current_span().get_span_context()
+    return f"00-{span.trace_id:032x}-{span.span_id:016x}-01"
+
+
+def test_a_request_through_two_django_services_is_one_trace(server: Any, receiver: Receiver) -> None:
+    urls = {name: url_of(server.port, name) for name in ("shop", "stock")}
+    ports = server.port, start_gateway(PACTUM, urls["shop"], urls)
+    shop = start_service("shop", *ports, start_service("stock", *ports))
+    view = "shop: POST <number>"
+
+    with request() as committed:
+        assert requests.post(f"{shop}/1").status_code == 200
+    spans = receiver.expect(
+        committed,
+        f"test: POST > {view}",
+        f"{view} > shop: POST",
+        "shop: POST > stock: POST <number>",
+        "stock: POST <number> > stock: pactum prepare, prepared",
+        f"{view} > shop: pactum commit, committed",
+        f"{view} > pactum: pactum commit, committed",
+        f"{view} > pactum: pactum transaction, committed",
+        "pactum: pactum transaction > pactum: decide",
+        *(f"pactum: pactum transaction > pactum: {step}, {name}" for step in ("prepare", "commit") for name in urls),
+    )
+    assert len({span.attributes["pactum.gid"] for span in spans if ": pactum " in span.name}) == 1
+    assert {span.trace for span in receiver.spans if span.name.startswith(("pactum:", "shop:", "stock:"))} == {
+        committed
+    }
+
+    with request() as aborted:
+        assert requests.post(f"{shop}/-1").status_code == 500
+    receiver.expect(
+        aborted,
+        f"{view} > shop: pactum abort, aborted",
+        f"{view} > pactum: pactum abort, aborted",
+        f"{view} > pactum: pactum transaction, aborted",
+        "pactum: pactum transaction > pactum: abort, stock",
+    )
+
+    # Only the shop has this number, so its COMMIT fails.
+    with psycopg.connect(urls["shop"]) as connection:
+        connection.execute("INSERT INTO numbers VALUES (2)")
+    with request() as refused:
+        assert requests.post(f"{shop}/2").status_code == 500
+    receiver.expect(refused, f"{view} > shop: pactum commit, aborted, error")
+
+
+def test_any_client_of_a_gateway_names_its_span_in_a_comment(
+    server: Any, receiver: Receiver, coordinator: Coordinator
+) -> None:
+    with psycopg.connect(start_gateway_of(coordinator.url, url_of(server.port, "plain"), ENVIRONMENT)) as connection:
+
+        def commit(number: int, comment: str, is_prepared: bool) -> None:
+            call, values = ("pactum.begin(%s)", [30]) if is_prepared else ("pactum.begin()", None)
+            connection.execute(f"SELECT {call} {comment}".encode(), values, prepare=is_prepared)
+            connection.execute("INSERT INTO numbers VALUES (%s)", [number])
+            connection.commit()
+
+        for number, is_prepared in (10, False), (20, True):
+            with request() as traced:
+                commit(number, f"/*route='buy',traceparent='{traceparent()}'*/", is_prepared)
+                # These must not get the span of the one before them.
+                commit(number + 1, "", is_prepared)
+                commit(number + 2, f"/*traceparent='{traceparent()}x'*/", is_prepared)
+                commit(number + 3, f"/*traceparent='{traceparent()[:-1]}0'*/", is_prepared)
+            with request() as later:
+                commit(number + 4, f"/*traceparent='{traceparent()}'*/", is_prepared)
+
+            ends = "pactum: pactum commit, committed", "coordinator: pactum transaction, committed"
+            for each in later, traced:
+                spans = receiver.expect(each, *(f"test: request > {end}" for end in ends))
+                assert len({span.attributes["pactum.gid"] for span in spans if ": pactum " in span.name}) == 1
+
+
+def test_the_python_sdk_records_commits_and_aborts(server: Any, receiver: Receiver, coordinator: Coordinator) -> None:
+    databases = [pactum.Postgres(name, url_of(server.port, name)) for name in ("north", "south")]
+
+    def insert(number: int) -> None:
+        for database in databases:
+            with database.begin() as connection:
+                connection.execute("INSERT INTO numbers VALUES (%s)", [number])
+
+    async def insert_in_task(number: int) -> None:
+        async with pactum.transaction():
+            for database in databases:
+                async with database.begin() as connection:
+                    await connection.execute("INSERT INTO numbers VALUES (%s)", [number])
+
+    with pactum.connect(coordinator.url, databases=databases, strict=True):
+        with pactum.transaction() as untraced:
+            insert(0)
+        with request() as committed, pactum.transaction():
+            insert(1)
+        with request() as in_task:
+            asyncio.run(insert_in_task(2))
+        with request() as aborted, pytest.raises(LookupError), pactum.transaction():
+            insert(3)
+            raise LookupError("sold out")
+        with request() as refused, pytest.raises(pactum.Aborted), pactum.transaction():
+            insert(1)
+
+    for each in committed, in_task:
+        receiver.expect(
+            each,
+            "test: request > test: pactum commit, committed",
+            "test: request > coordinator: pactum transaction, committed",
+            *(f"coordinator: pactum transaction > coordinator: commit, {name}" for name in ("north", "south")),
+        )
+    ends = "test: pactum abort, aborted", "coordinator: pactum transaction, aborted"
+    spans = receiver.expect(aborted, *(f"test: request > {end}" for end in ends))
+    assert {span.attributes["pactum.reason"] for span in spans if span.parent} == {"LookupError: sold out"}
+    receiver.expect(refused, "test: request > test: pactum commit, aborted, error")
+    assert str(untraced.id) not in {span.attributes.get("pactum.gid") for span in receiver.spans}
+
+
+@pytest.mark.parametrize(("call", "outcome"), [("commit", "committed, read-only"), ("abort", "aborted")])
+def test_the_http_calls_read_the_header(receiver: Receiver, coordinator: Coordinator, call: str, outcome: str) -> None:
+    span = f"test: POST > coordinator: pactum transaction, {outcome}"
+
+    with request() as at_begin:
+        begun = coordinator.call("begin")
+    with suppress_instrumentation():
+        coordinator.call(call, {"traceparent": "x" * 100}, transaction=begun["transaction"], enlisted=[])
+        begun = coordinator.call("begin")
+    with request() as at_end:
+        coordinator.call(call, transaction=begun["transaction"], enlisted=[])
+
+    receiver.expect(at_begin, span)
+    receiver.expect(at_end, span)
+
+
+def abort_one(coordinator: Coordinator) -> int:
+    with request() as traced:
+        coordinator.call("abort", transaction=coordinator.call("begin")["transaction"])
+    return traced
+
+
+def test_the_authorities_of_the_system_are_trusted_and_a_stop_sends_the_last_spans(receiver: Receiver) -> None:
+    environment = ENVIRONMENT | {"OTEL_BSP_SCHEDULE_DELAY": "3600000"}
+    environment["SSL_CERT_FILE"] = environment.pop("OTEL_EXPORTER_OTLP_CERTIFICATE")
+    # The variable for traces comes first.
+    environment["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"] = environment["OTEL_EXPORTER_OTLP_ENDPOINT"]
+    environment["OTEL_EXPORTER_OTLP_ENDPOINT"] = "no address"
+    coordinator = Coordinator(environment)
+
+    traced = abort_one(coordinator)
+    processes.stop(coordinator.process, signal.SIGTERM)
+    receiver.expect(traced, "test: POST > pactum: pactum transaction, aborted")
+
+
+def test_a_collector_that_is_not_trusted_is_logged_once(tmp_path: Path) -> None:
+    processes.run([PACTUM, "ca", "server", "127.0.0.1", f"--dir={tmp_path}"], env=ENVIRONMENT)
+    log = tmp_path / "log"
+    coordinator = Coordinator(ENVIRONMENT | {"OTEL_EXPORTER_OTLP_CERTIFICATE": str(tmp_path / "ca.pem")}, log)
+
+    abort_one(coordinator)
+    processes.wait_until(lambda: FAILED_EXPORT in log.read_text(), "the failed export was not logged")
+    abort_one(coordinator)
+    processes.stop(coordinator.process, signal.SIGTERM)
+
+    [line] = (line for line in log.read_text().splitlines() if FAILED_EXPORT in line)
+    assert "certificate" in line and ENVIRONMENT["OTEL_EXPORTER_OTLP_ENDPOINT"].removeprefix("https://") in line
+
+
+def test_a_gateway_serves_although_its_variables_cannot_be_used(
+    server: Any, coordinator: Coordinator, tmp_path: Path
+) -> None:
+    environment = ENVIRONMENT | {"OTEL_EXPORTER_OTLP_CERTIFICATE": str(tmp_path / "missing.pem")}
+    url = start_gateway_of(coordinator.url, url_of(server.port, "plain"), environment, tmp_path / "log")
+
+    with psycopg.connect(url) as connection:
+        assert connection.execute("SELECT 1").fetchone() == (1,)
+    assert "missing.pem" in (tmp_path / "log").read_text()
