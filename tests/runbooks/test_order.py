@@ -19,8 +19,10 @@ class Order(Stage):
         self.assertEqual([first.commit(), second.commit()], ["committed"] * 2)
         self.assertIn("not visible in orders and stock", first.warnings[0])
 
+        self.assertIn("lost update", self.one.wait_says("pactum problem unblock database_down:stock", "status"))
         for sale in first, second:
-            self.assertIn("lose an update", self.one.wait_says(f"pactum tx unblock {sale.gid}", "status"))
+            waiting = self.one.wait_says(f"pactum tx unblock {sale.gid}", "--output=json", "status")
+            self.assertIn("lose an update", waiting)
         self.assertIn("lose an update", self.two.wait_says("tx unblock", "--output=json", "tx", "show", first.gid))
         page = self.one.get(f"/transactions/{first.gid}", self.one.admin).text
         self.assertRegex(page, "do=overrule-commit[^>]*resource=orders[^>]*>Unblock<.*lose an update")

@@ -4,21 +4,24 @@
 //! The request to perform the act contains the plan's hash. If the state has changed since the plan was made, nothing
 //! happens and the new plan is shown. The coordinator writes the audit.
 
+mod consent;
+mod subject;
 mod terms;
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pactum_proto::error::ErrorCode;
-use pactum_proto::v1;
 
-use crate::admin::{Admin, Effect};
+use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, StableCode};
 use crate::output::table::gid_end;
 use crate::output::view::{ActView, PlanView};
 use crate::output::{Output, plan};
 
+pub(crate) use consent::Consent;
+pub(crate) use subject::Subject;
 pub(crate) use terms::{Lightly, Strictly, Terms, Usually};
 
 /// Whether an act was sent and the answer has not arrived.
@@ -39,11 +42,11 @@ pub(crate) async fn act(
     admin: &Admin,
     output: &Output,
     terms: &Terms,
-    act: v1::act::Act,
+    subject: impl Into<Subject>,
 ) -> Result<(), Failure> {
-    let asked = v1::Act { act: Some(act) };
-    let planned = plan(admin, &asked).await?;
-    let name = name(&asked);
+    let subject = subject.into();
+    let planned = subject.plan(admin).await?;
+    let name = subject.name();
     let view = PlanView::new(name, planned.clone());
     show_plan(output, terms, &view)?;
     if let Some(refusal) = &view.refusal {
@@ -57,33 +60,18 @@ pub(crate) async fn act(
     if terms.asks {
         confirm(output, &view.confirmation).await?;
     }
-    let request = v1::PerformActRequest {
-        // The planned act has complete names instead of abbreviated ones.
-        act: planned.act.or_else(|| Some(asked.clone())),
-        plan_hash: planned.hash,
-        reason: terms.reason.clone(),
-        who: who(),
-    };
-    let mut client = admin.client.clone();
     UNDER_WAY.store(true, Ordering::Relaxed);
-    let answer = admin.call(Effect::Change, client.perform_act(request)).await;
+    let answer = subject.perform(admin, planned, terms.reason.clone()).await;
     UNDER_WAY.store(false, Ordering::Relaxed);
     match answer {
         Ok(done) => show_done(output, &ActView::new(name, &view.hash, done)),
         Err(failure) if failure.is(ErrorCode::PlanChanged) => {
-            Err(changed(admin, output, &asked, name, failure).await)
+            Err(changed(admin, output, &subject, failure).await)
         }
         Err(failure) => {
             Err(failure.next("`pactum audit list` shows whether it was started, and how it ended"))
         }
     }
-}
-
-async fn plan(admin: &Admin, act: &v1::Act) -> Result<v1::Plan, Failure> {
-    let mut client = admin.client.clone();
-    let request = v1::PlanActRequest { act: Some(act.clone()) };
-    let response = admin.call(Effect::None, client.plan_act(request)).await?;
-    response.plan.ok_or_else(|| Failure::new(Exit::Failed, "the server answered without a plan"))
 }
 
 /// Shows the plan: as data with `--dry-run`, otherwise as a note for people before the act.
@@ -120,9 +108,9 @@ fn show_done(output: &Output, done: &ActView) -> Result<(), Failure> {
 }
 
 /// The error if the state has changed since the plan was made. Shows the new plan.
-async fn changed(admin: &Admin, output: &Output, asked: &v1::Act, name: &str, failure: Failure) -> Failure {
-    let now = match plan(admin, asked).await {
-        Ok(now) => PlanView::new(name, now),
+async fn changed(admin: &Admin, output: &Output, subject: &Subject, failure: Failure) -> Failure {
+    let now = match subject.plan(admin).await {
+        Ok(now) => PlanView::new(subject.name(), now),
         Err(unplanned) => return failure.cause(format!("no new plan can be made: {unplanned}")),
     };
     let failure = if output.for_people() {
@@ -151,21 +139,6 @@ pub(crate) async fn confirm(output: &Output, wanted: &str) -> Result<(), Failure
         Ok(Ok(_)) => Err(Failure::new(Exit::Failed, "not confirmed; nothing was done")),
         Ok(Err(error)) => Err(Failure::new(Exit::Failed, "the answer cannot be read").because(&error)),
         Err(error) => Err(Failure::new(Exit::Failed, "the answer cannot be read").because(&error)),
-    }
-}
-
-/// The name of the act.
-fn name(act: &v1::Act) -> &'static str {
-    use v1::act::Act;
-    match &act.act {
-        Some(Act::Retry(_)) => "retry",
-        Some(Act::Resolve(_)) => "resolve",
-        Some(Act::Overrule(_)) => "overrule",
-        Some(Act::Forget(_)) => "forget",
-        Some(Act::Release(_)) => "release",
-        Some(Act::Drain(_)) => "drain",
-        Some(Act::Resume(_)) => "resume",
-        None => "nothing",
     }
 }
 

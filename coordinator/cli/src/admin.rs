@@ -1,5 +1,6 @@
 //! Calls to the admin address of a running coordinator: the connection, the token, timeouts, and error messages.
 
+mod overview;
 mod page;
 mod reloads;
 mod tls;
@@ -23,6 +24,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, StableCode};
 use crate::global::Global;
 use crate::typed::unquoted;
+pub(crate) use overview::Look;
 use token::Token;
 
 /// A client that sends the token, if there is one, with each call.

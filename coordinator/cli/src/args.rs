@@ -53,8 +53,11 @@ pub(crate) enum Command {
     /// messages. It kills the program several times. Use a database for tests, because the work is really done there.
     #[cfg(feature = "conformance")]
     Conformance(pactum_conformance::Conformance),
-    /// Show a coordinator: what waits there and why, the other coordinators, and the log
+    /// Show the problems of the cluster, what else waits and why, the log, and the nodes
     Status(command::status::Status),
+    /// Show the problems of the cluster, and act on all transactions of one at once
+    #[command(subcommand)]
+    Problem(command::problem::Problem),
     /// Show and resolve transactions
     #[command(subcommand)]
     Tx(command::tx::Tx),
@@ -160,7 +163,9 @@ impl Cli {
             #[cfg(feature = "conformance")]
             Command::Conformance(options) => pactum_conformance::run(options, output).await,
             Command::Tx(tx) => interruptible(output, Box::pin(tx.run(global, output))).await,
-            Command::Quarantine(quarantine) => interruptible(output, quarantine.run(global, output)).await,
+            Command::Quarantine(quarantine) => {
+                interruptible(output, Box::pin(quarantine.run(global, output))).await
+            }
             Command::Heuristic(heuristic) => interruptible(output, heuristic.run(global, output)).await,
             Command::Participant(participant) => {
                 interruptible(output, Box::pin(participant.run(global, output))).await
@@ -169,6 +174,7 @@ impl Cli {
             Command::Token(token) => token.run(output),
             Command::Ca(ca) => ca.run(output),
             Command::Status(status) => interruptible(output, status.run(global, output)).await,
+            Command::Problem(problem) => interruptible(output, Box::pin(problem.run(global, output))).await,
             Command::Backup(backup) => backup.run(output).await,
             Command::Log(log) => interruptible(output, log.run(output)).await,
             Command::Branch(branch) => interruptible(output, branch.run(global, output)).await,

@@ -20,6 +20,7 @@ pub(crate) mod log;
 pub(crate) mod outbox;
 pub(crate) mod package_files;
 pub(crate) mod participant;
+pub(crate) mod problem;
 pub(crate) mod quarantine;
 #[cfg(feature = "relay")]
 pub(crate) mod relay;

@@ -2,9 +2,11 @@
 
 pub(crate) mod audit;
 pub(crate) mod heuristic;
+pub(crate) mod nodes;
 pub(crate) mod participant;
 pub(crate) mod plan;
 pub(crate) mod prepared;
+pub(crate) mod problem;
 pub(crate) mod status;
 pub(crate) mod transaction;
 pub(crate) mod view;

@@ -19,11 +19,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 struct Told {
     /// The kind in `status` and the metrics.
     kind: &'static str,
+    /// The id in the list of problems.
+    problem: &'static str,
     /// The item in `check`.
     check: &'static str,
     /// The finding in `doctor`.
     doctor: &'static str,
-    /// A part of the text that all of them show.
+    /// A part of the text of what waits.
     words: &'static str,
 }
 
@@ -68,31 +70,38 @@ fn find<'a>(all: &'a Value, key: &str, name: &str) -> &'a Value {
 
 /// Checks that all of them report that something of this kind has waited too long.
 async fn all_tell(node: &Node, told: Told) {
-    let Told { kind, check, doctor, words } = told;
+    let Told { kind, problem, check, doctor, words } = told;
     let mut status = Value::Null;
     until(words, async || {
         status = json(node, &["status"]).await.1;
         let waiting = status["waiting"]["waiting"].as_array().unwrap();
-        waiting.iter().any(|one| one["kind"] == kind && one["concern"] != "none")
+        let is_listed = status["problems"].as_array().unwrap().iter().any(|one| one["id"] == problem);
+        is_listed && waiting.iter().any(|one| one["kind"] == kind && one["concern"] != "none")
     })
     .await;
     let one = find(&status["waiting"]["waiting"], "kind", kind);
     assert!(one["text"].as_str().unwrap().contains(words), "{one}");
+    let cause = find(&status["problems"], "id", problem)["cause"].as_str().unwrap();
     let (_, table) = pactum(node, &["status"]).await;
-    assert!(table.contains(words), "{table}");
+    assert!(table.contains(cause), "{table}");
 
     let (code, checked) = json(node, &["check"]).await;
     let item = find(&checked["items"], "name", check);
     assert!(code > 0 && item["level"] != "ok", "{kind}: {checked}");
     assert!(item["text"].as_str().unwrap().contains(words) || kind == "heuristic", "{item}");
+    assert_eq!(find(&checked["problems"], "id", problem)["cause"], cause);
     let (_, found) = json(node, &["doctor"]).await;
+    assert!(
+        find(&found["findings"], "what", problem)["found"].as_str().unwrap().starts_with(cause),
+        "{found}"
+    );
     let finding = find(&found["findings"], "what", doctor);
     assert_ne!(finding["level"], "ok", "{kind}: {finding}");
     assert!(finding["found"].as_str().unwrap().contains(words) && finding["next"].is_string(), "{finding}");
 
     assert!(metric(node, &format!("pactum_waiting{{kind=\"{kind}\"}}")).await >= 1.0);
     let (_, console) = page(node, "/").await;
-    assert!(console.contains(words), "{console}");
+    assert!(console.contains(cause), "{console}");
     let is_ready = page(node, "/health/ready").await.0 == 200;
     assert_eq!(is_ready, kind != "not_ready", "{kind}");
 }
@@ -125,6 +134,7 @@ async fn where_nothing_waits_all_of_them_say_so() {
     assert_eq!((code, &status["waiting"]["concern"]), (0, &Value::from("none")), "{status}");
     assert_eq!(status["waiting"]["summary"], "log history complete; nothing waits");
     assert_eq!(status["waiting"]["waiting"], serde_json::json!([]));
+    assert_eq!(status["problems"], serde_json::json!([]));
     let (code, checked) = json(&node, &["check"]).await;
     assert_eq!((code, &checked["status"]), (0, &Value::from("ok")), "{checked}");
     let (_, found) = json(&node, &["doctor"]).await;
@@ -145,7 +155,9 @@ async fn a_prepared_branch_of_an_undecided_transaction_is_told_by_all() {
     let _commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
     a.stands(&id, 1, v1::BranchPresence::Prepared).await;
     let words = "prepared at bank-a; waits for votes of bank-b";
-    all_tell(&node, Told { kind: "transaction", check: "in-doubt", doctor: "in doubt", words }).await;
+    let problem = "transactions_stuck:bank-a";
+    all_tell(&node, Told { kind: "transaction", problem, check: "in-doubt", doctor: "in doubt", words })
+        .await;
     assert!(metric(&node, "pactum_branches_prepared{resource=\"bank-a\"}").await >= 1.0);
     assert!(metric(&node, "pactum_branches_prepared_oldest_age_seconds{resource=\"bank-a\"}").await >= 420.0);
     assert!(metric(&node, "pactum_transactions_in_doubt ").await >= 1.0);
@@ -158,7 +170,9 @@ async fn a_committed_transaction_with_an_unfinished_branch_is_told_by_all() {
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
     node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision).await.unwrap().unwrap();
     let words = "prepared at bank-b; waits for bank-b";
-    all_tell(&node, Told { kind: "transaction", check: "in-doubt", doctor: "in doubt", words }).await;
+    let problem = "branches_failing:bank-b";
+    all_tell(&node, Told { kind: "transaction", problem, check: "in-doubt", doctor: "in doubt", words })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,7 +185,8 @@ async fn a_resource_with_branches_and_no_participant_is_told_by_all() {
     node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision).await.unwrap().unwrap();
     drop(b);
     let words = "bank-b has 1 unfinished branch and no participant here";
-    all_tell(&node, Told { kind: "resource", check: "absent", doctor: "absent", words }).await;
+    let problem = "participant_absent:bank-b";
+    all_tell(&node, Told { kind: "resource", problem, check: "absent", doctor: "absent", words }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,8 +197,12 @@ async fn a_heuristic_outcome_is_told_by_all() {
     let record = HeuristicRecord { id, branch, outcome: HeuristicOutcome::Aborted };
     node.log.record_heuristics(&[record]).await.unwrap();
     let words = "at bank-a was rolled back, and nothing is decided";
-    all_tell(&node, Told { kind: "heuristic", check: "heuristics", doctor: "heuristic outcomes", words })
-        .await;
+    let problem = "heuristic:bank-a";
+    all_tell(
+        &node,
+        Told { kind: "heuristic", problem, check: "heuristics", doctor: "heuristic outcomes", words },
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -191,7 +210,9 @@ async fn old_branches_of_another_cluster_are_told_by_all() {
     let (node, a, _b, _) = scene().await;
     a.put_other_cluster("former", 7200);
     let words = "holds 1 prepared branch of cluster former";
-    let told = Told { kind: "other_cluster", check: "other-clusters", doctor: "other clusters", words };
+    let problem = "other_cluster:bank-a";
+    let told =
+        Told { kind: "other_cluster", problem, check: "other-clusters", doctor: "other clusters", words };
     all_tell(&node, told).await;
 }
 
@@ -200,7 +221,12 @@ async fn a_participant_that_does_not_say_what_it_holds_is_told_by_all() {
     let (node, a, _b, _) = scene().await;
     a.habits(|habits| habits.answers = false);
     let words = "the prepared branches of bank-a are not known: the participant did not answer in time";
-    all_tell(&node, Told { kind: "unanswered", check: "answers", doctor: "prepared branches", words }).await;
+    let problem = "unanswered:bank-a";
+    all_tell(
+        &node,
+        Told { kind: "unanswered", problem, check: "answers", doctor: "prepared branches", words },
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -209,7 +235,9 @@ async fn a_log_that_cannot_be_written_is_told_by_all() {
     node.log.faults().refuse_connections(true);
     node.log.faults().fail_next_writes(1000, false);
     let words = "the log cannot be written";
-    all_tell(&node, Told { kind: "not_ready", check: "ready", doctor: "takes transactions", words }).await;
+    let problem = "log_unavailable:log";
+    all_tell(&node, Told { kind: "not_ready", problem, check: "ready", doctor: "takes transactions", words })
+        .await;
     let (_, checked) = json(&node, &["check"]).await;
     assert_eq!(find(&checked["items"], "name", "log")["level"], "critical");
 }

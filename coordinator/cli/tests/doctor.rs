@@ -208,6 +208,7 @@ fn a_bundle_holds_every_part_and_no_secret_and_overwrites_nothing() {
         "versions.json",
         "doctor.json",
         "coordinator.json",
+        "overview.json",
         "log.json",
         "configuration.json",
         "in-doubt.json",

@@ -38,6 +38,7 @@ mod otlp;
 mod plain_http;
 #[cfg(feature = "relay")]
 mod pooler;
+mod problems;
 #[cfg(feature = "relay")]
 mod publications;
 mod records;

@@ -136,9 +136,11 @@ fn every_field_is_in_the_reference() {
         }
     }
     let reference = include_str!("../../../docs/cli.md");
-    let server = Server::start();
+    let server = Server::with_problems();
     for (args, code) in [
-        (&["tx", "show", "ffff"][..], 0),
+        (&["problem", "show", "bank-c"][..], 0),
+        (&["check"], 2),
+        (&["tx", "show", "ffff"], 0),
         (&["tx", "list"], 0),
         (&["status"], 0),
         (&["tx", "resolve", "8888", "--dry-run"], 6),
@@ -333,6 +335,8 @@ fn heuristics_and_participants_have_these_fields() {
         "branches_open": 3,
         "draining": true,
         "settings": { "max_prepared_transactions": "64" },
+        "host": null,
+        "problems": null,
     });
     let list = document(&server, &["participant", "list"], 0);
     assert_eq!(list["participants"][0], wanted);

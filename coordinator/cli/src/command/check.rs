@@ -1,4 +1,4 @@
-//! `pactum check`: checks one coordinator, for monitoring and health probes.
+//! `pactum check`: checks one coordinator and lists the problems of its cluster, for monitoring and health probes.
 //!
 //! Unlike other commands, it always exits with 0 ok, 1 warning, 2 critical or 3 unknown. Only problems of the command
 //! itself go to stderr.
@@ -6,13 +6,15 @@
 mod facts;
 mod form;
 mod items;
+mod problems;
 
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
 use self::facts::Facts;
-use self::items::{Level, judge};
+use self::items::{Item, Level, judge};
+use self::problems::Judged;
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -68,7 +70,7 @@ pub(super) struct Thresholds {
 /// The format of the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Form {
-    /// A line for each item.
+    /// A paragraph for each problem, and a line for each item.
     Text,
     /// One document.
     Json,
@@ -76,6 +78,27 @@ pub(super) enum Form {
     Prometheus,
     /// One line with performance data, for Nagios and compatible monitors.
     Nagios,
+}
+
+/// What a check has found.
+#[derive(Debug)]
+struct Report {
+    items: Vec<Item>,
+    /// `None` if the coordinator has not listed them.
+    problems: Option<Vec<Judged>>,
+}
+
+impl Report {
+    fn new(facts: Facts, limits: &Thresholds) -> Self {
+        let mut items = judge(&facts, limits);
+        let problems = facts.problems.map(|listed| problems::judge(listed, limits));
+        items.extend(problems.as_deref().map(problems::summary));
+        Self { items, problems }
+    }
+
+    fn only(item: Item) -> Self {
+        Self { items: vec![item], problems: None }
+    }
 }
 
 /// The exit code for wrong usage of `check`: unknown.
@@ -90,17 +113,14 @@ impl Check {
         let asked = async {
             let admin = Admin::connect(global).await?;
             if self.ready {
-                return Ok(vec![items::ready(&admin.health().await?)]);
+                return Ok(Report::only(items::ready(&admin.health().await?)));
             }
-            Ok(judge(&Facts::ask(&admin).await?, &self.thresholds))
+            Ok(Report::new(Facts::ask(&admin).await?, &self.thresholds))
         };
-        let items = match asked.await {
-            Ok(items) => items,
-            Err(failure) => vec![items::unanswered(&failure)],
-        };
-        let mut level = Level::worst(&items);
+        let report = asked.await.unwrap_or_else(|failure| Report::only(items::unanswered(&failure)));
+        let mut level = Level::worst(&report.items);
         // The usual code of a failure would turn a critical result into a warning.
-        if let Err(failure) = form::print(form, &items, output) {
+        if let Err(failure) = form::print(form, &report, output) {
             output.failure(&failure);
             level = level.max(Level::Unknown);
         }

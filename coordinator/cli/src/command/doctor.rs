@@ -9,6 +9,7 @@ mod coordinator;
 mod finding;
 mod log;
 mod participants;
+mod problems;
 mod storage;
 mod waiting;
 
@@ -19,12 +20,13 @@ use pactum_coordinator::config::LogUrl;
 
 use self::finding::{Finding, Level};
 use crate::address;
-use crate::admin::Admin;
+use crate::admin::{Admin, Look};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::{Format, Global};
 use crate::output::Output;
 use crate::output::table::aligned;
+use crate::output::view::ProblemView;
 
 /// Arguments of `pactum doctor`.
 #[derive(Debug, Args)]
@@ -96,9 +98,9 @@ async fn beside(mut findings: Vec<Finding>, global: &Global, log: Option<&LogUrl
 async fn asked(global: &Global) -> Vec<Finding> {
     match Admin::connect(global).await {
         Ok(admin) => {
-            let mut findings = coordinator::look(&admin).await;
+            let mut findings = of_cluster(&admin).await;
+            findings.extend(coordinator::look(&admin).await);
             findings.extend(participants::look(&admin).await);
-            findings.extend(waiting::look(&admin).await);
             findings.extend(certificates::of_coordinator(&admin).await);
             findings
         }
@@ -109,6 +111,22 @@ async fn asked(global: &Global) -> Vec<Finding> {
                     pactum branch list --database URL --log URL",
                 ))
                 .more("pactum explain CANNOT_CONNECT"),
+        ],
+    }
+}
+
+/// The problems of the cluster, and what waits.
+async fn of_cluster(admin: &Admin) -> Vec<Finding> {
+    match admin.waiting_and_overview(Look::WithTrialCommit).await {
+        Ok((waiting, Some(overview))) => {
+            let mut findings = problems::findings(&ProblemView::all(overview.problems));
+            findings.extend(waiting::findings(&waiting, waiting::SHOWN_BESIDE_PROBLEMS));
+            findings
+        }
+        Ok((waiting, None)) => waiting::findings(&waiting, waiting::SHOWN),
+        Err(failure) => vec![
+            Finding::warn("coordinator", "in doubt", format!("not known: {}", failure.sentence()))
+                .next(failure.remedy().unwrap_or("use the command of the coordinator's version")),
         ],
     }
 }

@@ -5,7 +5,7 @@ mod turn;
 use clap::{Args, Subcommand};
 use pactum_proto::v1;
 
-use crate::admin::{Admin, Effect};
+use crate::admin::{Admin, Effect, Look};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::{Format, Global};
@@ -15,7 +15,7 @@ use crate::output::{Output, participant};
 /// Subcommands of `pactum participant`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ParticipantCommand {
-    /// List the resources of all attached processes
+    /// List the resources of all attached processes, with the host and the problems of each database
     #[command(visible_alias = "ls")]
     List,
     /// Show what the attached processes reported about one resource
@@ -54,9 +54,43 @@ async fn attached(admin: &Admin) -> Result<Vec<ParticipantView>, Failure> {
     Ok(response.participants.into_iter().map(Into::into).collect())
 }
 
+/// Gives each participant the problems of its resource. Returns the state of all resources, if the coordinator tells it.
+async fn add_problems(
+    admin: &Admin,
+    output: &Output,
+    participants: &mut [ParticipantView],
+) -> Vec<v1::ResourceState> {
+    let resources = match admin.overview(Look::Recent).await {
+        Ok(Some(overview)) => overview.resources,
+        Ok(None) => return Vec::new(),
+        Err(failure) => {
+            output.hint(format_args!("cannot find out the problems: {}", failure.sentence()));
+            return Vec::new();
+        }
+    };
+
+    for participant in participants {
+        let state = resources.iter().find(|state| state.resource == participant.resource);
+        participant.problems = Some(state.map(|state| state.problems.clone()).unwrap_or_default());
+    }
+    resources
+}
+
 async fn list(admin: &Admin, output: &Output) -> Result<Exit, Failure> {
-    let participants = attached(admin).await?;
+    let mut participants = attached(admin).await?;
+    let resources = add_problems(admin, output, &mut participants).await;
     print(output, &participants, |times| participant::list(&participants, times))?;
+
+    // A participant cannot attach while its database is down, so the table may lack the resources in the worst state.
+    for state in resources.iter().filter(|state| !state.problems.is_empty()) {
+        if participants.iter().all(|one| one.resource != state.resource) {
+            output.hint(format_args!(
+                "{} has no participant here: {}",
+                state.resource,
+                state.problems.join(", ")
+            ));
+        }
+    }
     output.hint(match participants.len() {
         0 if cfg!(not(feature = "demo")) => "no participant is attached".to_owned(),
         0 => "no participant is attached. Next: pactum demo transfer runs an example with two".to_owned(),
@@ -73,6 +107,7 @@ impl Show {
         if found.is_empty() {
             return Err(not_attached(&self.name, &names));
         }
+        add_problems(admin, output, &mut found).await;
         print(output, &found, |times| {
             let pages = found.iter().map(|known| participant::page(known, times));
             pages.collect::<Vec<_>>().join("\n\n")

@@ -1,13 +1,13 @@
-//! `pactum status`: a coordinator, what waits there, the other coordinators on its log, and the log.
+//! `pactum status`: the problems of a cluster, the coordinator that answers, what waits there, the log, and the nodes.
 
 use clap::Args;
 use pactum_proto::v1;
 
-use crate::admin::{Admin, Effect};
+use crate::admin::{Admin, Effect, Look};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::{Format, Global};
-use crate::output::view::StatusView;
+use crate::output::view::{NodeView, ProblemView, StatusView};
 use crate::output::{Output, status};
 
 /// Arguments of `pactum status`.
@@ -20,14 +20,21 @@ impl Status {
         let mut client = admin.client.clone();
         let response = admin.call(Effect::None, client.get_server_info(v1::GetServerInfoRequest {})).await?;
         let mut view = StatusView::from(response);
-        let request = v1::GetWaitingRequest { look_anew: true, ..Default::default() };
-        match admin.call(Effect::None, client.get_waiting(request)).await {
-            Ok(waiting) => view.waiting = Some(waiting.into()),
+
+        match admin.waiting_and_overview(Look::Anew).await {
+            Ok((waiting, overview)) => {
+                view.waiting = Some(waiting.into());
+                if let Some(overview) = overview {
+                    view.problems = Some(ProblemView::all(overview.problems));
+                    view.nodes = Some(overview.nodes.into_iter().map(NodeView::from).collect());
+                }
+            }
             Err(failure) => output.note(format_args!("cannot find out what waits: {}", failure.sentence())),
         }
+
         match output.format {
             Format::Table => {
-                output.text(status::page(&view))?;
+                output.text(status::page(&view, output.times()))?;
                 output.hint(hint(&view));
             }
             Format::Json | Format::Jsonl => output.document(&view)?,
@@ -45,6 +52,8 @@ fn hint(view: &StatusView) -> String {
         "new commits are refused until the log can be written. Next: check the log's database".to_owned()
     } else if view.incarnation.is_none() {
         "this coordinator takes no new transactions now. Next: use another one (--server)".to_owned()
+    } else if let Some(worst) = view.problems.iter().flatten().next() {
+        format!("Next: pactum problem show {}", worst.id)
     } else if view.waiting.as_ref().is_some_and(|waiting| waiting.concern != "none") {
         "Next: pactum doctor shows what to do about each problem".to_owned()
     } else {

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use super::table::{age, aligned, end_of, render, table};
-use super::view::{LogServerView, LogStatusView, StatusView, WaitingView};
+use super::times::Times;
+use super::view::{LogServerView, LogStatusView, ProblemView, StatusView, WaitingView, WaitsView};
+use super::{nodes, problem};
 
-/// The page of `status`: facts about the coordinator, what waits, and the list of running coordinators.
-pub(crate) fn page(view: &StatusView) -> String {
+/// The page of `status`: the problems, facts about the coordinator, what else waits, and the nodes.
+pub(crate) fn page(view: &StatusView, times: Times) -> String {
     let facts = [
         (
             "coordinator",
@@ -32,9 +34,17 @@ pub(crate) fn page(view: &StatusView) -> String {
             if is_it { "this one" } else { "" }.to_owned(),
         ]);
     }
-    let servers = servers(&view.log.servers).map(|servers| format!("\n\n{servers}")).unwrap_or_default();
-    let list = view.waiting.as_ref().and_then(list).map(|list| format!("\n\n{list}")).unwrap_or_default();
-    format!("{facts}{list}{servers}\n\n{}", render(&living))
+
+    let problems = view.problems.as_deref();
+    let sections = [
+        problems.map(|all| if all.is_empty() { "no problems".to_owned() } else { problem::list(all, times) }),
+        Some(facts),
+        view.waiting.as_ref().and_then(|waiting| list(waiting, problems.unwrap_or_default())),
+        servers(&view.log.servers),
+        view.nodes.as_deref().map(nodes::by_host),
+        Some(render(&living)),
+    ];
+    sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
 }
 
 /// The table of the log's servers. `None` if the log is not kept on several.
@@ -66,13 +76,27 @@ fn waiting(view: &StatusView) -> String {
 /// The most rows of the table of what waits. The others are only counted.
 const SHOWN: usize = 10;
 
-/// The table of what waits, since when and why. `None` if nothing waits.
-fn list(view: &WaitingView) -> Option<String> {
-    if view.waiting.is_empty() {
+/// Whether the list of problems already tells about one of `all` that wait.
+fn is_explained(one: &WaitsView, all: &[WaitsView], problems: &[ProblemView]) -> bool {
+    // A problem has the words of one entry only, even if its resource has several, such as two destinations of an outbox.
+    let is_alike = |other: &&WaitsView| other.kind == one.kind && other.resources == one.resources;
+    let is_alone = one.resources.is_empty() || all.iter().filter(is_alike).count() == 1;
+
+    problems.iter().any(|problem| match &one.gid {
+        Some(gid) => problem.transactions.iter().any(|affected| affected.gid == *gid),
+        None => is_alone && (one.concern != "none" || one.resources.contains(&problem.part)),
+    })
+}
+
+/// The table of what waits beside the problems, since when and why. `None` if nothing else waits.
+fn list(view: &WaitingView, problems: &[ProblemView]) -> Option<String> {
+    let waiting: Vec<&WaitsView> =
+        view.waiting.iter().filter(|one| !is_explained(one, &view.waiting, problems)).collect();
+    if waiting.is_empty() {
         return None;
     }
     let mut list = table(["WAITS SINCE", "WHAT", "AT", "WHY"]);
-    for one in view.waiting.iter().take(SHOWN) {
+    for one in waiting.iter().take(SHOWN) {
         let what = one.gid.as_ref().map_or_else(
             || one.kind.replace('_', " "),
             |gid| format!("{} {}", one.kind.replace('_', " "), end_of(gid)),
@@ -87,7 +111,7 @@ fn list(view: &WaitingView) -> Option<String> {
             list.add_row([String::new(), String::new(), String::new(), format!("-> {next}")]);
         }
     }
-    let more = view.waiting.len().saturating_sub(SHOWN);
+    let more = waiting.len().saturating_sub(SHOWN);
     let more =
         if more == 0 { String::new() } else { format!("\nand {more} more: pactum tx list --in-doubt") };
     Some(format!("{}{more}", render(&list)))
@@ -149,7 +173,13 @@ mod tests {
                 CoordinatorView { incarnation: "two".into(), address: None },
             ],
             waiting: None,
+            problems: None,
+            nodes: None,
         }
+    }
+
+    fn page(view: &StatusView) -> String {
+        super::page(view, Times::new(None, jiff::Timestamp::now()))
     }
 
     #[test]
@@ -187,6 +217,36 @@ mod tests {
             "{page}"
         );
         assert!(page.contains("-> pactum tx show abab"), "{page}");
+    }
+
+    #[test]
+    fn a_page_begins_with_the_problems_and_lists_only_the_other_transactions() {
+        let id = |byte| Some(v1::TransactionId { incarnation: vec![1; 16], gid: vec![byte; 16] });
+        let waits =
+            |byte, text: &str| v1::Waiting { id: id(byte), text: text.into(), ..v1::Waiting::default() };
+        let mut waiting: Vec<_> = (1..=8).map(|byte| waits(byte, "waits for stock")).collect();
+        waiting.push(waits(9, "waits for its application"));
+        let affected =
+            |byte| v1::AffectedTransaction { id: id(byte), name: "sale".into(), branches_only: false };
+        let problem = v1::Problem {
+            id: "database_down:stock".into(),
+            concern: v1::Concern::Critical.into(),
+            transactions_affected: 8,
+            transactions: (1..=8).map(affected).collect(),
+            ..v1::Problem::default()
+        };
+
+        let page = page(&StatusView {
+            waiting: Some(v1::GetWaitingResponse { waiting, ..Default::default() }.into()),
+            problems: Some(vec![problem.into()]),
+            ..view()
+        });
+        assert!(page.starts_with("CRITICAL  database_down:stock\n"), "{page}");
+        assert!(
+            page.contains("8: 010101010101 (sale), 020202020202 (sale), 030303030303 (sale), and 5 more"),
+            "{page}"
+        );
+        assert!(!page.contains("waits for stock") && page.contains("waits for its application"), "{page}");
     }
 
     #[test]

@@ -4,6 +4,7 @@
 mod act;
 mod heuristic;
 mod log_server;
+mod overview;
 mod participant;
 mod prepared;
 mod status;
@@ -18,9 +19,10 @@ pub(crate) use pactum_documents::{
 pub(crate) use act::{ActView, PlanView};
 pub(crate) use heuristic::HeuristicView;
 pub(crate) use log_server::LogServerView;
+pub(crate) use overview::{AbortGroupView, AffectedView, NodeView, ProblemView, Severity};
 pub(crate) use participant::ParticipantView;
 pub(crate) use prepared::{PreparedBranchView, PreparedView};
 #[cfg(test)]
 pub(crate) use status::{CoordinatorView, ReplicationView};
 pub(crate) use status::{LogStatusView, StatusView};
-pub(crate) use waiting::WaitingView;
+pub(crate) use waiting::{WaitingView, WaitsView};

@@ -5,7 +5,30 @@ use pactum_core::outcome::{Decision, HeuristicOutcome};
 
 use super::gid;
 use super::scene::Scene;
-use crate::support::{assert_exit, stderr, stdout};
+use crate::support::{assert_exit, pactum, stderr, stdout};
+
+#[test]
+fn the_variable_confirms_neither_overruling_nor_a_commit_out_of_order() {
+    let scene = Scene::new();
+    let name = scene.name();
+    scene.prepare(&name, 1);
+    scene.decide_commit(&name);
+    let gid = gid(&name);
+    let with_variable = |more: &[&str]| {
+        let args = [&["finish", &gid, "--reason", "test"], more].concat();
+        pactum(&scene.args(&args)).env("PACTUM_YES", "true").output().unwrap()
+    };
+
+    for risky in [&["--overrule", "rollback"][..], &["--out-of-order"]] {
+        let refused = with_variable(risky);
+        assert_exit(&refused, 2);
+        assert!(stderr(&refused).contains("PACTUM-0040"), "{}", stderr(&refused));
+        assert!(scene.is_prepared(&name));
+    }
+
+    assert_exit(&with_variable(&[]), 0);
+    assert_eq!(scene.balance(1), 90);
+}
 
 /// Law 11.
 #[test]

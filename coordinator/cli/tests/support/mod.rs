@@ -6,6 +6,7 @@ pub(crate) mod page;
 pub(crate) mod running;
 pub(crate) mod samples;
 pub(crate) mod scripted;
+pub(crate) mod scripted_problems;
 pub(crate) mod terminal;
 
 use std::io::{BufRead, BufReader};

@@ -188,6 +188,57 @@ pub(crate) fn waiting() -> v1::GetWaitingResponse {
     }
 }
 
+/// A database that is down and has a heuristic outcome, a resource without a participant, and one node.
+pub(crate) fn overview() -> v1::GetOverviewResponse {
+    let problem = |kind: &str, part: &str| v1::Problem {
+        id: format!("{kind}:{part}"),
+        kind: kind.into(),
+        concern: v1::Concern::Critical.into(),
+        part: part.into(),
+        host: "db-\"a\":5432".into(),
+        since: Some(moment()),
+        cause: format!("{part} has failed"),
+        next: "repair it".into(),
+        transactions_affected: 8,
+        transactions: vec![v1::AffectedTransaction {
+            id: Some(id()),
+            name: "transfer".into(),
+            branches_only: false,
+        }],
+        actions: vec!["retry".into(), "unblock".into()],
+    };
+    let state = |resource: &str, problems: &[&str]| v1::ResourceState {
+        resource: resource.into(),
+        problems: problems.iter().map(ToString::to_string).collect(),
+        ..v1::ResourceState::default()
+    };
+    let node = v1::Node {
+        name: "web-1/4711".into(),
+        host: "web-1".into(),
+        role: "gateway".into(),
+        version: "0.4.0".into(),
+        address: "10.0.0.1:7600".into(),
+        since: Some(moment()),
+        resources: vec!["bank-a".into()],
+        vanished: false,
+        is_here: true,
+    };
+    v1::GetOverviewResponse {
+        problems: vec![
+            problem("database_down", "bank-a"),
+            problem("heuristic", "bank-a"),
+            problem("participant_absent", "bank-c"),
+        ],
+        nodes: vec![node],
+        resources: vec![
+            state("bank-a", &["database_down:bank-a", "heuristic:bank-a"]),
+            state("bank-c", &["participant_absent:bank-c"]),
+        ],
+        waiting: Some(waiting()),
+        ..v1::GetOverviewResponse::default()
+    }
+}
+
 pub(crate) fn heuristic() -> v1::Heuristic {
     v1::Heuristic {
         id: Some(id()),

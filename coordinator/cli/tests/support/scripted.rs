@@ -12,9 +12,11 @@ use pactum_coordinator::decision_log::{AuditDraft, AuditEntry, AuditHash, AuditK
 use pactum_proto::error::{ErrorCode, call_error, invalid_argument, status};
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_server::{AdminService, AdminServiceServer};
+use pactum_proto::v1::problems_service_server::ProblemsServiceServer;
 use tonic::{Request, Response, Status};
 
 use super::samples;
+use super::scripted_problems::ScriptedProblems;
 
 /// The number of audit entries, which need more than two of the largest pages.
 pub(crate) const AUDIT_ENTRIES: u64 = 2_345;
@@ -30,6 +32,7 @@ pub(crate) struct Server {
 pub(crate) struct Seen {
     pub(crate) planned: Vec<v1::Act>,
     pub(crate) performed: Vec<v1::PerformActRequest>,
+    pub(crate) problem_acts: Vec<v1::PerformProblemActRequest>,
     pub(crate) listed: Vec<v1::ListTransactionsRequest>,
     pub(crate) inspected: Vec<v1::InspectTransactionRequest>,
     pub(crate) branches: Vec<v1::ListBranchesRequest>,
@@ -39,13 +42,23 @@ pub(crate) struct Seen {
 }
 
 impl Server {
-    /// Starts a server.
+    /// Starts a server that has no list of problems, like an older coordinator.
     pub(crate) fn start() -> Self {
+        Self::serve(false)
+    }
+
+    /// Starts a server that has the problems of [`samples::overview`].
+    pub(crate) fn with_problems() -> Self {
+        Self::serve(true)
+    }
+
+    fn serve(has_problems: bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         listener.set_nonblocking(true).unwrap();
         let seen = Arc::new(Mutex::new(Seen::default()));
         let scripted = Scripted { seen: Arc::clone(&seen), audit: audit() };
+        let problems = has_problems.then(|| ProblemsServiceServer::new(ScriptedProblems(Arc::clone(&seen))));
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
@@ -53,6 +66,7 @@ impl Server {
                 let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
                 tonic::transport::Server::builder()
                     .add_service(AdminServiceServer::new(scripted))
+                    .add_optional_service(problems)
                     .serve_with_incoming(incoming)
                     .await
                     .unwrap();

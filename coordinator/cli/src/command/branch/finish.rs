@@ -22,7 +22,7 @@ use super::scan::Prepared;
 use super::select::Meant;
 use super::view::{BranchView, page};
 use super::{PLACES, Places, Site};
-use crate::act::{confirm, set_under_way};
+use crate::act::{Consent, confirm, set_under_way};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::{Format, Global};
@@ -49,7 +49,8 @@ pub(crate) struct Finish {
     /// Who acts, for the audit [default: the system's user]
     #[arg(long, env = "PACTUM_WHO", value_name = "NAME")]
     who: Option<String>,
-    /// End one branch by hand, against the decision or if none can be known: a heuristic outcome
+    /// End one branch by hand, against the decision or if none can be known: a heuristic outcome. The variable
+    /// `PACTUM_YES` does not confirm this
     #[arg(long, value_name = "HOW")]
     overrule: Option<How>,
     /// With --overrule: do not wait for a log that cannot be reached. Refused if the log answers
@@ -62,12 +63,12 @@ pub(crate) struct Finish {
     /// Also abort undecided transactions whose coordinator is still running
     #[arg(long)]
     close_owned: bool,
-    /// Commit a branch although one that commits before it may still be prepared
+    /// Commit a branch although one that commits before it may still be prepared. The variable `PACTUM_YES` does not
+    /// confirm this
     #[arg(long)]
     out_of_order: bool,
-    /// Do not ask
-    #[arg(short, long, env = "PACTUM_YES")]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Show the plan and do nothing
     #[arg(long)]
     dry_run: bool,
@@ -102,7 +103,8 @@ impl Finish {
         }
         let meant = self.ids.iter().map(|id| Meant::parse(id)).collect::<Result<Vec<_>, _>>()?;
         let can_ask = output.for_people() && !global.no_input && io::stdin().is_terminal();
-        if !(self.yes || self.dry_run || can_ask) {
+        let is_confirmed = self.consent.confirms(self.overrule.is_some() || self.out_of_order);
+        if !(is_confirmed || self.dry_run || can_ask) {
             return Err(Failure::usage("this command asks for confirmation, and cannot ask here")
                 .code(ErrorCode::ConfirmationNeeded)
                 .next("add --yes if you are sure, or --dry-run to see the plan"));
@@ -186,7 +188,7 @@ impl Finish {
         if self.dry_run {
             return dry_run(&site, output, &chosen);
         }
-        if !self.yes && chosen.iter().any(|(_, _, plan)| !matches!(plan, Plan::Leave(_))) {
+        if !is_confirmed && chosen.iter().any(|(_, _, plan)| !matches!(plan, Plan::Leave(_))) {
             confirm(output, &wanted(&chosen)).await?;
         }
         let actor = Actor::new(self.who, self.reason);

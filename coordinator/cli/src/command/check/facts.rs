@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use pactum_proto::v1;
 
-use crate::admin::{Admin, Effect};
+use crate::admin::{Admin, Effect, Look};
 use crate::failure::Failure;
-use crate::output::view::StatusView;
+use crate::output::view::{ProblemView, StatusView};
 
 /// The state of a coordinator at one moment.
 #[derive(Clone, Debug)]
@@ -14,6 +14,8 @@ pub(super) struct Facts {
     pub(super) status: StatusView,
     /// What waits, after a test transaction was committed. An error if the coordinator does not answer this.
     pub(super) waiting: Result<v1::GetWaitingResponse, String>,
+    /// The problems of the cluster. `None` if `waiting` is an error, or if the coordinator is too old to list them.
+    pub(super) problems: Option<Vec<ProblemView>>,
     /// Resources with an attached participant.
     pub(super) resources: Result<BTreeSet<String>, String>,
     /// Files that have changed and are not in force.
@@ -25,15 +27,18 @@ impl Facts {
     pub(super) async fn ask(admin: &Admin) -> Result<Self, Failure> {
         let mut client = admin.client.clone();
         let info = admin.call(Effect::None, client.get_server_info(v1::GetServerInfoRequest {})).await?;
-        let waiting = client.get_waiting(v1::GetWaitingRequest { try_commit: true, ..Default::default() });
-        let waiting = admin.call(Effect::None, waiting).await.map_err(|failure| failure.line());
-        let mut client = admin.client.clone();
+        let (waiting, problems) = match admin.waiting_and_overview(Look::WithTrialCommit).await {
+            Ok((waiting, overview)) => {
+                (Ok(waiting), overview.map(|overview| ProblemView::all(overview.problems)))
+            }
+            Err(failure) => (Err(failure.line()), None),
+        };
         let participants = client.list_participants(v1::ListParticipantsRequest {});
         let participants = admin.call(Effect::None, participants).await;
         let resources = participants
             .map(|told| told.participants.into_iter().map(|one| one.resource).collect())
             .map_err(|failure| failure.line());
         let failed_reloads = admin.failed_reloads().await.map_err(|failure| failure.line());
-        Ok(Self { status: StatusView::from(info), waiting, resources, failed_reloads })
+        Ok(Self { status: StatusView::from(info), waiting, problems, resources, failed_reloads })
     }
 }

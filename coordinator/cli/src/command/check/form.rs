@@ -2,22 +2,29 @@
 
 use std::fmt::Write as _;
 
-use super::Form;
-use super::items::{Item, Level};
+use super::items::{Item, Level, one_line};
+use super::problems::{self, Judged};
+use super::{Form, Report};
 use crate::failure::Failure;
-use crate::output::Output;
 use crate::output::table::aligned;
+use crate::output::{Output, problem};
 
 /// Prints it to stdout.
-pub(super) fn print(form: Form, items: &[Item], output: &Output) -> Result<(), Failure> {
+pub(super) fn print(form: Form, report: &Report, output: &Output) -> Result<(), Failure> {
+    let (items, problems) = (&report.items, report.problems.as_deref().unwrap_or_default());
     match form {
-        Form::Text => output.text(text(items)),
+        Form::Text => {
+            let paragraph = |one: &Judged| problem::paragraph(one.level.name(), &one.problem, output.times());
+            output.text(problems.iter().map(paragraph).chain([text(items)]).collect::<Vec<_>>().join("\n\n"))
+        }
         Form::Json => {
             let status = Level::worst(items);
-            output.document(&serde_json::json!({ "status": status, "items": items }))
+            output.document(
+                &serde_json::json!({ "status": status, "items": items, "problems": report.problems }),
+            )
         }
-        Form::Prometheus => output.text(prometheus(items).trim_end()),
-        Form::Nagios => output.text(nagios(items)),
+        Form::Prometheus => output.text((prometheus(items) + &problem_gauges(problems)).trim_end()),
+        Form::Nagios => output.text(nagios(items, problems)),
     }
 }
 
@@ -28,14 +35,16 @@ fn text(items: &[Item]) -> String {
     aligned(rows)
 }
 
-/// Only problems are described in text. The numbers of all items follow after the `|`.
-fn nagios(items: &[Item]) -> String {
+/// The text has each problem, even one below the limits, and the items that are not ok. The numbers of all items follow
+/// after the `|`.
+fn nagios(items: &[Item], problems: &[Judged]) -> String {
     let worst = Level::worst(items);
-    let bad: Vec<String> = items
-        .iter()
-        .filter(|item| item.level != Level::Ok)
-        .map(|item| format!("{}: {}", item.name, item.text))
-        .collect();
+    let problems = problems.iter().map(|Judged { problem, .. }| {
+        one_line(&format!("{}: {}. Next: {}", problem.id, problem::sentence(problem), problem.next))
+    });
+    let failed = items.iter().filter(|item| item.level != Level::Ok && item.name != problems::ITEM);
+    let bad: Vec<String> =
+        problems.chain(failed.map(|item| format!("{}: {}", item.name, item.text))).collect();
     let told = if bad.is_empty() { "no problems".to_owned() } else { bad.join("; ") };
     let numbers: Vec<String> = items
         .iter()
@@ -73,6 +82,40 @@ fn prometheus(items: &[Item]) -> String {
     text
 }
 
+/// One series of each gauge for each problem, with the labels of the coordinator's own gauges.
+fn problem_gauges(problems: &[Judged]) -> String {
+    if problems.is_empty() {
+        return String::new();
+    }
+
+    let gauge = |name: &str, help: &str, value: fn(&Judged) -> u64| {
+        let name = format!("pactum_check_problem_{name}");
+        let series = problems.iter().map(|one| format!("{name}{{{}}} {}\n", labels(one), value(one)));
+        format!("# HELP {name} {help}\n# TYPE {name} gauge\n{}", series.collect::<Vec<_>>().concat())
+    };
+    [
+        gauge("status", "Level of a problem: 0 ok, 1 warning, 2 critical.", |one| one.level.number().into()),
+        gauge("age_seconds", "How long a problem has lasted.", |one| one.problem.age().as_secs()),
+        gauge("transactions", "Transactions that a problem affects.", |one| {
+            one.problem.transactions_affected
+        }),
+    ]
+    .concat()
+}
+
+fn labels(Judged { problem, .. }: &Judged) -> String {
+    let host = problem.host.as_deref().unwrap_or_default();
+    let labels = [
+        ("kind", &*problem.kind),
+        ("part", &problem.part),
+        ("host", host),
+        ("severity", problem.severity.name()),
+    ];
+    let escaped =
+        |value: &str| pactum_terminal::text::one_line(value).replace('\\', r"\\").replace('"', "\\\"");
+    labels.map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).join(",")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -89,7 +132,7 @@ mod tests {
     #[test]
     fn each_form_is_what_its_reader_reads() {
         assert_eq!(
-            nagios(&items()),
+            nagios(&items(), &[]),
             "PACTUM WARNING - in-doubt: 2 / or so | log_writable=1 in_doubt_oldest_seconds=61.5s"
         );
         assert_eq!(text(&items()), "OK       log       can be written\nWARNING  in-doubt  2 | or so");

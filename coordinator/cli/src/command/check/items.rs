@@ -58,13 +58,13 @@ pub(super) struct Item {
     pub(super) gauge: &'static str,
 }
 
-fn item(name: &'static str, level: Level, text: impl Into<String>) -> Item {
+pub(super) fn item(name: &'static str, level: Level, text: impl Into<String>) -> Item {
     Item { name, level, text: text.into(), value: None, gauge: "" }
 }
 
 impl Item {
     #[expect(clippy::cast_precision_loss, reason = "counts here are at most a page")]
-    fn count(self, gauge: &'static str, count: u64) -> Self {
+    pub(super) fn count(self, gauge: &'static str, count: u64) -> Self {
         Self { value: Some(count as f64), gauge, ..self }
     }
 
@@ -180,7 +180,7 @@ fn length(length: Option<prost_types::Duration>) -> Duration {
     length.and_then(|length| length.try_into().ok()).unwrap_or_default()
 }
 
-fn by_age(oldest: Duration, limits: &Thresholds) -> Level {
+pub(super) fn by_age(oldest: Duration, limits: &Thresholds) -> Level {
     match oldest {
         Duration::ZERO => Level::Ok,
         _ if oldest >= limits.max_age => Level::Critical,
@@ -252,13 +252,13 @@ fn doubted(facts: &Facts) -> Item {
     item("doubt", level, text).count("log_doubted_incarnations", count)
 }
 
+pub(super) fn heuristic_level(limits: &Thresholds) -> Level {
+    if limits.heuristics_critical { Level::Critical } else { Level::Warning }
+}
+
 fn heuristics(waiting: &v1::GetWaitingResponse, limits: &Thresholds) -> Item {
     let count = total(waiting, WaitingKind::Heuristic).count;
-    let level = match (count, limits.heuristics_critical) {
-        (0, _) => Level::Ok,
-        (_, true) => Level::Critical,
-        (_, false) => Level::Warning,
-    };
+    let level = if count == 0 { Level::Ok } else { heuristic_level(limits) };
     let text = match count {
         0 => "none".to_owned(),
         count => format!("{count} branches ended without the decision (pactum heuristic list)"),
@@ -334,12 +334,12 @@ fn log_servers(facts: &Facts, waiting: &v1::GetWaitingResponse) -> Option<Item> 
 }
 
 /// A server's message may have several lines, but monitoring systems read only one.
-fn one_line(text: &str) -> String {
+pub(super) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use clap::Parser;
 
     use super::*;
@@ -351,7 +351,7 @@ mod tests {
         thresholds: Thresholds,
     }
 
-    fn limits(args: &[&str]) -> Thresholds {
+    pub(in crate::command::check) fn limits(args: &[&str]) -> Thresholds {
         Typed::parse_from([&["check"], args].concat()).thresholds
     }
 
@@ -365,6 +365,7 @@ mod tests {
         Facts {
             status: StatusView::from(info),
             waiting: Ok(v1::GetWaitingResponse::default()),
+            problems: None,
             resources: Ok(["bank-a".to_owned()].into()),
             failed_reloads: Ok(Vec::new()),
         }

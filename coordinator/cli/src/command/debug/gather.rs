@@ -8,13 +8,14 @@ use pactum_proto::v1;
 use serde::Serialize;
 
 use super::scrub::Scrub;
-use crate::admin::{Admin, AdminClient, Effect};
+use crate::admin::{Admin, AdminClient, Effect, Look};
 use crate::command::config::running_settings;
 use crate::command::doctor;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::view::{
-    AuditEntryView, HeuristicView, LogServerView, ParticipantView, PreparedView, StatusView, TransactionView,
+    AbortGroupView, AuditEntryView, HeuristicView, LogServerView, NodeView, ParticipantView, PreparedView,
+    ProblemView, StatusView, TransactionView, WaitingView,
 };
 
 /// The maximum number of rows in a list.
@@ -83,6 +84,9 @@ impl Gathered {
             call.of(async |mut c| c.get_server_info(v1::GetServerInfoRequest {}).await, StatusView::from)
                 .await,
         );
+        if let Some(answer) = admin.overview(Look::Recent).await.transpose() {
+            self.json("overview.json", answer.map(overview));
+        }
         self.json(
             "log.json",
             call.of(async |mut c| c.get_log_status(v1::GetLogStatusRequest {}).await, log_status).await,
@@ -213,6 +217,7 @@ fn about(name: &str) -> &'static str {
         "versions.json" => "versions of this command and its machine",
         "doctor.json" => "findings of pactum doctor",
         "coordinator.json" => "state of the coordinator",
+        "overview.json" => "problems and nodes of the cluster, recent aborts, and what waits",
         "log.json" => "state of the decision log",
         "configuration.json" => "all settings, and where they come from",
         "in-doubt.json" => "transactions with branches that may be in doubt, newest first",
@@ -224,6 +229,16 @@ fn about(name: &str) -> &'static str {
         "metrics.txt" => "the coordinator's metrics",
         _ => "",
     }
+}
+
+fn overview(from: v1::GetOverviewResponse) -> serde_json::Value {
+    let problems = ProblemView::all(from.problems);
+    serde_json::json!({
+        "problems": problems.iter().map(ProblemView::whole).collect::<Vec<_>>(),
+        "nodes": from.nodes.into_iter().map(NodeView::from).collect::<Vec<_>>(),
+        "aborts": from.aborts.into_iter().map(AbortGroupView::from).collect::<Vec<_>>(),
+        "waiting": from.waiting.map(WaitingView::from),
+    })
 }
 
 fn log_status(from: v1::GetLogStatusResponse) -> LogStatusFacts {

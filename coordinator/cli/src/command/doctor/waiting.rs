@@ -6,11 +6,13 @@ use pactum_proto::v1;
 use v1::{Concern, ReportKind, WaitingKind};
 
 use super::finding::Finding;
-use crate::admin::{Admin, Effect};
 use crate::output::table::age;
 
 /// The maximum number of findings of one kind. The last one says how many more there are.
-const SHOWN: usize = 5;
+pub(super) const SHOWN: usize = 5;
+
+/// The same for transactions, if the list of problems gives their causes.
+pub(super) const SHOWN_BESIDE_PROBLEMS: usize = 1;
 
 /// For each kind: what it is about, which property, and the text if nothing of this kind waits.
 const KINDS: [(WaitingKind, &str, &str, &str); 8] = [
@@ -50,25 +52,17 @@ const REPORTED: [(ReportKind, &str, &str, &str); 2] = [
     ),
 ];
 
-/// Asks the coordinator, and returns the findings.
-pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
-    let mut client = admin.client.clone();
-    let request = v1::GetWaitingRequest { try_commit: true, ..Default::default() };
-    match admin.call(Effect::None, client.get_waiting(request)).await {
-        Ok(waiting) => {
-            let reported = REPORTED.iter().flat_map(|kind| of_kind(*kind, &waiting));
-            KINDS.iter().flat_map(|kind| of_kind(*kind, &waiting)).chain(reported).collect()
-        }
-        Err(failure) => vec![
-            Finding::warn("coordinator", "in doubt", format!("not known: {}", failure.sentence()))
-                .next(failure.remedy().unwrap_or("use the command of the coordinator's version")),
-        ],
-    }
+/// The findings, with at most `transactions_max` about transactions.
+pub(super) fn findings(waiting: &v1::GetWaitingResponse, transactions_max: usize) -> Vec<Finding> {
+    let shown = |kind| if kind == WaitingKind::Transaction { transactions_max } else { SHOWN };
+    let own = KINDS.iter().flat_map(|kind| of_kind(*kind, waiting, shown(kind.0)));
+    own.chain(REPORTED.iter().flat_map(|kind| of_kind(*kind, waiting, SHOWN))).collect()
 }
 
 fn of_kind(
     (kind, about, what, none): (impl Into<i32> + Copy, &str, &str, &str),
     waiting: &v1::GetWaitingResponse,
+    shown: usize,
 ) -> Vec<Finding> {
     let of_kind = waiting.waiting.iter().filter(|one| one.kind == kind.into());
     let old: Vec<&v1::Waiting> = of_kind.filter(|one| one.concern() > Concern::None).collect();
@@ -76,8 +70,8 @@ fn of_kind(
         return vec![Finding::ok(about, what, none)];
     }
     let mut findings: Vec<Finding> =
-        old.iter().take(SHOWN).map(|one| finding(one.kind(), about, what, one)).collect();
-    if let (more @ 1.., Some(last)) = (old.len().saturating_sub(SHOWN), findings.last_mut()) {
+        old.iter().take(shown).map(|one| finding(one.kind(), about, what, one)).collect();
+    if let (more @ 1.., Some(last)) = (old.len().saturating_sub(shown), findings.last_mut()) {
         last.found = format!("{}; and {more} more (pactum status)", last.found);
     }
     findings
@@ -113,7 +107,7 @@ mod tests {
         };
         let of = |waiting| {
             let told = v1::GetWaitingResponse { waiting, ..v1::GetWaitingResponse::default() };
-            KINDS.iter().flat_map(|kind| of_kind(*kind, &told)).collect::<Vec<_>>()
+            findings(&told, SHOWN)
         };
         assert!(of(vec![one(Concern::None, 5)]).iter().all(|finding| finding.level == Level::Ok));
         let found = of(vec![one(Concern::Critical, 420); 7]);

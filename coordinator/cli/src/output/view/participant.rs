@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use pactum_core::id::InstanceId;
 use pactum_documents::fields::millis;
+use pactum_proto::settings::DATABASE_HOST;
 use pactum_proto::v1;
 use serde::Serialize;
 
@@ -22,6 +23,10 @@ pub(crate) struct ParticipantView {
     pub(crate) draining: bool,
     /// The settings of its database that it reported, by name.
     pub(crate) settings: BTreeMap<String, String>,
+    /// Where its database runs. Null if it does not tell that.
+    pub(crate) host: Option<String>,
+    /// The ids of its resource's problems. Null if they are unknown, as with an older coordinator.
+    pub(crate) problems: Option<Vec<String>>,
 }
 
 impl From<v1::Participant> for ParticipantView {
@@ -36,6 +41,8 @@ impl From<v1::Participant> for ParticipantView {
             attached_ms: millis(from.attached_for).unwrap_or(0),
             branches_open: from.branches_open,
             draining: from.draining,
+            host: from.settings.get(DATABASE_HOST).cloned(),
+            problems: None,
             settings: from.settings.into_iter().collect(),
         }
     }

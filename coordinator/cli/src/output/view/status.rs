@@ -5,6 +5,7 @@ use pactum_proto::v1;
 use serde::Serialize;
 
 use super::log_server::LogServerView;
+use super::overview::{NodeView, ProblemView};
 use super::waiting::WaitingView;
 
 /// The status of a coordinator.
@@ -22,6 +23,10 @@ pub(crate) struct StatusView {
     pub(crate) coordinators: Vec<CoordinatorView>,
     /// Null if it is unknown. Older coordinators do not support this request.
     pub(crate) waiting: Option<WaitingView>,
+    /// The problems of the whole cluster. Null if they are unknown, as with an older coordinator.
+    pub(crate) problems: Option<Vec<ProblemView>>,
+    /// Null like `problems`.
+    pub(crate) nodes: Option<Vec<NodeView>>,
 }
 
 /// The log, as the coordinator sees it.
@@ -86,6 +91,8 @@ impl From<v1::GetServerInfoResponse> for StatusView {
                 })
                 .collect(),
             waiting: None,
+            problems: None,
+            nodes: None,
         }
     }
 }

@@ -1,0 +1,85 @@
+//! The level of each problem of the cluster. Pure functions, apart from the clock.
+
+use serde::Serialize;
+
+use super::Thresholds;
+use super::items::{Item, Level, by_age, heuristic_level, item};
+use crate::output::view::{ProblemView, Severity};
+
+/// The name of the item that counts the problems.
+pub(super) const ITEM: &str = "problems";
+
+/// A problem, and how it counts for the result of the check.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Judged {
+    pub(super) level: Level,
+    #[serde(flatten)]
+    pub(super) problem: ProblemView,
+}
+
+/// Gives each problem its level. The worst comes first.
+pub(super) fn judge(problems: Vec<ProblemView>, limits: &Thresholds) -> Vec<Judged> {
+    let judged = |problem| Judged { level: level(&problem, limits), problem };
+    let mut all: Vec<Judged> = problems.into_iter().map(judged).collect();
+    all.sort_by_key(|one| std::cmp::Reverse(one.level));
+    all
+}
+
+/// The options of `check` decide for the kinds that they describe, so that a monitor keeps the limits that it was given.
+/// Every other kind counts by its severity.
+fn level(problem: &ProblemView, limits: &Thresholds) -> Level {
+    let by_severity = match problem.severity {
+        Severity::Ticket => Level::Warning,
+        Severity::Page => Level::Critical,
+    };
+    match problem.kind.as_str() {
+        "transactions_stuck" | "participant_absent" | "branches_failing" => by_age(problem.age(), limits),
+        "messages_waiting" => by_severity.max(by_age(problem.age(), limits)),
+        "heuristic" => heuristic_level(limits),
+        _ => by_severity,
+    }
+}
+
+/// The item through which the problems count for the result.
+pub(super) fn summary(problems: &[Judged]) -> Item {
+    let level = problems.iter().map(|one| one.level).max().unwrap_or(Level::Ok);
+    let ids: Vec<&str> = problems.iter().map(|one| one.problem.id.as_str()).collect();
+    let text = if ids.is_empty() { "none".to_owned() } else { ids.join(", ") };
+    item(ITEM, level, text).count("problems", problems.len() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use pactum_proto::v1::{self, Concern};
+
+    use super::super::items::tests::limits;
+    use super::*;
+
+    #[test]
+    fn options_decide_for_the_kinds_that_they_describe_and_the_severity_for_all_others() {
+        let patient = ["--warn-age", "1h", "--max-age", "2h"];
+        let cases: [(&str, Concern, u64, &[&str], Level); 12] = [
+            ("participant_absent", Concern::Critical, 0, &[], Level::Ok),
+            ("branches_failing", Concern::Critical, 2, &[], Level::Warning),
+            ("branches_failing", Concern::Critical, 6, &[], Level::Critical),
+            ("transactions_stuck", Concern::Critical, 6, &patient, Level::Ok),
+            ("messages_waiting", Concern::Warning, 2, &["--max-age", "1m"], Level::Critical),
+            ("messages_waiting", Concern::Critical, 0, &patient, Level::Critical),
+            ("heuristic", Concern::Critical, 6, &[], Level::Warning),
+            ("heuristic", Concern::Critical, 0, &["--heuristics-critical"], Level::Critical),
+            ("database_down", Concern::Critical, 0, &patient, Level::Critical),
+            ("process_vanished", Concern::Warning, 6, &[], Level::Warning),
+            ("of_a_later_version", Concern::Warning, 0, &[], Level::Warning),
+            ("of_a_later_version", Concern::Unspecified, 0, &[], Level::Critical),
+        ];
+        for (kind, concern, minutes, options, wanted) in cases {
+            let since = Some((SystemTime::now() - Duration::from_mins(minutes)).into());
+            let problem =
+                v1::Problem { kind: kind.into(), concern: concern.into(), since, ..Default::default() };
+            let judged = judge(vec![problem.into()], &limits(options));
+            assert_eq!(summary(&judged).level, wanted, "{kind} for {minutes} min with {options:?}");
+        }
+    }
+}

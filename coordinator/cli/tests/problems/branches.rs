@@ -1,0 +1,92 @@
+//! Problems of single branches, at coordinators that share a log in memory.
+
+use pactum_coordinator::Config;
+use pactum_coordinator::decision_log::memory::MemoryLog;
+use pactum_coordinator::decision_log::{DecisionLog as _, HeuristicRecord};
+use pactum_core::outcome::HeuristicOutcome;
+use pactum_proto::v1;
+use tokio::task::block_in_place;
+
+use super::{TIMERS, document, only_problem, until_no_problem};
+use crate::common::database::Database;
+use crate::common::{DEADLINE, Node, config};
+use crate::support::{ask_at, assert_exit, until};
+
+async fn node(log: &MemoryLog) -> Node {
+    for (timer, length) in TIMERS {
+        timer.set(length);
+    }
+    Node::with(Config { lease: DEADLINE, ..config() }, log.clone()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_commit_hook_has_its_error_and_attempts_at_both_coordinators() {
+    let log = MemoryLog::new();
+    let (owner, other) = (node(&log).await, node(&log).await);
+    let (mut a, mut b) = (Database::attach(&owner, "bank-a").await, Database::attach(&owner, "bank-b").await);
+    b.habits(|habits| habits.finishes = false);
+    let id = owner.draw().await;
+    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    owner.commit(&id, &[&in_a, &in_b], v1::Wait::Decision).await.unwrap().unwrap();
+
+    let gid = uuid::Uuid::from_slice(&id.gid).unwrap().to_string();
+    let admins = [&owner, &other].map(|node| node.coordinator.admin_url());
+    block_in_place(|| {
+        for admin in &admins {
+            let problem = only_problem(admin, |problem| problem["id"] == "branches_failing:bank-b");
+            assert!(problem["cause"].as_str().unwrap().contains("the disk is full"), "{problem}");
+            assert_eq!(document(admin, &["problem", "show", "bank-b"])["transactions"][0]["gid"], *gid);
+
+            let branch = until("a second attempt", || {
+                let shown = document(admin, &["tx", "show", &gid]);
+                let mut branches = shown["branches"].as_array().unwrap().iter();
+                let failing = branches.find(|branch| branch["resource"] == "bank-b").unwrap();
+                (failing["attempts"].as_u64().unwrap() > 1).then(|| failing.clone())
+            });
+            assert!(branch["last_error"].as_str().unwrap().contains("the disk is full"), "{branch}");
+        }
+        assert_exit(&ask_at(&admins[1], &["problem", "retry", "bank-b"]), 0);
+
+        b.habits(|habits| habits.finishes = true);
+        for admin in &admins {
+            until_no_problem(admin);
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heuristic_outcome_outlasts_its_coordinator_and_stays_until_it_is_forgotten() {
+    let log = MemoryLog::new();
+    let first = node(&log).await;
+    let bank = Database::attach(&first, "bank-a").await;
+    for _ in 0..2 {
+        let (id, branch) = (first.draw().await.try_into().unwrap(), bank.branch(7).try_into().unwrap());
+        log.record_heuristics(&[HeuristicRecord { id, branch, outcome: HeuristicOutcome::Aborted }])
+            .await
+            .unwrap();
+    }
+    let listed = |node: &Node| {
+        let admin = node.coordinator.admin_url();
+        block_in_place(|| only_problem(&admin, |problem| problem["id"] == "heuristic:bank-a"))
+    };
+    let before = listed(&first);
+    assert_eq!((&before["severity"], &before["transactions_affected"]), (&"page".into(), &2.into()));
+
+    first.end().await;
+    let second = node(&log).await;
+    assert_eq!(listed(&second), before);
+
+    // Before it forgets an outcome, the coordinator asks the database whether the branch has ended.
+    let _attached = bank.also_at(&second).await;
+    let admin = second.coordinator.admin_url();
+    block_in_place(|| {
+        assert_exit(&ask_at(&admin, &["check"]), 1);
+        assert_exit(&ask_at(&admin, &["check", "--heuristics-critical"]), 2);
+        assert_exit(&ask_at(&admin, &["problem", "dismiss", "bank-a", "--dry-run"]), 6);
+
+        document(&admin, &["problem", "forget", "bank-a", "--reason", "booked again", "--yes"]);
+        until_no_problem(&admin);
+        assert_eq!(document(&admin, &["heuristic", "list"])["heuristics"], serde_json::json!([]));
+        assert_exit(&ask_at(&admin, &["check"]), 0);
+    });
+}
