@@ -17,14 +17,18 @@ use super::super::blocked::Blocked;
 use super::gather::log_failed;
 use super::given::Act;
 use super::plan::{Work, count};
+use super::state::heuristic_name;
 use super::{Caller, End, Refusal, caller, reason};
-use crate::decision_log::{AuditDraft, AuditKind};
+use crate::decision_log::{AuditDraft, AuditKind, HeuristicRecord};
 use crate::error::ServiceError;
 use crate::problems::kind::PROCESS_VANISHED;
 use crate::problems::note::Cluster;
 
 /// How many transactions are changed at once.
 const AT_ONCE: usize = 32;
+
+/// So much of each transaction's refusal is kept, so that those of all transactions fit into one entry of the audit.
+const WHY_BYTES_MAX: usize = 120;
 
 /// Each action, and its name in the audit.
 const ACTIONS: [(&str, &str); 4] =
@@ -104,7 +108,7 @@ impl Admin {
             return Err(Refusal::new(ErrorCode::PlanChanged, message).into());
         }
 
-        let draft = self.beginning_for_problem(&plan, reason, caller);
+        let draft = self.beginning_for_problem(&plan, reason, caller).await?;
         let begun = self.trail.begin(draft, head).await.map_err(|error| log_failed(&error))?;
         let (number, Caller { who, origin }) = (begun.entry.number, caller);
         tracing::info!(target: "pactum::audit", number, who, origin, act = plan.name, on = plan.problem.id, reason, "an act begins");
@@ -125,12 +129,29 @@ impl Admin {
         Ok(v1::PerformProblemActResponse { summary, audit_number })
     }
 
-    fn beginning_for_problem(&self, plan: &ProblemPlan, reason: &str, caller: &Caller) -> AuditDraft {
+    async fn beginning_for_problem(
+        &self,
+        plan: &ProblemPlan,
+        reason: &str,
+        caller: &Caller,
+    ) -> Result<AuditDraft, ServiceError> {
         let (v1::Plan { title, steps, risk, hash, .. }, problem) = (&plan.shown, &plan.problem);
         let targets: Vec<String> =
             plan.acts.iter().map(Act::target).chain(plan.notes.iter().cloned()).collect();
-        let before = serde_json::json!({ "cause": problem.cause, "host": problem.host, "targets": targets });
-        AuditDraft {
+
+        // After a forget, only the audit has the heuristic outcomes.
+        let outcomes = self
+            .log
+            .heuristics(&gids(problem).collect::<Vec<_>>())
+            .await
+            .map_err(|error| log_failed(&error))?;
+        let outcome = |HeuristicRecord { id, branch, outcome }: &HeuristicRecord| {
+            format!("{} {} {} {}", id.gid, branch.resource, branch.id, heuristic_name(*outcome))
+        };
+        let heuristics: Vec<String> = outcomes.iter().map(outcome).collect();
+
+        let before = serde_json::json!({ "cause": problem.cause, "host": problem.host, "targets": targets, "heuristics": heuristics });
+        Ok(AuditDraft {
             kind: AuditKind::Begun,
             begun: None,
             who: caller.who.clone(),
@@ -143,7 +164,7 @@ impl Admin {
             after: String::new(),
             result: String::new(),
             incarnation: self.lifecycle.own(),
-        }
+        })
     }
 
     /// Also returns why each transaction that is left was not changed.
@@ -154,7 +175,8 @@ impl Admin {
         let (mut left, mut first) = (BTreeMap::new(), None);
         for (act, end) in acts.iter().zip(ends) {
             if let End::Refused(refusal) | End::Failed(refusal) = end {
-                left.insert(act.target(), refusal.message.clone());
+                let why = &refusal.message[..refusal.message.floor_char_boundary(WHY_BYTES_MAX)];
+                left.insert(act.target(), why.to_owned());
                 first.get_or_insert(refusal);
             }
         }
@@ -202,9 +224,12 @@ impl Admin {
     }
 }
 
+fn gids(problem: &v1::Problem) -> impl Iterator<Item = Gid> {
+    problem.transactions.iter().filter_map(|one| Gid::from_slice(&one.id.as_ref()?.gid).ok())
+}
+
 /// The act for each transaction of a problem.
 fn acts(problem: &v1::Problem, action: &str, blocked: &BTreeMap<Gid, Blocked>) -> Vec<Act> {
-    let gids = problem.transactions.iter().filter_map(|one| Gid::from_slice(&one.id.as_ref()?.gid).ok());
     let act = |id: Gid| {
         let gid = id.to_string();
         match action {
@@ -219,7 +244,7 @@ fn acts(problem: &v1::Problem, action: &str, blocked: &BTreeMap<Gid, Blocked>) -
             _ => None,
         }
     };
-    gids.filter_map(act).collect()
+    gids(problem).filter_map(act).collect()
 }
 
 /// The notes that a problem comes from.
