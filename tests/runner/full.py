@@ -106,6 +106,7 @@ LAYERS = {
     "package": Layer("the Debian package's units, and the command from a git address", "tests/checks/package"),
     "release": Layer("a release's files, with the Django tutorial and Kafka over TLS", "tests/checks/release"),
     "image": Layer("the image is built and run, and Kubernetes admits the manifests", "tests/checks/image"),
+    "traces": Layer("spans reach the OpenTelemetry Collector over TLS", "tests/checks/traces"),
     "book": Layer("the manual as a book, with all its links", "tests/checks/book"),
     "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
