@@ -139,7 +139,7 @@ def test_the_python_sdk_records_commits_and_aborts(server: Any, receiver: Receiv
         )
     ends = "test: pactum abort, aborted", "coordinator: pactum transaction, aborted"
     spans = receiver.expect(aborted, *(f"test: request > {end}" for end in ends))
-    assert {span.attributes["pactum.reason"] for span in spans if span.parent} == {"LookupError: sold out"}
+    assert {span.attributes["pactum.reason"] for span in spans if ": pactum " in span.name} == {"LookupError: sold out"}
     receiver.expect(refused, "test: request > test: pactum commit, aborted, error")
     assert str(untraced.id) not in {span.attributes.get("pactum.gid") for span in receiver.spans}
 
