@@ -120,3 +120,16 @@ fn the_list_of_another_node_counts_only_for_resources_that_cannot_be_asked_here(
         Findings { problems: vec![kind::DATABASE_UNFIT.at("orders", "read-only")], ..Findings::default() };
     assert!(list(&findings, &cluster).problems.iter().all(|problem| problem.since == early));
 }
+
+#[test]
+fn a_resource_that_stays_without_an_answer_becomes_critical() {
+    let unanswered = kind::UNANSWERED.at("stock", "it has no free connection");
+    let findings = Findings { problems: vec![unanswered.clone()], ..Findings::default() };
+    let concern_after = |seconds| {
+        let since = Some((SystemTime::now() - Duration::from_secs(seconds)).into());
+        let own =
+            NodeNote { listed: vec![v1::Problem { since, ..unanswered.clone() }], ..NodeNote::default() };
+        list(&findings, &Cluster { own, ..Cluster::default() }).problems[0].concern()
+    };
+    assert_eq!([0, 60].map(concern_after), [Concern::Warning, Concern::Critical]);
+}
