@@ -1,21 +1,20 @@
 # A configuration for Alertmanager 0.25 or newer, with which one incident calls a person once. Replace the two receivers
-# with your own. If you have an Alertmanager already, copy the grouping and the inhibit_rules into its configuration.
+# with your own. If you have an Alertmanager already, copy the routes and the inhibit_rules into its configuration.
 route:
   receiver: ticket
-  # All alerts about one kind of problem are one notification, also if it has struck several databases.
   group_by: [kind]
-  # A symptom can fire one scrape and one evaluation before its cause does.
+  # A symptom can fire a little before its cause does.
   group_wait: 45s
   group_interval: 1m
   routes:
     - matchers: [severity = page]
       receiver: page
+      # One outage can strike several databases, and change its kind. So all that stops transactions is one group.
+      group_by: [severity]
       routes:
-        # One server may have both the log and a database.
-        - matchers: [kind =~ "log_unavailable|database_down"]
-          group_by: [severity]
-        - matchers: [kind = ""]
-          group_by: [alertname]
+        # These can stay open for days, and must not hide the next outage.
+        - matchers: [kind =~ "heuristic|rows_suspect|violation|quarantined|log_history|messages_waiting"]
+          group_by: [kind]
     - matchers: [kind = ""]
       group_by: [alertname]
 
@@ -30,17 +29,19 @@ receivers:
 # While the alert for a cause fires, the alerts for its symptoms notify no one.
 inhibit_rules:
   # The list of problems has the cause of each of these.
-  - source_matchers: [alertname = PactumProblem, severity = page]
+  - source_matchers: [alertname = PactumProblem, severity = page, kind !~ "heuristic|rows_suspect|violation|messages_waiting"]
     target_matchers:
       - alertname =~ "Pactum(InDoubtTooLong|PreparedTooLong|PreparedUnknown|ParticipantAway|RecoveryStuck)"
-  - source_matchers: [alertname = PactumProblem]
+  - source_matchers: [alertname = PactumProblem, kind =~ "quarantined|other_cluster|log_history|log_server|reload_failed"]
     target_matchers:
       - alertname =~ "Pactum(BranchesLeftBehind|LogServerMissing|ReloadFailed)"
 
   # The log fails, or a coordinator does.
-  - source_matchers: [kind =~ "log_.*|node_not_ready", severity = page]
+  - source_matchers: [kind =~ "log_unavailable|log_standby|node_not_ready", severity = page]
     target_matchers:
-      - alertname =~ "Pactum(NotReady|Shedding|Log.*|Incarnation.*|Recovery.*)"
+      - alertname =~ "Pactum(NotReady|Shedding|Log.*|IncarnationsEnding|RecoveryBehind|RecoveryFailing)"
+  - source_matchers: [kind = log_history]
+    target_matchers: [alertname = PactumIncarnationDoubted]
 
   # A process has ended.
   - source_matchers: [kind = process_vanished]
@@ -48,9 +49,14 @@ inhibit_rules:
   - source_matchers: [alertname = PactumDown]
     target_matchers: [alertname = PactumProcessUnseen]
 
-  # Messages wait for their database, or for a transaction that is stuck.
-  - source_matchers: [kind = database_down]
+  # Messages wait for their transactions, their database or their relay.
+  - source_matchers:
+      - alertname =~ "Pactum(Problem|Down)"
+      - severity = page
+      - kind !~ "heuristic|rows_suspect|violation|messages_waiting"
+    target_matchers: [kind = messages_waiting, alertname =~ "Pactum(Problem|MessagesWait)"]
+  - source_matchers: [kind =~ "database_down|database_unfit|unanswered", severity = page]
     target_matchers:
       - alertname =~ "Pactum(OutboxUnseen|NoRelay)"
-  - source_matchers: [alertname =~ "Pactum(Problem|Down|OutboxUnseen|NoRelay)", severity = page]
+  - source_matchers: [kind = messages_waiting, severity = page]
     target_matchers: [kind = messages_waiting, severity = ticket]

@@ -11,23 +11,22 @@
 # such as a heuristic outcome or a log that went back in time.
 groups:
   - name: pactum
+    interval: 15s
     rules:
-      # The problems that any coordinator has listed within the last minute. That minute bridges a restart.
-      - record: pactum:problem_age_seconds:recent
-        expr: >-
-          max by (kind, part, host, severity)
-          (pactum_problem_age_seconds or max_over_time(pactum_problem_age_seconds[1m]))
+      - record: pactum:problem_age_seconds:max
+        expr: max by (kind, part, host, severity) (pactum_problem_age_seconds)
 
-      # The problems that deserve an alert, by the four lines of the rule:
-      #   1. those that have lasted for a minute;
+      # The problems that deserve an alert, by the four parts of the rule:
+      #   1. those that have lasted for a minute, unless they show only for a moment, as when another problem ends;
       #   2. those that always need an operator;
-      #   3. those that had an alert and are still listed, even if a restart has reset their age;
+      #   3. those that had an alert and were listed within the last minute, which bridges a restart. An outbox needs no bridge,
+      #      and its alert must end before that of the outage which has filled it;
       #   4. those that had an alert, while no coordinator can tell that they are gone, since none runs or has its log.
       - record: pactum:problem_age_seconds:alerting
         expr: >-
-          pactum:problem_age_seconds:recent > 60
-          or pactum:problem_age_seconds:recent{kind=~"heuristic|rows_suspect|violation|log_history|recovery_stuck"}
-          or (pactum:problem_age_seconds:recent and pactum:problem_age_seconds:alerting)
+          (pactum:problem_age_seconds:max > 60 and pactum:problem_age_seconds:max offset 30s)
+          or pactum:problem_age_seconds:max{kind=~"heuristic|rows_suspect|violation|log_history|recovery_stuck"}
+          or (max_over_time(pactum:problem_age_seconds:max{kind!="messages_waiting"}[1m]) and pactum:problem_age_seconds:alerting)
           or (pactum:problem_age_seconds:alerting unless on () (pactum_log_available == 1 and pactum_log_available offset 1m == 1))
 
       # The coordinators choose the label `severity`.

@@ -27,6 +27,8 @@ class Incident:
     restarts_nodes: bool = False
     #: How many transactions it affects, at least.
     transactions: int = 0
+    #: The labels by which the alert's summary names what has failed.
+    named: tuple[str, ...] = ("part", "host")
 
 
 def problem(kind: str, part: str, alert: str = "PactumProblem", severity: str = "page") -> Labels:
@@ -71,7 +73,7 @@ def connections_are_full(scene: Scene) -> Incident:
                 server, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'NAME'", "other"
             )
 
-    return Incident(problem("database_down", "stock"), cure)
+    return Incident({"alertname": "PactumProblem", "severity": "page", "part": "stock"}, cure)
 
 
 def prepared_transactions_are_off(scene: Scene) -> Incident:
@@ -146,7 +148,7 @@ def commit_hook_fails(scene: Scene) -> Incident:
         runbook.says("Remove the cause")
         (folder / "broken").unlink()
 
-    return Incident(problem("branches_failing", "tickets"), cure, restarts_nodes=True, transactions=1)
+    return Incident(problem("branches_failing", "tickets"), cure, restarts_nodes=True, transactions=1, named=("part",))
 
 
 def relay_is_killed(scene: Scene) -> Incident:
@@ -157,7 +159,7 @@ def relay_is_killed(scene: Scene) -> Incident:
         scene.start_relay()
 
     alert = {"alertname": "PactumOutboxUnseen", "severity": "page", "instance": f"127.0.0.1:{scene.relay.monitor}"}
-    return Incident(alert, cure)
+    return Incident(alert, cure, named=("instance",))
 
 
 def service_is_killed(scene: Scene) -> Incident:

@@ -88,11 +88,19 @@ class Monitoring:
         processes.stop(self._prometheus, signal.SIGTERM)
         self._start_prometheus()
 
+        # Prometheus takes five minutes to forget a series that has ended between its stop and its first scrape.
+        def is_scraped() -> bool:
+            targets = self._ask("targets")["activeTargets"]
+            return bool(targets) and all(target["health"] != "unknown" for target in targets)
+
+        until("Prometheus has scraped all targets", is_scraped)
+        until("Prometheus has evaluated its rules", self.firing)
+
     def query(self, expression: str) -> list[Labels]:
         return [series["metric"] for series in self._ask("query", query=expression)["result"]]
 
     def firing(self) -> list[Labels]:
-        return self.query('ALERTS{alertstate="firing"}')
+        return [alert["labels"] for alert in self._ask("alerts")["alerts"] if alert["state"] == "firing"]
 
     def ever_firing(self) -> list[Labels]:
         return self.query('count_over_time(ALERTS{alertstate="firing"}[1d])')

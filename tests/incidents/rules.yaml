@@ -80,6 +80,15 @@ tests:
               description: "`pactum problem show new:stock` has the cause and the next step."
               runbook: docs/monitoring/runbooks.md#alert-pactum-problem
 
+  - name: an old problem that shows only for a moment raises no alert
+    interval: 15s
+    input_series:
+      - series: pactum_problem_age_seconds{instance="a",kind="transactions_failing",part="stock",severity="page"}
+        values: _ 600 615 stale
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="PactumProblem"}[2m])
+        eval_time: 2m
+
   - name: an alert lasts while no coordinator runs for 20 minutes, and when the age then begins again
     interval: 1m
     input_series:

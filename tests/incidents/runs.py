@@ -19,9 +19,6 @@ from .scenes import Scene
 #: Seconds between two rolling restarts of a healthy site.
 CALM = 20
 
-#: What must be equal at all nodes. The number of affected transactions may grow between two commands.
-COMPARED = ("id", "severity", "host", "since", "cause", "next", "actions")
-
 
 @dataclass(frozen=True)
 class Options:
@@ -71,7 +68,7 @@ def _suffer(scene: Scene, stage: Callable[[Scene], Incident], seconds: float, ru
     assert notification and notification.receiver == incident.alert["severity"], notification
     summary, labels = notification.annotations["summary"], notification.labels
     run.notes.append(f"{notification.receiver} after {told - began:.0f} s: {summary}")
-    for label in ("part", "host") if "part" in incident.alert else ("instance",):
+    for label in incident.named:
         assert label in labels and labels[label] in summary, f"the alert does not name its {label}: {notification}"
     run.notes += _compare_nodes(scene, incident)
 
@@ -101,19 +98,28 @@ def _compare_nodes(scene: Scene, incident: Incident) -> Iterator[str]:
     nodes = scene.running_nodes()
 
     def are_same(lists: list[list[dict[str, object]]]) -> bool:
-        first, *others = ([[each[key] for key in COMPARED] for each in problems] for problems in lists)
+        first, *others = (list(map(_shared, problems)) for problems in lists)
         return bool(first) and all(other == first for other in others)
 
     problems, *_ = until("the nodes list the same problems", lambda: list(map(scene.problems, nodes)), are_same)
     counts = [each["transactions_affected"] for each in problems]
     assert max(counts) >= incident.transactions, f"too few transactions are affected: {problems}"
-    yield from (f"{each['id']} ({each['transactions_affected']}): {each['cause']}" for each in problems)
+    yield from (
+        "{id} on {host!r}, with {transactions_affected} transactions: {cause}".format_map(each) for each in problems
+    )
 
     partial = f"count by (kind, part, host, severity) (pactum_problem_age_seconds) != {len(nodes)}"
     until("the nodes have the same gauges", lambda: scene.monitoring.query(partial), _is_empty)
     for node in nodes:
         code, text = scene.ask(node, "check")
         assert code in (1, 2) and problems[0]["part"] in text, f"`check` at {node.name} exits with {code}:\n{text}"
+
+
+def _shared(problem: dict[str, object]) -> list[object]:
+    """What must be equal at all nodes. The number of affected transactions may grow between two commands."""
+    # Without the log, the nodes cannot agree on a start.
+    start = [] if problem["kind"] == "log_unavailable" else ["since"]
+    return [problem[key] for key in ("id", "severity", "host", "cause", "next", "actions", *start)]
 
 
 def _stay_healthy(scene: Scene, minutes: float, run: Run) -> None:
