@@ -81,6 +81,10 @@ class Process:
             if pipe is not None:
                 pipe.close()
 
+    def close_input(self) -> None:
+        assert self._child.stdin is not None
+        self._child.stdin.close()
+
     def terminate(self) -> None:
         """Sends SIGTERM."""
         self._child.terminate()

@@ -17,10 +17,12 @@ import pactum
 from pactum._client import settle
 from pactum._postgres import Anchor, full_xid
 from pactum.v1 import (
+    admin_pb2,
     decisions_pb2,
     outages_pb2,
     participants_pb2,
     relays_pb2,
+    reports_pb2,
     snapshots_pb2,
     transactions_pb2,
     types_pb2,
@@ -139,6 +141,8 @@ def test_the_generated_code_belongs_to_the_proto_files(tmp_path: Path) -> None:
         "relays": relays_pb2,
         "outages": outages_pb2,
         "decisions": decisions_pb2,
+        "admin": admin_pb2,
+        "reports": reports_pb2,
     }
     files = [f"pactum/v1/{name}.proto" for name in names]
     output = tmp_path / "set"

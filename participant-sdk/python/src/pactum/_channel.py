@@ -73,9 +73,9 @@ def describe(error: grpc.RpcError) -> str:
     return problem
 
 
-def short(text: object) -> str:
+def short(text: object, bytes_max: int = 500) -> str:
     """A text for a coordinator, which takes 512 bytes."""
-    return str(text).encode(errors="replace")[:500].decode(errors="ignore")
+    return str(text).encode(errors="replace")[:bytes_max].decode(errors="ignore")
 
 
 def jitter(pause: float) -> float:

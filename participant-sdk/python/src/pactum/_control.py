@@ -10,6 +10,8 @@ closed only after its successor is open. While the server gives no new connectio
 from __future__ import annotations
 
 import contextlib
+import itertools
+import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -90,6 +92,17 @@ SELECT string_agg(oid::regprocedure::text, ', ' ORDER BY proname), quote_ident(c
                    'pg_logical_emit_message', 'pg_walfile_name', 'pg_xact_status', %s)
    AND pronamespace = 'pg_catalog'::regnamespace AND 'bytea'::regtype::oid <> ALL (proargtypes)
    AND NOT has_function_privilege(oid, 'EXECUTE')"""
+
+
+# Whether a new login may fail for lack of room. A few sessions may have ended since it has.
+_IS_FULL: LiteralString = """
+SELECT count(*) + 3 >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+                       - coalesce(current_setting('reserved_connections', true)::int, 0)
+    OR count(*) FILTER (WHERE datname = current_database()) + 3 >= (
+           SELECT nullif(datconnlimit, -1) FROM pg_catalog.pg_database WHERE datname = current_database())
+    OR count(*) FILTER (WHERE usename = session_user) + 3 >= (
+           SELECT nullif(rolconnlimit, -1) FROM pg_catalog.pg_roles WHERE rolname = session_user)
+  FROM pg_catalog.pg_stat_activity WHERE datname IS NOT NULL"""
 
 
 class HookError(Exception):
@@ -173,6 +186,13 @@ def _connect(parameters: dict[str, Any]) -> psycopg.Connection[Any]:
     return psycopg.connect(make_conninfo(**parameters), autocommit=True, prepare_threshold=None)
 
 
+def _hosts_of(parameters: dict[str, Any]) -> str:
+    """Each host that is given as `host:port`, separated by commas."""
+    hosts = (parameters.get("host") or parameters.get("hostaddr") or "").split(",")
+    ports = (parameters.get("port") or os.environ.get("PGPORT", "")).split(",")
+    return ",".join(f"{host}:{port or 5432}" for host, port in zip(hosts, itertools.cycle(ports)) if host)
+
+
 def _shares_sessions(connect: Callable[[], psycopg.Connection[Any]]) -> bool:
     """Whether a pooler gives a session to another client after each transaction. Under load this can miss one."""
 
@@ -237,6 +257,8 @@ class OwnConnections:
         self._passwords: dict[str, str] = {}
         #: The host that worked last.
         self._host: dict[str, str] = {}
+        #: Where the database runs, for operators. It is empty until the first try to connect.
+        self.hosts = ""
         self.survey = Survey(name, _connect, self._look)
         self.statistics = Statistics(name)
 
@@ -276,7 +298,11 @@ class OwnConnections:
 
     def _connect(self, parameters: dict[str, Any]) -> psycopg.Connection[Any]:
         self.survey.watch(parameters)
+        given = _hosts_of(parameters)
+        self.hosts = given or self.hosts
+
         connection = _connect(self._in_order(parameters))
+        self.hosts = given or f"{connection.info.host}:{connection.info.port}"
         self.note_host(connection)
         return connection
 
@@ -454,6 +480,25 @@ class OwnConnections:
             raise
         idle.used = time.monotonic()
         self._give_back(idle)
+
+    def try_login(self) -> psycopg.Connection[Any]:
+        """A new connection, which the caller must close. Raises `HookError` or `Refused` if the login is refused.
+
+        A server that is down, slow or full causes an error of psycopg instead.
+        """
+        try:
+            return self._open().connection
+        except psycopg.errors.ConnectionTimeout:
+            raise
+        except psycopg.OperationalError as error:
+            # A failed login has no SQLSTATE, so the server is asked whether it has room.
+            if error.pgconn is None or self.is_down():
+                raise
+            with self.use() as kept:
+                ((is_full,),) = ask(kept, _IS_FULL)
+            if is_full:
+                raise
+            raise HookError(f"no new connection to the database: {error}") from error
 
     def close_idle(self) -> None:
         """Closes the idle connections."""

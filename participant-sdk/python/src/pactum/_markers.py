@@ -131,6 +131,14 @@ class Markers:
         may_use = tables == 2 and not lacking
         self.are_usable = may_use and bool(ask(connection, "SELECT 1 FROM pactum_participant.marker_floor"))
 
+    def ensure_still_usable(self, connection: psycopg.Connection[Any]) -> None:
+        """Raises if branches commit in one phase, and the tables or the rights to them have gone since the look."""
+        if self.are_usable and ask(connection, _RIGHTS, [False]) != [(2, None)]:
+            raise HookError(
+                "the marker tables are gone or may no longer be used, so transactions with one branch fail: restore "
+                "them and their rights, or restart the service"
+            )
+
     def commit(self, name: str, session: Session, checks: str, wait: float) -> None:
         """Runs `checks`, and commits the work with its marker, durably. An exception says nothing about the outcome."""
         is_read_only = row_of(session.run(checks + _IS_READ_ONLY, wait)[-1]) == ["on"]

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, cast
+from typing import Any
 from weakref import WeakValueDictionary
 
 import psycopg
@@ -27,12 +27,15 @@ from ._decisions import Decisions
 from ._examine import examine, examine_store
 from ._exit import has_request_from_before
 from ._failure import Failure, is_conflict
+from ._fitness import Fitness
 from ._local import LocalWork
 from ._log import log
+from ._outbox import waiting_messages
 from ._pings import PostgresPinger, StorePinger
 from ._postgres import Postgres, branch_name, branch_of
 from ._process import ensure_real_threads
-from ._spelling import BranchKind
+from ._reports import cannot_take_part, report
+from ._spelling import BranchKind, write_reason
 from ._stalls import StalledLocks, stalled
 from ._store_resource import StoreResource
 from ._store_work import StoreWork
@@ -42,6 +45,7 @@ from ._work import Work
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
 from .v1 import types_pb2 as types
+from .v1.admin_pb2 import Waiting
 from .v1.transactions_pb2 import Welcome
 
 #: Where this package speaks of a participant's databases, its stores are included.
@@ -70,6 +74,8 @@ OPEN_WAIT, LOOK_AGAIN = 10.0, 0.02
 FINISH_WAIT = 5.0
 #: How long gRPC gets to send the last acknowledgement, if the process exits with its streams open.
 LAST_ANSWERS = 0.2
+#: How long a stop waits until the coordinators have been told of it.
+TELL_WAIT = 1.0
 #: How long to wait for a coordinator to end its side of a stream.
 STREAM_END_WAIT = 2.0
 
@@ -133,6 +139,7 @@ class Participant:
         self.backlogs = {database.name: Backlog(self, database) for database in databases}
         #: These threads ask the coordinators about branches that linger, which can be slow in an outage.
         self.questions = Threads(64, "pactum-catch-up")
+        self._fitness = {one.name: Fitness(one, self.threads) for one in databases if isinstance(one, Postgres)}
         for threads in self._all_threads():
             threads.keep_one()
         self.stopping = threading.Event()
@@ -141,7 +148,8 @@ class Participant:
         self.committed: deque[tuple[bytes, bytes]] = deque(maxlen=32)
         self.draining = False
         self.closing = False
-        self._finishing = False
+        #: Whether a stop has begun. Coordinators then know that this process does not vanish.
+        self.is_finishing = False
         #: When each running call of `finish` began.
         self._leaving: list[float] = []
         #: When a branch ended last.
@@ -236,8 +244,12 @@ class Participant:
         """
         if self.stopping.is_set():
             return
-        since, self._finishing = time.monotonic(), True
+        since, self.is_finishing = time.monotonic(), True
         self._leaving.append(since)
+        with self._lock:
+            streams = list(self.streams)
+        for stream in streams:
+            stream.flush()
 
         while self._has_open_work(since):
             if time.monotonic() > since + OPEN_WAIT:
@@ -249,6 +261,8 @@ class Participant:
 
         if not self.wait_for_prepared(FINISH_WAIT, own=True):
             log.warning("prepared branches keep their locks until a process with their database runs")
+        for stream in streams:
+            stream.may_leave.wait(since + TELL_WAIT - time.monotonic())
         if not for_good:
             time.sleep(max(0, self._last_end + LAST_ANSWERS - time.monotonic()))
         self._leaving.remove(since)
@@ -486,8 +500,7 @@ class Participant:
             prepared = branch.work.prepare()
         except (psycopg.Error, HookError, PactumError) as error:
             # If it was prepared nevertheless, the next scan finds it, and the coordinator has it rolled back.
-            kind = kind_of(is_conflict(error), types.ABORT_KIND_VOTED_NO)
-            return no(asked, f"its work could not be prepared: {error}", kind)
+            return p.Vote(id=asked.id, branch=asked.branch, abort=refusal("its work could not be prepared", error))
 
         if isinstance(prepared, Failure):
             return no(asked, prepared.problem, kind_of(prepared.is_conflict, types.ABORT_KIND_LOCAL_FAILURE))
@@ -521,8 +534,7 @@ class Participant:
             close = False
             return None
         except (psycopg.Error, HookError, PactumError) as error:
-            kind = kind_of(is_conflict(error), types.ABORT_KIND_VOTED_NO)
-            return reason_of(f"its work could not be committed: {error}", kind)
+            return refusal("its work could not be committed", error)
         finally:
             session.release(close=close)
 
@@ -614,7 +626,7 @@ class Participant:
             while len(self._ended) > REMEMBERED_MAX:
                 self._branches.pop(self._ended.popleft(), None)
             inherited = self._inherited[branch.database.name]
-            if inherited or self._finishing:
+            if inherited or self.is_finishing:
                 inherited.discard(self._name(branch.id, number))
                 self.changed.notify_all()
 
@@ -782,7 +794,7 @@ class Participant:
         elif kind == "set_draining":
             self.draining = message.set_draining.draining
             for stream in self._attached(b""):
-                stream.send(draining=p.Draining(draining=self.draining))
+                stream.send(draining=p.Draining(draining=self.draining or self.is_finishing))
         elif kind == "refused":
             log.error("the coordinator refused a message: %s", message.refused)
         else:
@@ -834,12 +846,26 @@ class Participant:
                 self._handling.setdefault(transaction, set()).add(message)
 
     def _examine(self, stream: Stream, asked: p.Examine) -> None:
-        """Tells operators what is prepared."""
+        """Tells operators what is prepared. If they ask for all branches, the database's problems come first."""
         database = self.databases[asked.resource]
         if isinstance(database, Postgres):
-            stream.send(examined=examine(database, self._prefix(), asked))
+            answer = examine(database, self._prefix(), asked)
         else:
-            stream.send(examined=examine_store(database, self._prefix(), asked))
+            answer = examine_store(database, self._prefix(), asked)
+
+        if asked.limit and not asked.branches:
+            report(stream.target, self.instance, self._problems(database, answer.problem))
+        stream.send(examined=answer)
+
+    def _problems(self, database: Resource, failure: str) -> list[Waiting]:
+        """`failure` says why its branches could not be listed."""
+        if failure:
+            return [cannot_take_part(database, failure)]
+        if not isinstance(database, Postgres):
+            return []
+
+        unfit = self._fitness[database.name].problem()
+        return ([cannot_take_part(database, unfit)] if unfit else []) + waiting_messages(database)
 
 
 def can_work(database: Resource) -> bool:
@@ -864,6 +890,10 @@ def no(asked: p.Prepare, problem: str, kind: types.AbortKind = types.ABORT_KIND_
 
 def reason_of(problem: str, kind: types.AbortKind = types.ABORT_KIND_LOCAL_FAILURE) -> types.AbortReason:
     """Why a branch aborts."""
-    # The message may quote the service's own text, which must not be read as a fact.
-    only_text = cast("types.AbortKind", types.ABORT_CAUSE_NONE)
-    return types.AbortReason(kind=kind, message=short(problem), exact_kind=only_text)
+    return write_reason(kind, problem, None)
+
+
+def refusal(what: str, error: Exception) -> types.AbortReason:
+    """The same after an error at the end of its work. Coordinators count these by the server's SQLSTATE."""
+    sqlstate = error.sqlstate if isinstance(error, psycopg.Error) else None
+    return write_reason(kind_of(is_conflict(error), types.ABORT_KIND_VOTED_NO), f"{what}: {error}", sqlstate)

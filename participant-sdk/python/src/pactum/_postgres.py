@@ -17,6 +17,7 @@ from psycopg import sql
 
 from ._availability import Availability
 from ._branch import BranchWork
+from ._channel import short
 from ._context import Context, current, required
 from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, Warnings, ask, refuse_withheld
 from ._exchange import exchange, literal, row_of
@@ -54,8 +55,8 @@ _INSERTED: LiteralString = HISTORY + ", pg_current_wal_insert_lsn()::text"
 #: After a crash, the replayed position is that of the recovery, and nothing was received.
 _STREAMED: LiteralString = "SELECT pg_last_wal_replay_lsn() - '0/0' >= %s AND pg_last_wal_receive_lsn() IS NOT NULL"
 
-#: The limit of coordinators.
-_REPLACES_MAX = 16
+#: The limits of coordinators.
+_REPLACES_MAX, _SETTING_BYTES_MAX = 16, 256
 
 #: Other spellings are not ours.
 _NAME = re.compile(r"pactum:[a-z0-9._-]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}", re.ASCII)
@@ -263,37 +264,43 @@ class Postgres:
         """Returns the database's identity, and settings for operators. Raises `Refused` if it cannot take part."""
         try:
             with self.own.use(new=True) as connection:
-                ((room, fsync, read_only, version, is_declared_durable, is_unfinished),) = ask(connection, _CHECK)
-                if is_unfinished:
-                    raise HookError(
-                        "the restore of this database is unfinished (it has the schema pactum_unfinished_restore): "
-                        "run `pactum backup settle`, or restore into new databases"
-                    )
-                if room == 0:
-                    raise HookError(
-                        "max_prepared_transactions is 0: set it to at least max_connections, on the standbys first, "
-                        "and restart each server"
-                    )
-                if fsync != "on" and not is_declared_durable:
-                    raise HookError(
-                        "fsync is off, so a crash of the machine could lose prepared branches: turn it on. Only if the "
-                        "provider's storage is durable without it, add options=-cpactum.durable_storage%3Don to the "
-                        "parameters of the URL"
-                    )
-                if read_only:
-                    raise HookError("default_transaction_read_only is on: turn it off for this role or database")
-                refuse_withheld(connection)
-                # Without a common role, the pool's login writes the marker. It is not known before a branch enlists.
-                self._markers.look(connection, for_any_login=self._pool is not None and not self._role_name)
-                try:
-                    ((database, system, *_),) = ask(connection, "SELECT current_database()::text, " + FLUSHED)
-                except psycopg.Error as error:
-                    if "wal_level" not in str(error):
-                        raise
-                    raise HookError(f"{error}. On Aurora, set rds.logical_replication = 1") from None
+                return self.apply_rules(connection)
         except HookError as error:
             raise Refused(f"database {self.name} cannot take part: {error}") from None
+
+    def apply_rules(self, connection: psycopg.Connection[Any]) -> tuple[str, dict[str, str]]:
+        """The same on this connection. It raises `HookError` instead."""
+        ((room, fsync, read_only, version, is_declared_durable, is_unfinished),) = ask(connection, _CHECK)
+        if is_unfinished:
+            raise HookError(
+                "the restore of this database is unfinished (it has the schema pactum_unfinished_restore): "
+                "run `pactum backup settle`, or restore into new databases"
+            )
+        if room == 0:
+            raise HookError(
+                "max_prepared_transactions is 0: set it to at least max_connections, on the standbys first, "
+                "and restart each server"
+            )
+        if fsync != "on" and not is_declared_durable:
+            raise HookError(
+                "fsync is off, so a crash of the machine could lose prepared branches: turn it on. Only if the "
+                "provider's storage is durable without it, add options=-cpactum.durable_storage%3Don to the "
+                "parameters of the URL"
+            )
+        if read_only:
+            raise HookError("default_transaction_read_only is on: turn it off for this role or database")
+        refuse_withheld(connection)
+        # Without a common role, the pool's login writes the marker. It is not known before a branch enlists.
+        self._markers.look(connection, for_any_login=self._pool is not None and not self._role_name)
+        try:
+            ((database, system, *_),) = ask(connection, "SELECT current_database()::text, " + FLUSHED)
+        except psycopg.Error as error:
+            if "wal_level" not in str(error):
+                raise
+            raise HookError(f"{error}. On Aurora, set rds.logical_replication = 1") from None
+
         settings = {"server_version": version, "max_prepared_transactions": str(room), "fsync": fsync}
+        settings["database_host"] = short(self.own.hosts, _SETTING_BYTES_MAX)
         if is_declared_durable:
             settings["pactum.durable_storage"] = "on"
         if cure := self.own.statistics.cure:

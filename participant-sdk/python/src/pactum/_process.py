@@ -1,9 +1,10 @@
-"""The kinds of process in which gRPC does not work. It would hang, or lose answers."""
+"""This process: its name, and the kinds of process in which gRPC would hang or lose answers."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import socket
 import sys
 import time
 from pathlib import Path
@@ -16,6 +17,11 @@ _users: dict[object, int] = {}
 #: After its last channel is closed, gRPC stops in the background. That takes milliseconds, and at most so long.
 STOP_WAIT = 2.0
 _stopped_at = 0.0
+
+
+def process_name() -> str:
+    """The machine and the process id, as operators see them: `web-1/4711`."""
+    return f"{socket.gethostname()}/{os.getpid()}"
 
 
 def ensure_not_forked() -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 import secrets
 from enum import Enum
+from typing import cast
 
+from ._channel import short
 from ._failure import Failure
 from .v1 import types_pb2 as types
 
@@ -22,6 +24,8 @@ TIME_LEFT_MAX = 3600.0
 
 _LINE_ENTRIES_MAX = 64
 _MESSAGE_BYTES_MAX = 512
+#: The longest text before a cause. Released coordinators put a name before the message, and then cut its end.
+_CAUSED_BYTES_MAX = 390
 _CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.ASCII)
 _BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
 
@@ -106,6 +110,16 @@ def read_stand_in(branch: types.Branch) -> Failure | None:
     """The failure of a Rust service whose transport can send only branches. Its id says which kind it is."""
     is_conflict = {0xAB07ED0000: False, 0xAB07ED0001: True}.get(branch.id >> 24)
     return None if is_conflict is None else Failure("the work of a called service failed", is_conflict=is_conflict)
+
+
+def write_reason(kind: types.AbortKind, text: str, sqlstate: str | None) -> types.AbortReason:
+    """`sqlstate` is that of the statement that the server has refused, if any."""
+    if sqlstate:
+        return types.AbortReason(kind=kind, message=f"{short(text, _CAUSED_BYTES_MAX)} (SQLSTATE {sqlstate})")
+
+    # The message may quote the service's own text, which must not be read as a fact.
+    only_text = cast("types.AbortKind", types.ABORT_CAUSE_NONE)
+    return types.AbortReason(kind=kind, message=short(text), exact_kind=only_text)
 
 
 def is_outage(reason: types.AbortReason) -> bool:

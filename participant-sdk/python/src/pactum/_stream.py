@@ -21,6 +21,8 @@ from ._channel import Target, describe, jitter
 from ._control import HookError
 from ._log import log
 from ._postgres import _REPLACES_MAX
+from ._process import process_name
+from ._reports import cannot_take_part, report
 from ._threads import is_done_within
 from .errors import Aborted, PactumError, Refused
 from .v1 import participants_pb2 as p
@@ -116,6 +118,9 @@ class Stream:
         self._last_call = 0
         #: Cuts a long pause short, because the coordinator may be back.
         self.wanted = threading.Event()
+        #: Clear while the coordinator may know this process, and has not been told that it stops.
+        self.may_leave = threading.Event()
+        self.may_leave.set()
         self._lock = threading.Lock()
 
     def send(self, **message: Any) -> None:
@@ -182,7 +187,8 @@ class Stream:
         if self.incarnation and database.name not in self._registered:
             try:
                 database.check()
-            except (psycopg.Error, HookError, PactumError):
+            except (psycopg.Error, HookError, PactumError) as error:
+                report(self.target, self.participant.instance, [cannot_take_part(database, error)])
                 return
             self.end()
 
@@ -247,6 +253,7 @@ class Stream:
 
     def _detached(self) -> bytes:
         """Notes that the stream has ended. Returns the incarnation that it led to, if it was open."""
+        self.may_leave.set()
         with self.participant.changed:
             incarnation, self.incarnation = self.incarnation, b""
             if incarnation:
@@ -266,14 +273,23 @@ class Stream:
             for incarnation, gid in participant.committed:
                 hello.committed.add(incarnation=incarnation, gid=gid)
         hello.cluster = participant.cluster
+
+        problems = []
         for database in participant.databases.values():
             if database._availability.outage and database._availability.is_silent:
-                continue  # Its check would hang, and keep the other databases from attaching.
+                # Its check would hang, and keep the other databases from attaching.
+                problems.append(cannot_take_part(database, "it does not answer"))
+                continue
             try:
                 hello.resources.append(database.registration())
+                hello.resources[-1].settings["process"] = process_name()
             except (psycopg.Error, HookError, PactumError) as error:
                 log.warning("database %s takes no part for now: %s", database.name, error)
+                problems.append(cannot_take_part(database, error))
+
         if not hello.resources:
+            # Otherwise the scans report the databases that are left out.
+            report(self.target, participant.instance, problems)
             raise Refused("no database can be reached")
         return hello
 
@@ -283,6 +299,7 @@ class Stream:
         outbox, orders = self._outbox, self._orders = deque[p.ParticipantMessage](), queue.SimpleQueue[bool]()
         if self.participant.stopping.is_set():
             return  # It may have called `end` for the queue before this one.
+        self.may_leave.clear()
         with self.target.connect() as channel:
             try:
                 for response in self.target.attach(channel, self._batches(hello, outbox, orders), p.AttachResponse):
@@ -296,11 +313,19 @@ class Stream:
         self, hello: p.Hello, outbox: deque[p.ParticipantMessage], orders: queue.SimpleQueue[bool]
     ) -> Iterator[p.AttachRequest]:
         """Runs in a thread of gRPC. What is added while one batch is sent becomes the next."""
-        yield p.AttachRequest(messages=[p.ParticipantMessage(hello=hello)])
+        leaving = p.ParticipantMessage(draining=p.Draining(draining=True))
+        has_told = self.participant.is_finishing
+        yield p.AttachRequest(messages=[p.ParticipantMessage(hello=hello), *([leaving] if has_told else [])])
+
         goes_on = True
         while goes_on:
             with contextlib.suppress(queue.Empty):
                 goes_on = orders.get(timeout=HOLD)
+            if self.participant.is_finishing and not has_told:
+                yield p.AttachRequest(messages=[leaving])
+                has_told = True
+            if has_told:
+                self.may_leave.set()  # gRPC asks for the next request only when it has sent the last one.
             if goes_on and self.incarnation:
                 self._enlist_due()
             while outbox:

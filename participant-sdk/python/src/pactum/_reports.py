@@ -1,0 +1,46 @@
+"""Tells coordinators of the problems that operators should see."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, cast
+
+from ._channel import CallFailed, Target, short
+from ._log import log
+from ._postgres import Postgres
+from .v1.admin_pb2 import CONCERN_CRITICAL, Concern, Waiting, WaitingKind
+from .v1.reports_pb2 import REPORT_KIND_DATABASE, ReportKind, ReportRequest, ReportResponse
+
+if TYPE_CHECKING:
+    from ._participant import Resource
+
+#: How long a coordinator may take to accept a report.
+_ANSWER_WAIT = 1.0
+
+
+def problem_of(
+    resource: str, text: str, next: str, *, kind: ReportKind = REPORT_KIND_DATABASE, concern: Concern = CONCERN_CRITICAL
+) -> Waiting:
+    """By default it is a problem of the database that needs an operator now."""
+    problem = Waiting(kind=cast("WaitingKind", kind), concern=concern, resources=[resource], count=1)
+    problem.text, problem.next = short(text), short(next)
+    return problem
+
+
+def cannot_take_part(database: Resource, why: object) -> Waiting:
+    """The text names the host, since a coordinator has no registration of a database that cannot attach."""
+    name = database.name
+    at = f" at {database.own.hosts}" if isinstance(database, Postgres) and database.own.hosts else ""
+    why = str(why).removeprefix(f"database {name} cannot take part: ")
+
+    next = "start or repair that database: its service then goes on by itself"
+    return problem_of(name, f"{name} cannot take part{at}: {why}", next)
+
+
+def report(target: Target, instance: bytes, problems: list[Waiting]) -> None:
+    """A report that is lost is repeated with the next question or check."""
+    if problems:
+        request = ReportRequest(instance=instance, problems=problems)
+        try:
+            target.call("Report", request, ReportResponse, _ANSWER_WAIT, "ReportsService")
+        except CallFailed as error:
+            log.debug("a report was not accepted: %s", error)
