@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Stdio;
 
-use crate::support::{assert_exit, first, pactum, run, stderr, stdout};
+use crate::support::{Coordinator, assert_exit, first, pactum, run, serve, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -52,6 +52,30 @@ fn money_is_moved_on_a_machine_without_database_servers() {
     }
     let refused = run(&["demo", "transfer", "--postgres"]);
     assert!(stderr(&refused).contains("PACTUM-0042"), "PostgreSQL is missing: {refused:?}");
+}
+
+/// As in `docs/install.md`.
+#[test]
+fn a_visit_to_a_running_coordinator_shows_the_banks_steps_and_spoils_no_backup() {
+    let server = pactum_postgres_server::PostgresServer::start().unwrap();
+    let shop = server.create_database("shop").unwrap();
+    server.psql("shop", "CREATE TABLE items (id int)").unwrap();
+    let coordinator = Coordinator::start(serve(&shop, &[]));
+
+    let output = run(&["demo", "transfer", "--transfers", "3", "--coordinator", &coordinator.public]);
+    assert_exit(&output, 0);
+    let page = stdout(&output);
+    let counts =
+        ["bank-a YES", "bank-b committed", "a bank had refused"].map(|words| page.matches(words).count());
+    assert_eq!(counts, [2, 2, 0], "{page}");
+
+    let folder = tempfile::tempdir().unwrap();
+    let path = format!("{}:{}", server.bin().display(), std::env::var("PATH").unwrap());
+    let mut dump = pactum(&["backup", "dump", "--require-all", "--to=backup", "--log", &shop]);
+    dump.arg(format!("--database=shop={shop}")).env("PATH", path).current_dir(&folder);
+    let output = dump.output().unwrap();
+    assert_exit(&output, 0);
+    assert!(stdout(&output).contains("is complete") && !stderr(&output).contains("bank"), "{output:?}");
 }
 
 #[test]

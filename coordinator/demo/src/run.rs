@@ -13,6 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use pactum::Pactum;
 use pactum_core::id::{Gid, PreparedName};
 use pactum_documents::TransactionView;
+use pactum_guards::restore::DEMO_PREFIX;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use pactum_terminal::{Context as _, Exit, Failure, Output};
@@ -236,8 +237,11 @@ fn bank_orders(
     if role.is_none() {
         reporting.kill_at = None;
     }
+
+    // A coordinator that was running before keeps these commits in its log, and may have real resources of the same names.
+    let prefix = if options.coordinator.is_some() { DEMO_PREFIX } else { "" };
     Orders::Bank(BankOrders {
-        name: bank.to_owned(),
+        name: format!("{prefix}{bank}"),
         coordinator: coordinator.to_owned(),
         secure: secure.map(Path::to_owned),
         listen: pactum_sandbox::free_address(),

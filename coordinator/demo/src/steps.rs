@@ -76,19 +76,23 @@ impl Steps {
     pub(super) fn table(&self, finished: &Finished) -> String {
         let entries = self.of(finished);
         let ms = |at_us: u64| millis(at_us, finished.began_us);
-        let first = |who: &str, step: &str| {
-            let of_step = entries.iter().filter(|entry| entry.who == who && entry.step == step);
-            of_step.map(|entry| entry.at_us).min()
+        // A coordinator that was running before reports no steps, so the banks' steps stand in for its own.
+        let has_coordinator = entries.iter().any(|entry| entry.who == COORDINATOR);
+        let [asked, voted, told, ended] = if has_coordinator {
+            ["prepare-sent", "vote-received", "decision-sent", "branch-finished"]
+        } else {
+            ["prepare-received", "vote-sent", "decision-received", "branch-ended"]
         };
+
+        let first =
+            |step: &str| entries.iter().filter(|entry| entry.step == step).map(|entry| entry.at_us).min();
         let dash = || "-".to_owned();
         let at = |at: Option<u64>| at.map_or_else(dash, ms);
         // For each branch with this step, a cell such as `bank-a YES 3.1 ms`.
         let each = |step: &str, word: &dyn Fn(u64) -> &'static str| -> Vec<String> {
             let mut cells = Vec::new();
             for (branch, bank) in &finished.branches {
-                let seen = entries.iter().find(|entry| {
-                    entry.who == COORDINATOR && entry.step == step && entry.branch == Some(*branch)
-                });
+                let seen = entries.iter().find(|entry| entry.step == step && entry.branch == Some(*branch));
                 if let Some(entry) = seen {
                     cells.push(format!("{bank} {} {}", word(*branch), ms(entry.at_us)));
                 }
@@ -99,23 +103,22 @@ impl Steps {
             let is_it = |entry: &&Entry| entry.step == "prepared" && entry.branch == Some(branch);
             if entries.iter().any(|entry| is_it(&entry)) { "YES" } else { "NO" }
         };
+
         let committed = finished.ending == Ending::Committed;
         let (decision, done) =
             if committed { ("COMMIT durable", "committed") } else { ("ABORT, nothing written", "aborted") };
-        let prepare = match first(COORDINATOR, "prepare-sent") {
-            Some(prepare) => row("prepare", ms(prepare), each("vote-received", &prepared)),
-            None => row("prepare", dash(), vec!["not sent: a bank had refused".to_owned()]),
+        let prepare = match first(asked) {
+            None if matches!(finished.ending, Ending::Refused(_)) => {
+                row("prepare", dash(), vec!["not sent: a bank had refused".to_owned()])
+            }
+            sent => row("prepare", at(sent), each(voted, &prepared)),
         };
-        let decided = first(COORDINATOR, "decision-durable").filter(|_| committed);
+        let decided = first("decision-durable").filter(|_| committed);
         let rows = [
             row("begin", "0.0 ms".to_owned(), Vec::new()),
             prepare,
             row("decide", at(decided), vec![decision.to_owned()]),
-            row(
-                if committed { "commit" } else { "abort" },
-                at(first(COORDINATOR, "decision-sent")),
-                each("branch-finished", &|_| done),
-            ),
+            row(if committed { "commit" } else { "abort" }, at(first(told)), each(ended, &|_| done)),
             row("result", ms(finished.told_us), vec![ending(&finished.ending)]),
         ];
         format!("{}\n{}", title(finished), aligned(rows))

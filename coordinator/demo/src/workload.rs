@@ -13,6 +13,7 @@ use hyper_util::rt::TokioExecutor;
 use pactum::application::Standing;
 use pactum::context::ClientService;
 use pactum::{ContextLayer, Outcome, Pactum, Transaction, TransactionId, WithTransaction};
+use pactum_guards::restore::DEMO_PREFIX;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tower::{Layer, ServiceExt};
@@ -166,8 +167,9 @@ impl Application {
                 ending
             }
         };
+        let bank = |resource: &str| resource.trim_start_matches(DEMO_PREFIX).to_owned();
         let branches =
-            enlisted.iter().map(|branch| (branch.id.number(), branch.resource.to_string())).collect();
+            enlisted.iter().map(|branch| (branch.id.number(), bank(branch.resource.as_str()))).collect();
         Finished { transfer, id: Some(id), ending, began_us, told_us: micros(), branches }
     }
 

@@ -13,6 +13,7 @@ use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError, Snapshots};
 use pactum_coordinator::decision_log::{Access, DecisionLog, ListPage, StoredState};
 use pactum_core::id::BranchId;
+use pactum_guards::restore::DEMO_PREFIX;
 
 use super::database::{A_TABLE, Database};
 use super::whereabouts::{self, XIDS_MAX};
@@ -109,6 +110,7 @@ impl System {
         let all = sqlx::query_as(RESOURCES).fetch_all(&mut self.logs[0].session).await;
         let mut all: Vec<(String, String)> = all.context("cannot read the resources of the log")?;
         all.retain(|(_, branch)| !branch.parse::<BranchId>().is_ok_and(BranchId::is_remote));
+        all.retain(|(name, _)| !name.starts_with(DEMO_PREFIX));
         all.retain(|(name, _)| self.databases.iter().all(|it| it.name.as_str() != name));
         Ok(all.into_iter().map(|(name, _)| name).collect())
     }
@@ -156,6 +158,7 @@ impl System {
                 }
             }
         }
+        changed.retain(|resource, _| !resource.as_str().starts_with(DEMO_PREFIX));
         for (resource, (system, _)) in &changed {
             self.compare(resource, system.as_deref(), output).await?;
         }
