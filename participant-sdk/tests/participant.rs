@@ -15,6 +15,7 @@ mod members;
 mod memory;
 mod operators;
 mod quarantine;
+mod reports;
 mod stop;
 
 use std::time::Duration;

@@ -28,6 +28,7 @@ mod overrule;
 mod pooler;
 mod refused;
 mod released;
+mod reports;
 mod roles;
 mod sessions;
 #[cfg(feature = "embedded")]

@@ -1,6 +1,8 @@
 //! What a participant checks before it promises anything.
 
 use pactum::resource::{MysqlResource, Resource as _};
+use pactum_core::coordinator::Operation;
+use pactum_core::vote::AbortCause;
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 use tracing::instrument::WithSubscriber as _;
 
@@ -36,9 +38,33 @@ async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure(
             let refused = resource(&bank.url).check().await.unwrap_err().to_string();
             assert!(refused.contains("bank") || refused.contains("primary"), "{kind}: {refused}");
             assert!(refused.contains(name.trim_start_matches("tx_")), "{kind}: {name}: {refused}");
+            let unfit = bank.resource.why_unfit().await.unwrap().unwrap();
+            assert!(unfit.contains(name.trim_start_matches("tx_")), "{kind}: {name}: {unfit}");
             bank.run(&format!("SET GLOBAL {name} = {right}")).await;
         }
         bank.resource.check().await.unwrap();
+        assert_eq!(bank.resource.why_unfit().await, Ok(None), "{kind}");
+        assert_eq!(bank.resource.database_host(), Some(format!("127.0.0.1:{}", server.port())));
+    }
+}
+
+#[tokio::test]
+async fn only_an_error_of_the_servers_state_gives_a_vote_an_sqlstate() {
+    for kind in MysqlKind::under_test() {
+        let bank = Bank::open(kind).await;
+        let failing = bank.restarted().operation("fail", |session, number| {
+            let signal = format!("SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {}", number.escape_ascii());
+            Box::pin(async move {
+                Ok(sqlx::raw_sql(sqlx::AssertSqlSafe(signal)).execute(session).await.map(drop)?)
+            })
+        });
+
+        let full = AbortCause::Statement { sqlstate: "53100", constraint: None };
+        for (number, cause) in [("1021", Some(full)), ("1062", None)] {
+            let operation = Operation { name: "fail".into(), payload: number.as_bytes().into() };
+            let reason = failing.prepare(&bank.branch(), Some(&operation)).await.unwrap_err();
+            assert_eq!(reason.cause(), cause, "{kind}: {reason}");
+        }
     }
 }
 

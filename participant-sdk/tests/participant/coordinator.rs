@@ -9,6 +9,7 @@ use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
 use pactum_proto::v1::participants_service_server::{ParticipantsService, ParticipantsServiceServer};
+use pactum_proto::v1::reports_service_server::{ReportsService, ReportsServiceServer};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -24,6 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub(crate) struct Coordinator {
     pub(crate) address: String,
     streams: mpsc::UnboundedReceiver<Stream>,
+    reported: mpsc::UnboundedReceiver<v1::Waiting>,
     server: JoinHandle<()>,
 }
 
@@ -53,27 +55,51 @@ impl ParticipantsService for Service {
     }
 }
 
+struct Reports(mpsc::UnboundedSender<v1::Waiting>);
+
+impl Reports {
+    fn new() -> (ReportsServiceServer<Self>, mpsc::UnboundedReceiver<v1::Waiting>) {
+        let (problems, reported) = mpsc::unbounded_channel();
+        (ReportsServiceServer::new(Self(problems)), reported)
+    }
+}
+
+#[tonic::async_trait]
+impl ReportsService for Reports {
+    async fn report(
+        &self,
+        request: Request<v1::ReportRequest>,
+    ) -> Result<Response<v1::ReportResponse>, Status> {
+        for problem in request.into_inner().problems {
+            self.0.send(problem).map_err(|_closed| Status::unavailable("the test is over"))?;
+        }
+        Ok(Response::new(v1::ReportResponse::default()))
+    }
+}
+
 impl Coordinator {
     pub(crate) async fn start() -> Self {
         // Its clients call again when it is gone, and must not reach another test.
         let listener = TcpListener::bind(pactum_process::free_address()).await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
-        let (service, streams) = Service::new();
+        let ((service, streams), (reports, reported)) = (Service::new(), Reports::new());
         let serving = tonic::transport::Server::builder()
             .add_service(service)
+            .add_service(reports)
             .serve_with_incoming(TcpListenerStream::new(listener));
         let server = tokio::spawn(async move { serving.await.unwrap() });
-        Self { address, streams, server }
+        Self { address, streams, reported, server }
     }
 
     /// A coordinator on a network in memory, with all these addresses.
     pub(crate) fn listen(network: &Network, authorities: &[&str]) -> Self {
-        let (service, streams) = Service::new();
+        let ((service, streams), (reports, reported)) = (Service::new(), Reports::new());
         let serving = tonic::transport::Server::builder()
             .add_service(service)
+            .add_service(reports)
             .serve_with_incoming(network.listen(authorities));
         let server = tokio::spawn(async move { serving.await.unwrap() });
-        Self { address: format!("http://{}", authorities[0]), streams, server }
+        Self { address: format!("http://{}", authorities[0]), streams, reported, server }
     }
 
     /// Accepts the next stream and reads its Hello. Does not send a Welcome.
@@ -83,6 +109,19 @@ impl Coordinator {
             FromParticipant::Hello(hello) => (stream, hello),
             other => panic!("the stream opened with {other:?}"),
         }
+    }
+
+    /// Asks for all branches of a resource, and returns the problems that are reported before the answer.
+    pub(crate) async fn problems(&mut self, stream: &mut Stream, resource: &str) -> Vec<v1::Waiting> {
+        let question = v1::Examine { resource: resource.into(), limit: 10, ..v1::Examine::default() };
+        stream.send([ToParticipant::Examine(question)]).await;
+        stream.examined().await;
+        std::iter::from_fn(|| self.reported.try_recv().ok()).collect()
+    }
+
+    /// Waits for the next problem that is reported.
+    pub(crate) async fn reported(&mut self) -> v1::Waiting {
+        timeout(PATIENCE, self.reported.recv()).await.expect("nothing is reported").unwrap()
     }
 
     /// Whether a participant has opened another stream.

@@ -37,6 +37,7 @@ pub(crate) enum AtPrepare {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Script {
     pub(crate) check_fails: bool,
+    pub(crate) more_settings: usize,
     pub(crate) check_takes: Duration,
     pub(crate) prepare: AtPrepare,
     /// How many commits fail before one succeeds.
@@ -206,7 +207,8 @@ impl Resource for Memory {
             return Err(HookError::new("the store is locked: unlock it"));
         }
         let registration = Registration::new(format!("memory of {}", self.name)).with_marker(script.marker);
-        Ok(registration.with_setting("server_version", "1"))
+        let many = (0..script.more_settings).map(|number| format!("a{number}"));
+        Ok(many.fold(registration, |it, key| it.with_setting(key, "")).with_setting("server_version", "1"))
     }
 
     fn bind(&self, enlister: Enlister) {

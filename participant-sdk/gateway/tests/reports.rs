@@ -1,0 +1,87 @@
+//! What a gateway tells operators of its tenants.
+
+use std::time::Duration;
+
+use pactum::Pactum;
+use pactum_gateway::{Database, Gateway, Listener, Options};
+use pactum_process::wait::until_ok;
+use pactum_proto::v1;
+use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_timers::sdk::FITNESS_TRUSTED;
+use tokio::net::TcpListener;
+
+use crate::client::Client;
+use crate::stand::start_server;
+
+/// With more than three, the databases of a server share a session, and an idle one is seldom visited.
+const TENANTS: [&str; 5] = ["t0", "t1", "t2", "t3", "t4"];
+
+const FULL_DISK: &str = "CREATE TABLE items (id int); GRANT ALL ON items TO PUBLIC; \
+    CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'; \
+    CREATE CONSTRAINT TRIGGER fail AFTER INSERT ON items INITIALLY DEFERRED FOR EACH ROW WHEN (new.id > 0) EXECUTE FUNCTION fail()";
+
+const OLD_MESSAGE: &str = "GRANT USAGE ON SCHEMA pactum_participant TO app; \
+    GRANT SELECT ON ALL TABLES IN SCHEMA pactum_participant TO app; \
+    INSERT INTO pactum_participant.outbox (destination, id, topic, body, created_at) \
+    VALUES ('mail', gen_random_uuid(), 'sold', '', now() - interval '1 min')";
+
+/// Waits until the critical problems are exactly these, each given by its resource and some words.
+async fn until_reported(admin: &str, expected: &[(&str, &str)]) {
+    let check = async || {
+        let mut client = AdminServiceClient::connect(admin.to_owned()).await.unwrap();
+        let mut all =
+            client.get_waiting(v1::GetWaitingRequest::default()).await.unwrap().into_inner().waiting;
+        all.retain(|it| it.concern() == v1::Concern::Critical);
+
+        let is_listed = |(name, words): &(&str, &str)| {
+            all.iter().any(|it| it.resources == [*name] && it.text.contains(words))
+        };
+        if all.len() == expected.len() && expected.iter().all(is_listed) {
+            Ok(())
+        } else {
+            Err(format!("{all:?}"))
+        }
+    };
+    until_ok("the reports", check).await;
+}
+
+async fn order(client: &mut Client, id: i32) -> Vec<String> {
+    client.begin().await;
+    client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+    client.ask("COMMIT").await
+}
+
+#[tokio::test]
+async fn an_unfit_tenant_failing_prepares_and_a_missing_relay_are_reported_until_they_are_cured() {
+    FITNESS_TRUSTED.set(Duration::ZERO);
+    let server = start_server(&[]);
+    let sql = |database, sql: &str| server.psql(database, sql).map(drop).unwrap();
+    let urls = TENANTS.map(|name| server.create_database(name).unwrap());
+    sql("t2", FULL_DISK);
+    pactum::outbox::install(&sqlx::PgPool::connect_lazy(&urls[3]).unwrap()).await.unwrap();
+    sql("t3", OLD_MESSAGE);
+
+    let admin = pactum_process::free_address();
+    let pactum = Pactum::embedded_with(server.url("postgres")).admin(admin).start().await.unwrap();
+    let (admin, host) = (format!("http://{admin}"), format!("localhost:{}", server.port()));
+    let databases =
+        TENANTS.map(|name| Database::new(name, &format!("postgres://app:secret@{host}/{name}")).unwrap());
+    let gateway = Gateway::start(pactum, databases.into(), Options::default()).await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    gateway.listen(Listener::Tcp(listener));
+    until_ok("the start", async || gateway.problems().pop().map_or(Ok(()), Err)).await;
+
+    sql("postgres", "ALTER DATABASE t4 SET default_transaction_read_only = on");
+    let mut client = Client::log_in(port, "app", "t2").await.unwrap();
+    for _ in 0..3 {
+        assert_eq!(order(&mut client, 1).await, ["E 53100", "Z I"]);
+    }
+    let read_only = format!("at {host}: default_transaction_read_only is on");
+    until_reported(&admin, &[("t2", "SQLSTATE 53100"), ("t3", "no relay runs"), ("t4", &read_only)]).await;
+
+    sql("postgres", "ALTER DATABASE t4 RESET ALL");
+    sql("t3", "DELETE FROM pactum_participant.outbox");
+    assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
+    until_reported(&admin, &[]).await;
+}
