@@ -140,9 +140,11 @@ fn operators_see_which_server_of_the_log_is_gone() {
     }
     assert!(metrics.contains("pactum_waiting{kind=\"log_server\"} 1"), "{metrics}");
     let overview = scene.page("/");
-    for part in [&*format!("server {gone} of the log is down"), "start it;", "2 of 3 servers answer"] {
+    for part in [&*format!("server {gone} of the log is down"), "start it;"] {
         assert!(overview.contains(part), "{part}: {overview}");
     }
+    let cluster = scene.page("/cluster");
+    assert!(cluster.contains("2 of 3 servers answer"), "{cluster}");
     let configuration = scene.page("/configuration");
     assert!(configuration.contains("Its servers") && configuration.contains(&gone), "{configuration}");
 

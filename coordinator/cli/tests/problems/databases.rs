@@ -89,11 +89,14 @@ fn sales(server: &PostgresServer, database: &str) -> String {
 fn a_database_that_is_down_is_one_problem_at_both_gateways_and_one_action_frees_all_locks() {
     let shop = Shop::open();
     let [one, two] = shop.admins();
-    let begun: Vec<_> = (0..8).map(|number| shop.begin(number % 2).unwrap()).collect();
-    shop.stock.stop().unwrap();
+    let begun: Vec<_> = (0..8).map(|number| until("a sale begins", || shop.begin(number % 2).ok())).collect();
+
+    // An outage aborts undecided transactions. So stock first only holds up their commits, by waiting for a standby.
+    shop.stock.set("synchronous_standby_names", "absent").unwrap();
     for root in begun {
         shop.commit(root).unwrap();
     }
+    shop.stock.kill().unwrap();
 
     let is_whole =
         |problem: &Value| problem["id"] == "database_down:stock" && problem["transactions_affected"] == 8;
@@ -128,6 +131,7 @@ fn a_database_that_is_down_is_one_problem_at_both_gateways_and_one_action_frees_
 
     // The commits out of order may have lost updates, so that problem outlasts the outage.
     shop.stock.restart().unwrap();
+    shop.stock.set("synchronous_standby_names", "").unwrap();
     until("stock has committed", || (sales(&shop.stock, "stock") == "8").then_some(()));
     let suspect = only_problem(two, |problem| {
         problem["kind"] == "rows_suspect" && problem["transactions_affected"] == 8
