@@ -48,10 +48,13 @@ pub(super) fn second(at: Option<prost_types::Timestamp>) -> String {
     time(at.map(|at| prost_types::Timestamp { nanos: 0, ..at }))
 }
 
-/// The time from then until now. It is zero if the other clock is ahead.
+/// The time from then until now, in whole minutes, because an open page renews it only once a minute.
 pub(super) fn elapsed(since: Option<prost_types::Timestamp>) -> String {
-    let since = since.and_then(|since| SystemTime::try_from(since).ok());
-    since.map(|since| duration(since.elapsed().unwrap_or_default())).unwrap_or_default()
+    let Some(since) = since.and_then(|since| SystemTime::try_from(since).ok()) else { return String::new() };
+    match since.elapsed().unwrap_or_default().as_secs() / 60 {
+        0 => "under a minute".to_owned(),
+        minutes => duration(Duration::from_mins(minutes)),
+    }
 }
 
 /// A point in time in microseconds since 1970.

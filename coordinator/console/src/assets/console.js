@@ -64,12 +64,17 @@
     const old = main();
     // Focus, opened details and the place on the page stay where they were.
     const focused = old.contains(document.activeElement) && document.activeElement.getAttribute("href");
-    const opened = new Map(keyed(old, "details").map(([key, one]) => [key, one.open]));
+    const folds = new Map(keyed(old, "details"));
     const scrolled = new Map(keyed(old, SCROLLING).map(([key, one]) => [key, [one.scrollLeft, one.scrollTop]]));
     const top = scrollY;
     old.replaceWith(next);
     document.title = page.title;
-    for (const [key, one] of keyed(next, "details")) one.open = opened.get(key) ?? one.open;
+    for (const [key, one] of keyed(next, "details")) {
+      // Only the user's choice is kept. Otherwise a list that has grown would stay unfolded.
+      if (!folds.get(key)?.hasAttribute("data-chosen")) continue;
+      one.open = folds.get(key).open;
+      one.toggleAttribute("data-chosen", true);
+    }
     for (const [key, one] of keyed(next, SCROLLING)) one.scrollTo(...(scrolled.get(key) ?? [0, 0]));
     if (focused) {
       const again = [...next.querySelectorAll("a[href]")].find((link) => link.getAttribute("href") === focused);
@@ -79,6 +84,10 @@
     prepare(next);
     tell("Live, " + since(), true);
   }
+
+  document.addEventListener("click", (event) => {
+    event.target.closest("summary")?.parentElement.toggleAttribute("data-chosen", true);
+  });
 
   function follow() {
     const address = main().dataset.live;

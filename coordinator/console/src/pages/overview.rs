@@ -128,13 +128,12 @@ impl Card {
 
     fn nodes(nodes: &[v1::Node]) -> Self {
         let running = || nodes.iter().filter(|node| !node.vanished);
-        let versions: BTreeSet<&str> =
-            running().map(|node| node.version.as_str()).filter(|version| !version.is_empty()).collect();
+        let hosts: BTreeSet<&str> = running().map(|node| node.host.as_str()).collect();
         Self {
             title: "Nodes",
             href: "/cluster#nodes",
             figure: running().count().to_string(),
-            more: versions.into_iter().collect::<Vec<_>>().join(", "),
+            more: format!("on {}", text::count(hosts.len(), "host", "hosts")),
         }
     }
 }
@@ -196,7 +195,6 @@ mod tests {
         };
         let overview = v1::GetOverviewResponse {
             problems: vec![problem],
-            nodes: vec![v1::Node { version: text(), ..v1::Node::default() }],
             aborts: vec![v1::AbortGroup { sqlstate: text(), message: text(), ..v1::AbortGroup::default() }],
             outboxes: vec![v1::Waiting { text: text(), next: text(), ..v1::Waiting::default() }],
             ..v1::GetOverviewResponse::default()
@@ -204,7 +202,7 @@ mod tests {
 
         let html = html(Ok(Overview::new(&overview)));
         assert!(!html.contains("<i>"), "{html}");
-        assert_eq!(html.matches("&#34;&#62;&#60;i&#62;").count(), 12, "each text is shown: {html}");
+        assert_eq!(html.matches("&#34;&#62;&#60;i&#62;").count(), 11, "each text is shown: {html}");
     }
 
     #[test]
