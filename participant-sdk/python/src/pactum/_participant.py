@@ -853,8 +853,8 @@ class Participant:
         else:
             answer = examine_store(database, self._prefix(), asked)
 
-        if asked.limit and not asked.branches:
-            report(stream.target, self.instance, self._problems(database, answer.problem))
+        if asked.limit and not asked.branches and (problems := self._problems(database, answer.problem)):
+            report(stream.target, self.instance, problems)
         stream.send(examined=answer)
 
     def _problems(self, database: Resource, failure: str) -> list[Waiting]:

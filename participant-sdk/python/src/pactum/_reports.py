@@ -38,9 +38,8 @@ def cannot_take_part(database: Resource, why: object) -> Waiting:
 
 def report(target: Target, instance: bytes, problems: list[Waiting]) -> None:
     """A report that is lost is repeated with the next question or check."""
-    if problems:
-        request = ReportRequest(instance=instance, problems=problems)
-        try:
-            target.call("Report", request, ReportResponse, _ANSWER_WAIT, "ReportsService")
-        except CallFailed as error:
-            log.debug("a report was not accepted: %s", error)
+    request = ReportRequest(instance=instance, problems=problems)
+    try:
+        target.call("Report", request, ReportResponse, _ANSWER_WAIT, "ReportsService")
+    except CallFailed as error:
+        log.debug("a report was not accepted: %s", error)
