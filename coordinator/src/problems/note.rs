@@ -12,6 +12,7 @@ use std::time::Duration;
 use pactum_proto::v1;
 use prost::Message;
 
+use super::kind::{DATABASE_DOWN, DATABASE_UNFIT};
 use crate::decision_log::notes::Notes;
 
 pub(crate) const NODE: &str = "node/";
@@ -135,11 +136,20 @@ impl Cluster {
         all
     }
 
-    /// Where the database of each resource runs.
+    /// Where the database of each resource runs. A participant that starts beside a broken database cannot attach to tell that,
+    /// so the earlier lists of problems count too.
     pub(crate) fn database_hosts(&self) -> BTreeMap<&str, &str> {
         let former = self.vanished.iter().flat_map(|note| &note.content.database_hosts);
         let attached = self.nodes().into_iter().flat_map(|note| &note.attached);
-        let all = former.chain(attached.map(|attached| (&attached.resource, &attached.database_host)));
+        let listed = self.nodes().into_iter().flat_map(|note| &note.listed);
+        let listed =
+            listed.filter(|problem| DATABASE_DOWN.includes(problem) || DATABASE_UNFIT.includes(problem));
+
+        // The last entry for a resource wins.
+        let all = listed
+            .map(|problem| (&problem.part, &problem.host))
+            .chain(former)
+            .chain(attached.map(|attached| (&attached.resource, &attached.database_host)));
         all.filter(|(_, host)| !host.is_empty())
             .map(|(resource, host)| (resource.as_str(), host.as_str()))
             .collect()

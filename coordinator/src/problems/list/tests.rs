@@ -133,3 +133,14 @@ fn a_resource_that_stays_without_an_answer_becomes_critical() {
     };
     assert_eq!([0, 60].map(concern_after), [Concern::Warning, Concern::Critical]);
 }
+
+#[test]
+fn a_database_keeps_its_host_when_no_participant_can_attach_any_more() {
+    let listed =
+        vec![v1::Problem { host: "db:5432".to_owned(), ..kind::DATABASE_DOWN.at("stock", "refused") }];
+    let cluster =
+        Cluster { others: vec![NodeNote { listed, ..node(2, &[], Vec::new()) }], ..Cluster::default() };
+    let findings =
+        Findings { problems: vec![kind::DATABASE_UNFIT.at("stock", "refused")], ..Findings::default() };
+    assert_eq!(list(&findings, &cluster).problems[0].host, "db:5432");
+}
