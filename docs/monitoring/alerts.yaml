@@ -266,8 +266,9 @@ groups:
           description: The participant read too slowly, or was gone. It reconnects by itself.
           runbook: docs/monitoring/runbooks.md#alert-pactum-slow-reader
 
+      # A restart that a scrape has seen resets the counter, and then adds one. That is no such ending.
       - alert: PactumIncarnationsEnding
-        expr: increase(pactum_incarnations_started_total[30m]) > 2
+        expr: increase(pactum_incarnations_started_total[30m]) - resets(pactum_incarnations_started_total[30m]) > 2
         labels: { severity: ticket }
         annotations:
           summary: "Other coordinators repeatedly take {{ $labels.instance }} for dead"

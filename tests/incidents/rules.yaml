@@ -101,6 +101,17 @@ tests:
       - expr: ALERTS{alertname="PactumProblem"}
         eval_time: 33m
 
+  - name: a coordinator that restarts is not taken for dead
+    interval: 1m
+    input_series:
+      - { series: 'pactum_incarnations_started_total{instance="restarts"}', values: 1 0 1 0 1 0 1 0 1 0 1x20 }
+      - { series: 'pactum_incarnations_started_total{instance="stalls"}', values: 1 2 3 4x27 }
+    promql_expr_test:
+      - expr: count by (instance) (count_over_time(ALERTS{alertname="PactumIncarnationsEnding"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{instance="stalls"}', value: 1 }
+
   - name: a relay that restarts raises no alert, and one that stays down does
     interval: 1m
     input_series:

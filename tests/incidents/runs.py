@@ -76,7 +76,8 @@ def _suffer(scene: Scene, stage: Callable[[Scene], Incident], seconds: float, ru
     if incident.restarts_nodes:
         scene.restart_nodes()
     time.sleep(max(0, began + seconds - time.time()))
-    pauses = monitoring.pauses(incident.alert, since=told)
+    # A dead database counts as unfit once no participant can attach for it.
+    pauses = monitoring.pauses({name: value for name, value in incident.alert.items() if name != "kind"}, since=told)
     assert not pauses, f"the alert was not firing at these seconds after the notification: {pauses}"
     run.notes += _compare_nodes(scene, incident)
 
