@@ -3,6 +3,7 @@
 use fantoccini::Locator;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_proto::v1::problems_service_client::ProblemsServiceClient;
 use pactum_tests::cluster::config;
 use pactum_tests::wait::eventually;
 use serde_json::json;
@@ -12,7 +13,7 @@ use crate::console::browser::{Browser, Kind};
 use crate::console::scene::Scene;
 
 /// The last six digits of a gid, which operators type to confirm.
-fn tail(gid: &str) -> &str {
+pub(crate) fn tail(gid: &str) -> &str {
     &gid[gid.len() - 6..]
 }
 
@@ -31,11 +32,7 @@ pub(super) async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_
     let gid = scene.in_doubt().await;
     browser.visit(scene.url(), Kind::DESK).await;
 
-    browser.go("/").await;
-    browser.says("What waits").await;
-    browser.says(tail(&gid)).await;
-    browser.screenshot("overview").await;
-    browser.go("/in-doubt").await;
+    browser.go("/transactions?show=in-doubt").await;
     browser.says("bank-b").await;
     browser.screenshot("in-doubt").await;
     browser.click_on("[data-row]").await;
@@ -213,9 +210,7 @@ pub(super) async fn an_open_page_updates_itself_and_can_be_paused(browser: &mut 
     scene.cluster.coordinator.stop().await.unwrap();
 }
 
-pub(super) async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_at_once(
-    browser: &mut Browser,
-) {
+pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
     let (operator, viewer) = ("operator-".repeat(6), "viewer-".repeat(6));
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tokens.toml");
@@ -243,7 +238,7 @@ pub(super) async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_
     browser.fill("#token", &viewer).await;
     browser.click("Log in").await;
     browser.says("In doubt").await;
-    assert!(browser.path().await.starts_with("/in-doubt"), "the page that was asked for");
+    assert_eq!(browser.path().await, "/transactions?show=in-doubt", "the page that was asked for");
     browser.go("/act?do=release").await;
     browser.screenshot("plan-viewer").await;
     assert_eq!(browser.count("form[action='/act']").await, 0);
@@ -256,26 +251,35 @@ pub(super) async fn a_viewer_cannot_act_and_several_transactions_can_be_retried_
         )
         .await;
     assert!(matches!(sent.as_u64(), Some(400..=499)), "{sent}");
+
+    // This coordinator has no participant, and shows the incident that the other one sees.
+    browser.go("/").await;
+    browser.says("bank-b: database down").await;
+    browser.click("Retry all").await;
+    browser.says("Give the command above to an operator").await;
+    assert_eq!(browser.count("form[action='/act']").await, 0);
+    let mut plan = tonic::Request::new(v1::PlanProblemActRequest {
+        problem: "database_down:bank-b".to_owned(),
+        action: "retry".to_owned(),
+    });
+    plan.metadata_mut().insert("authorization", format!("Bearer {viewer}").parse().unwrap());
+    let mut problems = ProblemsServiceClient::connect(guarded.coordinator.admin_url()).await.unwrap();
+    let plan = problems.plan_problem_act(plan).await.unwrap().into_inner().plan.unwrap();
+    let complete_form = format!(
+        "const seal = document.querySelector('input[name=seal]').value;
+         const body = new URLSearchParams({{do: 'retry', problem: 'database_down:bank-b', seal, reason: 'x', confirmation: {:?}, plan_hash: {:?}}});
+         return fetch('/act', {{method: 'POST', body}}).then(answer => answer.text())",
+        plan.confirmation, plan.hash
+    );
+    let answer = browser.run(&complete_form).await;
+    assert!(answer.as_str().unwrap().contains("a viewer may not change anything"), "{answer}");
+
     browser.click("Log out").await;
     browser.says("Log in").await;
     browser.go("/").await;
     browser.says("Log in").await;
     browser.leave().await;
     guarded.coordinator.stop().await.unwrap();
-
-    // Several transactions are retried at once, at the coordinator that asks for no token.
-    browser.visit(scene.url(), Kind::DESK).await;
-    browser.go("/in-doubt").await;
-    browser.click_on("input[name=gid]").await;
-    browser.click("Plan a retry of the selected ones").await;
-    browser.says("Retry 1 transaction now").await;
-    browser.fill("#reason", "the bank is back").await;
-    browser.fill("#confirmation", "retry 1").await;
-    browser.screenshot("many").await;
-    browser.click_on("form[action='/act/retry-many'] button").await;
-    browser.says("1 of 1 are being retried now").await;
-    browser.screenshot("many-done").await;
     scene.repair();
-    browser.leave().await;
     scene.cluster.coordinator.stop().await.unwrap();
 }

@@ -189,11 +189,13 @@ impl Browser {
 
     /// The text of the page's main part.
     pub(crate) async fn text(&self) -> String {
+        self.text_of("main").await
+    }
+
+    /// The text of the first element with this selector.
+    pub(crate) async fn text_of(&self, css: &str) -> String {
         // Retried, because the page may replace it before it is read.
-        eventually("the main part of a page", || async {
-            self.client.find(Locator::Css("main")).await.ok()?.text().await.ok()
-        })
-        .await
+        eventually(css, || async { self.client.find(Locator::Css(css)).await.ok()?.text().await.ok() }).await
     }
 
     /// Waits until the page contains this text.

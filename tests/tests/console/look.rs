@@ -8,10 +8,10 @@ fn pages(gid: &str) -> Vec<(&'static str, String)> {
     vec![
         ("overview", "/".to_owned()),
         ("transactions", "/transactions".to_owned()),
-        ("in-doubt", "/in-doubt".to_owned()),
+        ("in-doubt", "/transactions?show=in-doubt".to_owned()),
         ("transaction", format!("/transactions/{gid}?examine=1")),
-        ("stuck", "/stuck?all=1".to_owned()),
-        ("participants", "/participants".to_owned()),
+        ("branches", "/branches".to_owned()),
+        ("cluster", "/cluster".to_owned()),
         ("heuristics", "/heuristics".to_owned()),
         ("audit", "/audit".to_owned()),
         ("configuration", "/configuration".to_owned()),
@@ -72,7 +72,7 @@ const WIDER: &str = r"
         })
         .filter((one) => one.getBoundingClientRect().right > width + 1)
         .map((one) => one.tagName + '.' + one.className + ': ' + one.textContent.trim().slice(0, 40));
-    return {scrolls: document.documentElement.scrollWidth > width, width, outside};
+    return {scrolls: document.documentElement.scrollWidth > width, window: innerWidth, outside};
 ";
 
 /// Finds controls without a name, missing landmarks, and repeated ids.
@@ -90,10 +90,20 @@ const NAMED: &str = r"
     };
 ";
 
+/// Checks that nothing on the page is wider than a window of this kind.
+pub(super) async fn assert_fits(browser: &Browser, name: &str, kind: Kind) {
+    let wider = browser.run(WIDER).await;
+    assert_eq!(wider["window"], kind.width, "{name}: the window's width");
+    assert_eq!(wider["scrolls"], false, "{name}: {wider}");
+    assert_eq!(wider["outside"], serde_json::json!([]), "{name}");
+}
+
 pub(super) async fn every_page_has_enough_contrast_and_names_its_controls(browser: &mut Browser) {
     let scene = Scene::start().await;
     let gid = scene.in_doubt().await;
     browser.visit(scene.url(), Kind::DESK).await;
+    browser.go("/").await;
+    browser.find(".incident").await;
     for (name, path) in pages(&gid) {
         browser.go(&path).await;
         let named = browser.run(NAMED).await;
@@ -125,10 +135,7 @@ pub(super) async fn no_page_is_wider_than_a_phone(browser: &mut Browser) {
     browser.visit(scene.url(), Kind::PHONE).await;
     for (name, path) in pages(&gid) {
         browser.go(&path).await;
-        let wider = browser.run(WIDER).await;
-        assert_eq!(wider["width"], 360, "{name}: the window's width");
-        assert_eq!(wider["scrolls"], false, "{name}: {wider}");
-        assert_eq!(wider["outside"], serde_json::json!([]), "{name}");
+        assert_fits(browser, name, Kind::PHONE).await;
         browser.screenshot(&format!("phone-{name}")).await;
     }
     scene.repair();

@@ -65,28 +65,18 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     let [invoice, payroll, refund] = ["invoice", "payroll", "refund"].map(|name| outage.gid(name));
     browser.visit(outage.server(), Kind::DESK).await;
 
-    // The first page has each trouble with the step that ends it.
+    // The first page has each trouble as an incident, with its transaction.
     browser.go("/").await;
-    browser.says("start a process of bank-b: it finishes the branch by itself").await;
-    let text = browser.text().await;
-    for step in [
-        format!("start a process of bank-c, or abort the transaction: pactum tx resolve {payroll}"),
-        format!("compare the databases and set the data right; then pactum tx forget {refund}"),
-        "bank-b has 1 unfinished branch and no participant here".to_owned(),
+    for (incident, name) in [
+        ("participant_absent%3Abank-b", "invoice"),
+        ("participant_absent%3Abank-c", "payroll"),
+        ("heuristic%3Abank-d", "refund"),
     ] {
-        assert!(text.contains(&step), "{step:?} is missing in {text}");
+        let text = browser.text_of(&format!("[id='{incident}']")).await;
+        assert!(text.contains(name) && text.contains("Next step"), "{text}");
     }
-
-    // The damage comes first, in the headline and in the list, and each transaction has its name.
-    let places = [
-        "1 branch ended without the decision (refund at bank-d)",
-        "(invoice, payroll)",
-        "refund: ",
-        "invoice: ",
-    ];
-    let places =
-        places.map(|words| text.find(words).unwrap_or_else(|| panic!("{words:?} is missing in {text}")));
-    assert!(places.is_sorted(), "{text}");
+    browser.says("3 incidents").await;
+    browser.screenshot("demo").await;
 
     // Committed, but its participant is gone. It cannot be aborted any more.
     browser.go("/in-doubt").await;
@@ -121,6 +111,9 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     browser.go(&format!("/transactions/{refund}")).await;
     browser.says("mixed").await;
     browser.click("Forget").await;
+    browser.says("What would be done").await;
+    browser.go("/").await;
+    browser.click("Forget all").await;
     browser.says("What would be done").await;
     confirm(browser, "booked again as 4711").await;
     browser.says("Done").await;

@@ -1,0 +1,204 @@
+//! The first page shows each cause once, with its transactions and one action for all.
+
+use pactum::resource::postgres::outbox;
+use pactum_proto::v1;
+use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_tests::cluster::Cluster;
+use pactum_tests::wait::until_ok;
+use pactum_timers::coordinator::SAMPLE_PERIOD;
+use serde_json::json;
+
+use crate::console::acts::{confirm, tail};
+use crate::console::browser::{Browser, Kind};
+use crate::console::jam::{self, Jam};
+use crate::console::look::assert_fits;
+use crate::console::scene::Scene;
+
+/// Waits until the page has one incident, which contains this text, and returns all of its text. On a busy machine, a late
+/// answer of a participant can be a second incident for a moment.
+async fn only_incident(browser: &Browser, text: &str) -> String {
+    let read = async || {
+        let all =
+            browser.run("return [...document.querySelectorAll('.incident')].map(one => one.innerText)").await;
+        serde_json::from_value::<Vec<String>>(all).unwrap()
+    };
+    until_ok("one incident", || async {
+        match &read().await[..] {
+            [only] if only.contains(text) => Ok(()),
+            all => Err(format!("{text:?} is not the only one: {all:#?}")),
+        }
+    })
+    .await;
+    read().await.swap_remove(0)
+}
+
+/// Checks this page in a wide and in a narrow window.
+async fn look_at(browser: &mut Browser, base: &str, name: &str) {
+    for (kind, window) in [(Kind::PHONE, "phone"), (Kind::DESK, "desk")] {
+        browser.visit(base, kind).await;
+        assert_fits(browser, name, kind).await;
+        browser.screenshot(&format!("{name}-{window}")).await;
+    }
+}
+
+pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_back(browser: &mut Browser) {
+    let scene = Scene::start().await;
+    browser.visit(scene.url(), Kind::DESK).await;
+    browser.go("/").await;
+    browser.says("There is no incident").await;
+
+    // The open page changes by itself.
+    let gid = scene.in_doubt().await;
+    browser.says("bank-b: database down").await;
+    let incident = only_incident(browser, tail(&gid)).await;
+    let host = scene.database.address().to_string();
+    for part in ["critical", &host, "Since", "Next step", "transfer", "Retry all"] {
+        assert!(incident.contains(part), "{part:?} is missing in {incident}");
+    }
+    assert!(browser.client.title().await.unwrap().contains("incident"), "the tab's title changes too");
+    look_at(browser, &scene.url(), "one").await;
+
+    // The page that once listed the participants.
+    browser.go("/participants").await;
+    let dead = browser.text_of("[data-resource=bank-b]").await;
+    assert!(dead.contains("database down") && dead.contains(&host), "{dead}");
+    assert_eq!(browser.count("[data-resource=bank-b] .good").await, 0, "a dead database is not green");
+    browser.find("[data-resource=bank-a] .good").await;
+    let nodes = browser.text_of("[aria-label=Nodes]").await;
+    let process = format!("/{}", std::process::id());
+    for part in [&process, "this one", env!("CARGO_PKG_VERSION")] {
+        assert!(nodes.contains(part), "{part:?} is missing in {nodes}");
+    }
+
+    browser.click("database down").await;
+    browser.find(".incident:target").await;
+    scene.repair();
+    browser.says("There is no incident").await;
+    assert_eq!(browser.problems().await, Vec::<String>::new());
+    browser.leave().await;
+    scene.cluster.coordinator.stop().await.unwrap();
+}
+
+pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(browser: &mut Browser) {
+    let cluster = Cluster::start().await;
+    let url = cluster.coordinator.admin_url();
+    let jam = Jam::start(&cluster, 8).await;
+    browser.visit(&url, Kind::DESK).await;
+    browser.go("/").await;
+    let text = only_incident(browser, "Its 8 transactions").await;
+    assert_eq!(text.matches(jam::ERROR).count(), 1, "the cause is told once, and as text: {text}");
+    assert!(jam.gids.iter().all(|gid| text.contains(tail(gid))), "{text}");
+    browser.screenshot("eight").await;
+
+    browser.click("Retry all").await;
+    browser.says("What would be done").await;
+    assert!(browser.text().await.contains("pactum problem retry branches_failing:stock"));
+    browser.screenshot("plan-all").await;
+
+    // The form has the checks of any other act.
+    for (field, status) in [("seal", 403), ("plan_hash", 409), ("confirmation", 400), ("reason", 400)] {
+        let script = format!(
+            "const body = new URLSearchParams(new FormData(document.querySelector('form[data-once]')));
+             body.set('reason', 'a test');
+             body.set('confirmation', document.querySelector('label[for=confirmation] code').textContent);
+             body.set('{field}', '');
+             return fetch('/act', {{method: 'POST', body}}).then(answer => answer.status)"
+        );
+        assert_eq!(browser.run(&script).await, json!(status), "without {field}");
+    }
+
+    confirm(browser, "the disk has room again").await;
+    browser.says("Recorded as entry").await;
+    let mut admin = AdminServiceClient::connect(url).await.unwrap();
+    let audit = admin.list_audit(v1::ListAuditRequest::default()).await.unwrap().into_inner().entries;
+    let audit: Vec<_> = audit.iter().map(|entry| (entry.kind.as_str(), entry.reason.as_str())).collect();
+    assert_eq!(audit, [("done", "the disk has room again"), ("begun", "the disk has room again")]);
+
+    jam.repair();
+    browser.click("Show the current state").await;
+    browser.says("There is no incident").await;
+    assert_eq!(browser.problems().await, Vec::<String>::new());
+    browser.leave().await;
+    cluster.coordinator.stop().await.unwrap();
+}
+
+pub(super) async fn five_hundred_transactions_are_folded_and_can_be_searched(browser: &mut Browser) {
+    let cluster = Cluster::start().await;
+    let url = cluster.coordinator.admin_url();
+    let jam = Jam::start(&cluster, 500).await;
+    let oldest = &jam.gids[0];
+    browser.visit(&url, Kind::DESK).await;
+    browser.go("/").await;
+    only_incident(browser, "Its 500 transactions").await;
+    assert_eq!(browser.count(".incident details[open]").await, 0, "they are folded");
+    look_at(browser, &url, "many").await;
+
+    browser.click_on(".incident summary").await;
+    assert_eq!(browser.run("return document.querySelectorAll('details[open] li').length").await, 500);
+    assert!(browser.text_of(".affected li").await.contains(tail(oldest)), "the oldest comes first");
+
+    // An update leaves the list as the operator has put it.
+    browser.run("document.querySelector('.affected').scrollTop = 100").await;
+    browser.run("document.querySelector('main').className = 'old'").await;
+    let _new_database = cluster.bank("invoices").await;
+    browser.find("main:not(.old)").await;
+    let scrolled = browser.run("return document.querySelector('details[open] .affected').scrollTop").await;
+    assert_eq!(scrolled, 100);
+    look_at(browser, &url, "many-unfolded").await;
+
+    browser.click("Unblock all").await;
+    browser.says("Risk").await;
+    look_at(browser, &url, "many-plan").await;
+
+    // The pages of earlier versions lead to the one list.
+    browser.go("/stuck").await;
+    assert_eq!(browser.text_of(".tabs [aria-current]").await, "Stuck");
+    browser.go("/in-doubt?resource=stock").await;
+    assert_eq!(browser.path().await, "/transactions?show=in-doubt&filter=resource%3Dstock");
+    assert_eq!(browser.count("[data-row]").await, 50);
+    look_at(browser, &url, "many-list").await;
+    browser.click("Older").await;
+    browser.find(&format!("[data-row][title='{}']", jam.gids[449])).await;
+
+    browser.fill("#id", "ffffffffffff").await;
+    browser.click("Find").await;
+    browser.find(".callout.bad").await;
+    browser.fill("#id", &oldest[oldest.len() - 12..]).await;
+    browser.click("Find").await;
+    browser.says(oldest).await;
+    assert_eq!(browser.path().await, format!("/transactions/{oldest}"));
+
+    jam.repair();
+    assert_eq!(browser.problems().await, Vec::<String>::new());
+    browser.leave().await;
+    cluster.coordinator.stop().await.unwrap();
+}
+
+pub(super) async fn the_first_page_shows_aborts_the_outbox_and_a_time_axis(browser: &mut Browser) {
+    SAMPLE_PERIOD.set(std::time::Duration::from_millis(200));
+    let scene = Scene::start().await;
+    let pactum = scene.cluster.application().await;
+    for _ in 0..3 {
+        let (tx, _gid) = scene.undecided(&pactum).await;
+        let _aborted = tx.abort().await.unwrap();
+    }
+    let pool = scene.a.books.pool();
+    outbox::install(pool).await.unwrap();
+    let old_message = "INSERT INTO pactum_participant.outbox (destination, id, topic, body, created_at) \
+                       VALUES ('mail', gen_random_uuid(), 'sold', '', now() - interval '10 s')";
+    sqlx::query(old_message).execute(pool).await.unwrap();
+
+    browser.visit(scene.url(), Kind::DESK).await;
+    browser.go("/").await;
+    browser.says("destination mail").await;
+    assert_eq!(browser.text_of("[aria-label=Outbox] [data-label=Messages]").await, "1");
+    assert_eq!(browser.text_of("[aria-label=Aborts] [data-label=Reason]").await, "requested");
+    assert_eq!(browser.text_of("[aria-label=Aborts] [data-label=Count]").await, "3");
+
+    browser.go("/").await;
+    assert_eq!(browser.count(".chart").await, 4);
+    assert_eq!(browser.count(".chart .axis text").await, 16, "each chart names four quarters of an hour");
+    look_at(browser, &scene.url(), "lately").await;
+    browser.leave().await;
+    scene.cluster.coordinator.stop().await.unwrap();
+}
