@@ -102,12 +102,15 @@ impl Session {
 
     /// Puts a message into the outbox. Returns whether it was taken. If not, the participant will certainly not get it.
     pub(crate) fn send(&self, message: ToParticipant) -> bool {
-        if self.outbox.push(message).is_ok() {
-            return true;
+        self.outbox.push(message).inspect_err(|why| self.not_taken(*why)).is_ok()
+    }
+
+    /// Ends the session. An outbox that was closed already is no cut: its participant has left, as at each deploy.
+    fn not_taken(&self, why: NotTaken) {
+        if why == NotTaken::Full {
+            self.metrics.outbox_rejected(Reject::Cut);
         }
-        self.metrics.outbox_rejected(Reject::Cut);
         self.ended.cancel();
-        false
     }
 
     /// Repeats a message. Returns whether it was taken, now or before. If more than a batch waits, the first copy is
@@ -122,9 +125,8 @@ impl Session {
         match self.outbox.push_below(message, messages) {
             Ok(()) => Sent::Yes,
             Err(NotTaken::Later) => Sent::Later,
-            Err(NotTaken::Full | NotTaken::Closed) => {
-                self.metrics.outbox_rejected(Reject::Cut);
-                self.ended.cancel();
+            Err(why @ (NotTaken::Full | NotTaken::Closed)) => {
+                self.not_taken(why);
                 Sent::No
             }
         }

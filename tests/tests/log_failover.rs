@@ -120,7 +120,7 @@ async fn a_promotion_under_load_loses_no_acknowledged_decision() {
     let (one, two) = (primary.standby("s1").unwrap(), primary.standby("s2").unwrap());
     primary.wait_for_standbys(&["s1", "s2"]).unwrap();
     let proxy = Proxy::start(primary.port()).await;
-    a_promotion_loses_nothing(&primary, (&one, &two), &proxy.url(&log_url), Some(&proxy)).await;
+    Box::pin(a_promotion_loses_nothing(&primary, (&one, &two), &proxy.url(&log_url), Some(&proxy))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -132,7 +132,7 @@ async fn a_url_of_several_hosts_follows_a_promotion_under_load() {
     let port = |server: &PostgresServer| format!("127.0.0.1:{}", server.port());
     let hosts = [port(&primary), port(&one), port(&two)].join(",");
     let url = log_url.replace(&port(&primary), &hosts);
-    a_promotion_loses_nothing(&primary, (&one, &two), &url, None).await;
+    Box::pin(a_promotion_loses_nothing(&primary, (&one, &two), &url, None)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

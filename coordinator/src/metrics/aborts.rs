@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use pactum_core::vote::{AbortCause, AbortReason};
+use pactum_guards::sqlstate::is_of_server_state;
 use pactum_proto::v1;
 use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_KEPT};
 use tokio::time::Instant;
@@ -21,10 +22,6 @@ const GROUPS_MAX: usize = 256;
 
 /// Fewer failures at a resource are bad luck, as at a quick restart of its database.
 const FAILURES_MIN: u64 = 3;
-
-/// The beginnings of the SQLSTATEs that tell of the server's state and not of a statement: connection, read-only, login,
-/// resources, a missing prerequisite such as prepared transactions, shutdown, system, configuration file, and internal errors.
-const OF_THE_SERVER: [&str; 9] = ["08", "25006", "28", "53", "55000", "57P", "58", "F0", "XX"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Aborts {
@@ -97,7 +94,7 @@ impl Aborts {
 
     /// A branch has voted no. That counts as a failure if the database's server is at fault.
     pub(crate) fn voted_no(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
-        if sqlstate(reason).is_some_and(|code| OF_THE_SERVER.iter().any(|start| code.starts_with(start))) {
+        if sqlstate(reason).is_some_and(is_of_server_state) {
             self.failed(reason, meter);
         }
     }

@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use pactum_core::id::{InstanceId, ResourceName};
+use pactum_guards::restore::DEMO_PREFIX;
 use pactum_proto::settings::PROCESS;
 
 use crate::problems::note::Vanished;
@@ -21,7 +22,9 @@ impl Departures {
         // Only a participant that names its process promises to say that it stops.
         let is_named =
             session.resources.values().any(|registration| registration.settings.contains_key(PROCESS));
-        if session.is_draining() || !is_named {
+        // The demo kills its own banks, and nobody would start them again.
+        let is_of_demo = session.resources.keys().all(|resource| resource.as_str().starts_with(DEMO_PREFIX));
+        if session.is_draining() || !is_named || is_of_demo {
             return;
         }
 
