@@ -20,7 +20,7 @@ async fn the_console_works_in_a_browser() {
     Box::pin(acts::a_viewer_sees_plans_and_cannot_act(&mut browser)).await;
     Box::pin(incidents::a_dead_database_is_an_incident_with_its_host_until_it_is_back(&mut browser)).await;
     Box::pin(incidents::eight_transactions_are_one_incident_with_one_audited_action(&mut browser)).await;
-    Box::pin(incidents::five_hundred_transactions_are_folded_and_can_be_searched(&mut browser)).await;
+    Box::pin(incidents::many_transactions_are_folded_and_can_be_searched(&mut browser)).await;
     Box::pin(incidents::the_first_page_shows_aborts_the_outbox_and_a_time_axis(&mut browser)).await;
     Box::pin(look::every_page_has_enough_contrast_and_names_its_controls(&mut browser)).await;
     Box::pin(look::no_page_is_wider_than_a_phone(&mut browser)).await;

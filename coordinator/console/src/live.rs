@@ -181,7 +181,16 @@ async fn list(
 ) -> Result<(), Status> {
     let listed = console.service.list_transactions(visitor.ask(request)).await?.into_inner();
     digest.part(listed.next_page_token.as_bytes());
-    listed.transactions.into_iter().for_each(|transaction| digest.part(&still(transaction)));
+
+    // In a long list some attempt fails at any moment. So attempts, like ages, are renewed each minute.
+    digest.part(&minute().to_be_bytes());
+    for mut transaction in listed.transactions {
+        transaction.steps.clear();
+        for branch in &mut transaction.branches {
+            branch.attempts = 0;
+        }
+        digest.part(&still(transaction));
+    }
     Ok(())
 }
 

@@ -122,28 +122,29 @@ pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(
     cluster.coordinator.stop().await.unwrap();
 }
 
-pub(super) async fn five_hundred_transactions_are_folded_and_can_be_searched(browser: &mut Browser) {
+pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &mut Browser) {
     let cluster = Cluster::start().await;
     let url = cluster.coordinator.admin_url();
-    let jam = Jam::start(&cluster, 500).await;
+    let sales = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 500 } else { 60 };
+    let jam = Jam::start(&cluster, sales).await;
     let oldest = &jam.gids[0];
     browser.visit(&url, Kind::DESK).await;
     browser.go("/").await;
-    only_incident(browser, "Its 500 transactions").await;
+    only_incident(browser, &format!("Its {sales} transactions")).await;
     assert_eq!(browser.count(".incident details[open]").await, 0, "they are folded");
     look_at(browser, &url, "many").await;
 
     browser.click_on(".incident summary").await;
-    assert_eq!(browser.run("return document.querySelectorAll('details[open] li').length").await, 500);
+    assert_eq!(browser.run("return document.querySelectorAll('details[open] li').length").await, sales);
     assert!(browser.text_of(".affected li").await.contains(tail(oldest)), "the oldest comes first");
 
     // An update leaves the list as the operator has put it.
-    browser.run("document.querySelector('.affected').scrollTop = 100").await;
+    browser.run("document.querySelector('.affected').scrollTop = 50").await;
     browser.run("document.querySelector('main').className = 'old'").await;
     let _new_database = cluster.bank("invoices").await;
     browser.find("main:not(.old)").await;
     let scrolled = browser.run("return document.querySelector('details[open] .affected').scrollTop").await;
-    assert_eq!(scrolled, 100);
+    assert_eq!(scrolled, 50);
     look_at(browser, &url, "many-unfolded").await;
 
     browser.click("Unblock all").await;
@@ -155,10 +156,10 @@ pub(super) async fn five_hundred_transactions_are_folded_and_can_be_searched(bro
     assert_eq!(browser.text_of(".tabs [aria-current]").await, "Stuck");
     browser.go("/in-doubt?resource=stock").await;
     assert_eq!(browser.path().await, "/transactions?show=in-doubt&filter=resource%3Dstock");
-    assert_eq!(browser.count("[data-row]").await, 50);
+    assert_eq!(browser.run("return document.querySelectorAll('[data-row]').length").await, 50);
     look_at(browser, &url, "many-list").await;
     browser.click("Older").await;
-    browser.find(&format!("[data-row][title='{}']", jam.gids[449])).await;
+    browser.find(&format!("[data-row][title='{}']", jam.gids[sales - 51])).await;
 
     browser.fill("#id", "ffffffffffff").await;
     browser.click("Find").await;
