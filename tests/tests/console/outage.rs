@@ -124,7 +124,7 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     let export = "const get = new XMLHttpRequest(); get.open('GET', '/audit/export', false); get.send(); \
                   return get.responseText;";
     let export = browser.run(export).await.as_str().unwrap().to_owned();
-    for text in ["bank-c is down until noon", "booked again as 4711", "\"resolve\"", "\"forget\""] {
+    for text in ["bank-c is down until noon", "booked again as 4711", "\"resolve\"", "\"forget-all\""] {
         assert!(export.contains(text), "{text} is missing in {export}");
     }
     let directory = tempfile::tempdir().unwrap();
