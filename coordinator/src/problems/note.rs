@@ -42,7 +42,16 @@ pub(crate) struct NodeNote {
     pub(crate) aborts: Vec<v1::AbortGroup>,
     /// The oldest transactions in doubt that it works on.
     #[prost(message, repeated, tag = "8")]
-    pub(crate) driven: Vec<v1::Transaction>,
+    pub(crate) driven: Vec<Driven>,
+}
+
+/// A transaction in doubt, as its coordinator sees it.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Driven {
+    #[prost(message, required, tag = "1")]
+    pub(crate) transaction: v1::Transaction,
+    #[prost(uint64, tag = "2")]
+    pub(crate) in_doubt_seconds: u64,
 }
 
 /// One resource of an attached participant.

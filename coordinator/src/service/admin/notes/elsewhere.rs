@@ -46,7 +46,7 @@ impl Admin {
             return Vec::new();
         }
         let others = self.exchange_notes(WAITING_VALID.get()).await.others;
-        others.into_iter().flat_map(|note| note.driven).collect()
+        others.into_iter().flat_map(|note| note.driven).map(|driven| driven.transaction).collect()
     }
 }
 

@@ -13,7 +13,7 @@ use super::super::{Admin, find::Found};
 use crate::metrics::not_ready;
 use crate::problems::kind::{self, Kind, LOG};
 use crate::problems::list::causes;
-use crate::problems::note::NodeNote;
+use crate::problems::note::{Driven, NodeNote};
 use crate::problems::onsets::LIST_VALID;
 
 /// The most transactions in a note, and the most of them with their steps. The oldest come first.
@@ -136,7 +136,7 @@ impl Admin {
     }
 
     /// Our oldest transactions in doubt, with their attempts and errors.
-    async fn driven(&self) -> Vec<v1::Transaction> {
+    async fn driven(&self) -> Vec<Driven> {
         let shards = self.shards.in_doubt(Arc::from([])).await.unwrap_or_default();
         let mut views: Vec<_> = shards.into_iter().flat_map(|shard| shard.shown).collect();
         views.sort_by_key(|(view, age)| (Reverse(*age), view.id.gid));
@@ -151,7 +151,7 @@ impl Admin {
             registry: Arc::clone(&self.registry),
         };
         let mut driven = Vec::new();
-        for (view, _) in views.into_iter().take(DRIVEN_MAX) {
+        for (view, in_doubt_for) in views.into_iter().take(DRIVEN_MAX) {
             let gid = view.id.gid;
             let mut shown = show::transaction(&Found { open: Some(view), stored: None }, &around);
             shown.driven_by.clone_from(&self.notes.node.address);
@@ -159,7 +159,10 @@ impl Admin {
                 shown.steps =
                     self.shards.steps(gid).await.unwrap_or_default().into_iter().map(show::step).collect();
             }
-            driven.push(shown);
+            driven.push(Driven {
+                transaction: shown,
+                in_doubt_seconds: in_doubt_for.unwrap_or_default().as_secs(),
+            });
         }
         driven
     }

@@ -8,6 +8,7 @@ use super::super::Admin;
 use super::{Facts, judge, words};
 use crate::problems::kind::{self, LOG, plain_name};
 use crate::problems::list::{Findings, causes, list};
+use crate::problems::note::Driven;
 use crate::problems::overview;
 
 impl Admin {
@@ -46,8 +47,8 @@ impl Admin {
             problems: self.problems_found(facts),
             log_host: self.log.location(),
         };
-        for transaction in facts.cluster.others.iter().flat_map(|note| &note.driven) {
-            add_unrecorded(&mut findings, transaction);
+        for driven in facts.cluster.others.iter().flat_map(|note| &note.driven) {
+            add_unrecorded(&mut findings, driven);
         }
         // The words of a problem are those of its worst and oldest entry.
         findings.waiting.sort_by_key(|(one, _)| (-one.concern, one.id.as_ref().map(|id| id.gid.clone())));
@@ -88,18 +89,17 @@ impl Admin {
 }
 
 /// Adds a transaction of another coordinator that the log does not show, such as an abort that cannot be finished.
-fn add_unrecorded(findings: &mut Findings, transaction: &v1::Transaction) {
+fn add_unrecorded(findings: &mut Findings, Driven { transaction, in_doubt_seconds }: &Driven) {
     let Some(id) = &transaction.id else { return };
     findings.transactions.entry(id.gid.clone()).or_insert_with(|| transaction.clone());
 
     let is_listed = |one: &v1::Waiting| one.id.as_ref() == Some(id) && one.kind() != WaitingKind::Heuristic;
-    let has_failed =
-        transaction.branches.iter().any(|status| !status.last_error.is_empty() || !status.attached);
-    if has_failed && !findings.waiting.iter().any(|(one, _)| is_listed(one)) {
+    if !findings.waiting.iter().any(|(one, _)| is_listed(one)) {
+        let age = Duration::from_secs(*in_doubt_seconds);
         let one = v1::Waiting {
             kind: WaitingKind::Transaction.into(),
-            concern: judge::by_age(transaction.age.and_then(|age| Duration::try_from(age).ok())).into(),
-            age: transaction.age,
+            concern: judge::by_age(Some(age)).into(),
+            age: age.try_into().ok(),
             id: Some(id.clone()),
             resources: judge::resources(transaction, &[]),
             text: words::transaction(transaction, &[]),
@@ -107,5 +107,25 @@ fn add_unrecorded(findings: &mut Findings, transaction: &v1::Transaction) {
         };
         let name = transaction.details.as_ref().map(|details| details.name.replace(char::is_control, ""));
         findings.waiting.push((one, name.unwrap_or_default()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_of_another_coordinator_waits_once_and_for_as_long_as_it_is_in_doubt() {
+        let transaction = v1::Transaction {
+            id: Some(v1::TransactionId { gid: vec![1; 16], incarnation: vec![2; 16] }),
+            age: Duration::from_hours(1).try_into().ok(),
+            ..v1::Transaction::default()
+        };
+        let (mut findings, driven) = (Findings::default(), Driven { transaction, in_doubt_seconds: 2 });
+        add_unrecorded(&mut findings, &driven);
+        add_unrecorded(&mut findings, &driven);
+
+        let concerns: Vec<Concern> = findings.waiting.iter().map(|(one, _)| one.concern()).collect();
+        assert_eq!(concerns, [Concern::None]);
     }
 }
