@@ -175,7 +175,11 @@ async fn g4_what_is_kept_is_forgotten_only_when_no_branch_may_be_prepared() {
         "its database says so"
     );
     scene.b.put(&id, 2, Presence::Unknown);
-    assert_eq!(refusal(&plan(&scene, &id).await), Some(ErrorCode::BranchMayBePrepared), "it cannot tell");
+    assert_eq!(
+        refusal(&plan(&scene, &id).await),
+        None,
+        "it has acknowledged its end, and is not listed as prepared"
+    );
     scene.b.put(&id, 2, Presence::Committed);
     scene.b.habits(|habits| habits.answers = false);
     assert_eq!(refusal(&plan(&scene, &id).await), Some(ErrorCode::BranchMayBePrepared), "nobody answers");

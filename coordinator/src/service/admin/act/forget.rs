@@ -34,10 +34,8 @@ pub(super) fn propose(subject: &Subject) -> Proposal {
             .any(|record| record.branch.id == seen.branch.id && record.outcome == HeuristicOutcome::Hazard);
         let gone = match &seen.presence {
             Presence::Committed | Presence::Aborted => true,
-            // Only the record of a commit has the evidence with which a database could tell more.
-            Presence::Unknown => {
-                told || seen.is_unlisted && !matches!(subject.verdict, Verdict::Committed { .. })
-            }
+            // Many resources cannot tell how a branch has ended. That it has ended is enough here.
+            Presence::Unknown => told || seen.is_unlisted,
             Presence::Silent(_) | Presence::Open | Presence::Prepared(_) => false,
         };
         if !gone {

@@ -307,7 +307,12 @@ impl Admin {
         let (mut findings, mut silent) = (Vec::new(), None);
         for answer in self.examiner.prepared(resource, FINDINGS_MAX).await {
             match answer {
-                Ok(examined) => findings.extend(examined.findings),
+                Ok(examined) => {
+                    if examined.more {
+                        silent = Some(format!("more than {FINDINGS_MAX} branches are prepared there"));
+                    }
+                    findings.extend(examined.findings);
+                }
                 Err(why) => silent = Some(why.to_string()),
             }
         }
