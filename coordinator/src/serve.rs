@@ -314,7 +314,7 @@ impl Coordinator {
         reporting.spawn(report_health(Arc::clone(&parts.lifecycle), health));
 
         let operators = parts.admin(&config, address);
-        parts.tasks.spawn(operators.clone().keep_notes(config.heartbeat));
+        parts.tasks.spawn(operators.clone().keep_notes());
         parts.tasks.spawn(complete_for_ever(operators.clone(), members, config.lease));
         let known = identities.as_ref().filter(|_| config.identities.is_some());
         let server = Server {

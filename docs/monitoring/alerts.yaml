@@ -263,7 +263,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} closed a participant's stream"
-          description: The participant read too slowly, or was gone. It reconnects by itself.
+          description: The participant read too slowly. It reconnects by itself.
           runbook: docs/monitoring/runbooks.md#alert-pactum-slow-reader
 
       # A restart that a scrape has seen resets the counter, and then adds one. That is no such ending.

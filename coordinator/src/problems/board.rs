@@ -26,11 +26,14 @@ struct Known {
     /// The time at which the notes have their ages.
     aged_at: Instant,
     read_at: Option<Instant>,
+    /// Whether the log has kept no notes at the last read.
+    is_only_here: bool,
 }
 
 impl Board {
     pub(crate) fn new(log: Arc<dyn DecisionLog>) -> Self {
-        let known = Known { notes: Notes::new(), aged_at: Instant::now(), read_at: None };
+        let known =
+            Known { notes: Notes::new(), aged_at: Instant::now(), read_at: None, is_only_here: false };
         let own_name = format!("{NODE}{}", uuid::Uuid::now_v7().simple());
         Self { log, own_name, known: Mutex::new(known), turn: tokio::sync::Mutex::default() }
     }
@@ -38,6 +41,11 @@ impl Board {
     /// The notes as last read or written.
     pub(crate) fn notes(&self) -> Notes {
         self.known().notes.clone()
+    }
+
+    /// Whether the log keeps no notes, so that other coordinators see none of ours.
+    pub(crate) fn is_only_here(&self) -> bool {
+        self.known().is_only_here
     }
 
     /// Whether the notes were read within this time.
@@ -48,7 +56,9 @@ impl Board {
     /// Reads the notes from the log. If the log has lost them, writes back those that no running coordinator would write again.
     pub(crate) async fn read(&self) -> Result<(), DecisionLogError> {
         let _turn = self.turn.lock().await;
-        if let Some(mut stored) = self.log.notes().await? {
+        let stored = self.log.notes().await?;
+        self.known().is_only_here = stored.is_none();
+        if let Some(mut stored) = stored {
             let mut lost = self.notes();
             if lost.contains_key(&self.own_name) && !stored.contains_key(&self.own_name) {
                 lost.retain(|name, _| !name.starts_with(NODE) && !stored.contains_key(name));

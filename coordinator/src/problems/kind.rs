@@ -36,6 +36,10 @@ pub(crate) const LOG_STANDBY: Kind =
     critical("log_standby", "start the missing standbys, or name others in synchronous_standby_names");
 pub(crate) const LOG_SERVER: Kind = warning("log_server", "");
 pub(crate) const LOG_PRIMARIES: Kind = critical("log_primaries", pactum_guards::survey::RIVALS_CURE);
+pub(crate) const NOTES_MISSING: Kind = warning(
+    "notes_missing",
+    "run `pactum log migrate --log URL` as the log's owner; the coordinators notice it within a minute",
+);
 pub(crate) const NODE_NOT_READY: Kind =
     critical("node_not_ready", "send new transactions to another coordinator, and read this one's output");
 pub(crate) const RECOVERY_STUCK: Kind = critical(

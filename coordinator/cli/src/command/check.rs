@@ -91,7 +91,7 @@ struct Report {
 impl Report {
     fn new(facts: Facts, limits: &Thresholds) -> Self {
         let mut items = judge(&facts, limits);
-        let problems = facts.problems.map(|listed| problems::judge(listed, limits));
+        let problems = facts.problems.map(|listed| problems::judge(listed, facts.has_vanished, limits));
         items.extend(problems.as_deref().map(problems::summary));
         Self { items, problems }
     }

@@ -68,9 +68,9 @@ impl NoteKeeper {
 
 impl Admin {
     /// Keeps the notes up to date for as long as the coordinator runs.
-    pub(crate) async fn keep_notes(self, heartbeat: Duration) {
-        // Between two heartbeats, so that both can use one connection.
-        sleep(heartbeat / 2).await;
+    pub(crate) async fn keep_notes(self) {
+        // With the default times, this is between two heartbeats, so that both can use one connection.
+        sleep(NOTES_PERIOD.get() / 4).await;
         loop {
             self.exchange_notes(READ_EVERY).await;
             sleep(NOTES_PERIOD.get()).await;

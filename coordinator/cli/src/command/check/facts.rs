@@ -16,6 +16,8 @@ pub(super) struct Facts {
     pub(super) waiting: Result<v1::GetWaitingResponse, String>,
     /// The problems of the cluster. `None` if `waiting` is an error, or if the coordinator is too old to list them.
     pub(super) problems: Option<Vec<ProblemView>>,
+    /// Whether a process has vanished, which may be named inside another problem.
+    pub(super) has_vanished: bool,
     /// Resources with an attached participant.
     pub(super) resources: Result<BTreeSet<String>, String>,
     /// Files that have changed and are not in force.
@@ -27,18 +29,25 @@ impl Facts {
     pub(super) async fn ask(admin: &Admin) -> Result<Self, Failure> {
         let mut client = admin.client.clone();
         let info = admin.call(Effect::None, client.get_server_info(v1::GetServerInfoRequest {})).await?;
-        let (waiting, problems) = match admin.waiting_and_overview(Look::WithTrialCommit).await {
-            Ok((waiting, overview)) => {
-                (Ok(waiting), overview.map(|overview| ProblemView::all(overview.problems)))
-            }
+        let (waiting, overview) = match admin.waiting_and_overview(Look::WithTrialCommit).await {
+            Ok((waiting, overview)) => (Ok(waiting), overview),
             Err(failure) => (Err(failure.line()), None),
         };
+        let has_vanished = overview.iter().flat_map(|overview| &overview.nodes).any(|node| node.vanished);
+        let problems = overview.map(|overview| ProblemView::all(overview.problems));
         let participants = client.list_participants(v1::ListParticipantsRequest {});
         let participants = admin.call(Effect::None, participants).await;
         let resources = participants
             .map(|told| told.participants.into_iter().map(|one| one.resource).collect())
             .map_err(|failure| failure.line());
         let failed_reloads = admin.failed_reloads().await.map_err(|failure| failure.line());
-        Ok(Self { status: StatusView::from(info), waiting, problems, resources, failed_reloads })
+        Ok(Self {
+            status: StatusView::from(info),
+            waiting,
+            problems,
+            has_vanished,
+            resources,
+            failed_reloads,
+        })
     }
 }

@@ -366,6 +366,7 @@ pub(super) mod tests {
             status: StatusView::from(info),
             waiting: Ok(v1::GetWaitingResponse::default()),
             problems: None,
+            has_vanished: false,
             resources: Ok(["bank-a".to_owned()].into()),
             failed_reloads: Ok(Vec::new()),
         }

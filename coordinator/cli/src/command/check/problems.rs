@@ -18,8 +18,8 @@ pub(super) struct Judged {
 }
 
 /// Gives each problem its level. The worst comes first.
-pub(super) fn judge(problems: Vec<ProblemView>, limits: &Thresholds) -> Vec<Judged> {
-    let judged = |problem| Judged { level: level(&problem, limits), problem };
+pub(super) fn judge(problems: Vec<ProblemView>, has_vanished: bool, limits: &Thresholds) -> Vec<Judged> {
+    let judged = |problem| Judged { level: level(&problem, has_vanished, limits), problem };
     let mut all: Vec<Judged> = problems.into_iter().map(judged).collect();
     all.sort_by_key(|one| std::cmp::Reverse(one.level));
     all
@@ -27,12 +27,14 @@ pub(super) fn judge(problems: Vec<ProblemView>, limits: &Thresholds) -> Vec<Judg
 
 /// The options of `check` decide for the kinds that they describe, so that a monitor keeps the limits that it was given.
 /// Every other kind counts by its severity.
-fn level(problem: &ProblemView, limits: &Thresholds) -> Level {
+fn level(problem: &ProblemView, has_vanished: bool, limits: &Thresholds) -> Level {
     let by_severity = match problem.severity {
         Severity::Ticket => Level::Warning,
         Severity::Page => Level::Critical,
     };
     match problem.kind.as_str() {
+        // This problem stands for the vanished process too, which alone would be a warning.
+        "participant_absent" if has_vanished => by_age(problem.age(), limits).max(Level::Warning),
         "transactions_stuck" | "participant_absent" | "branches_failing" => by_age(problem.age(), limits),
         "messages_waiting" => by_severity.max(by_age(problem.age(), limits)),
         "heuristic" => heuristic_level(limits),
@@ -78,8 +80,15 @@ mod tests {
             let since = Some((SystemTime::now() - Duration::from_mins(minutes)).into());
             let problem =
                 v1::Problem { kind: kind.into(), concern: concern.into(), since, ..Default::default() };
-            let judged = judge(vec![problem.into()], &limits(options));
+            let judged = judge(vec![problem.into()], false, &limits(options));
             assert_eq!(summary(&judged).level, wanted, "{kind} for {minutes} min with {options:?}");
         }
+    }
+
+    #[test]
+    fn a_killed_service_is_a_warning_at_once_although_its_branches_are_young() {
+        let since = Some(SystemTime::now().into());
+        let problem = v1::Problem { kind: "participant_absent".into(), since, ..Default::default() };
+        assert_eq!(summary(&judge(vec![problem.into()], true, &limits(&[]))).level, Level::Warning);
     }
 }

@@ -32,6 +32,7 @@ ON CONFLICT (name) DO UPDATE SET content = excluded.content, written_at = exclud
 pub(crate) async fn create(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
     match sqlx::raw_sql(TABLE).execute(connection).await {
         Err(sqlx::Error::Database(error)) => {
+            let error = error.message();
             tracing::warn!(
                 "the table pactum.notes cannot be made ({error}), so each coordinator shows only the problems that it sees \
                  itself; run `pactum log migrate` as the log's owner"

@@ -55,6 +55,11 @@ impl Admin {
         v1::Problem { host: host.clone(), ..kind.at(name, &format!("{name} {cause}")) }
     }
 
+    /// False during a start or a stop, which are no problem, and while the log is down, which is a problem of its own.
+    pub(in crate::service::admin) fn should_be_ready(&self) -> bool {
+        self.lifecycle.own().is_some() && !self.lifecycle.is_draining() && self.lifecycle.is_log_available()
+    }
+
     fn problems_of_node(&self) -> Vec<v1::Problem> {
         let mut all = Vec::new();
         let reasons = not_ready(&self.lifecycle);
@@ -64,13 +69,20 @@ impl Admin {
                 format!("the log cannot be written: {}", why.as_deref().unwrap_or("no reason is known"));
             let since = SystemTime::now().checked_sub(self.lifecycle.outages.log_away_for()).map(Into::into);
             all.push(v1::Problem { since, ..kind::LOG_UNAVAILABLE.at(LOG, &cause) });
-        } else if !reasons.is_empty() && !self.lifecycle.is_draining() {
+        } else if !reasons.is_empty() && self.should_be_ready() {
             all.push(self.problem_here(
                 kind::NODE_NOT_READY,
                 &format!("takes no transactions: {}", reasons.join("; ")),
             ));
         }
 
+        if self.notes.board.is_only_here()
+            && self.log.kind() == "postgres"
+            && self.lifecycle.members().len() > 1
+        {
+            let cause = "this list lacks what other coordinators see, because the table pactum.notes is missing or may not be used";
+            all.push(kind::NOTES_MISSING.at(LOG, cause));
+        }
         if self.lifecycle.recovery().stuck > 0 {
             let cause = "cannot finish the commits of an ended coordinator, because a record in the log cannot be read";
             all.push(self.problem_here(kind::RECOVERY_STUCK, cause));
@@ -114,6 +126,7 @@ impl Admin {
                 && !self.registry.sessions().is_attached(&resource)
             {
                 all.push(v1::Problem {
+                    since: SystemTime::now().checked_sub(left.since.elapsed()).map(Into::into),
                     transactions_affected: left.count,
                     ..causes::absent(resource.as_str())
                 });

@@ -75,7 +75,7 @@ impl Admin {
             all.push(kind::LOG_STANDBY.at(LOG, &cause));
         }
 
-        if !facts.not_ready.is_empty() && self.lifecycle.is_log_available() && !self.lifecycle.is_draining() {
+        if !facts.not_ready.is_empty() && self.should_be_ready() {
             let cause = format!("takes no transactions: {}", facts.not_ready.join("; "));
             all.push(self.problem_here(kind::NODE_NOT_READY, &cause));
         }
