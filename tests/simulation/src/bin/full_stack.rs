@@ -61,6 +61,7 @@ fn one(seed: u64, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let limit = Rlimit { current: Some(PROCESSOR_SECONDS_MAX), maximum: Some(PROCESSOR_SECONDS_MAX) };
     setrlimit(Resource::Cpu, limit).context("the limit of processor time")?;
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
+    pactum_guards::process::simulate_name("simulated/1");
     let _clock = mad_turmoil::time::SimClocksGuard::init();
     let detail = if arguments.bytes { Detail::Bytes } else { Detail::Ordinary };
     let print = arguments.trace;
