@@ -96,6 +96,7 @@ class Steps(Stage):
         self.one.wait_says("hazard", "heuristic", "list")
         self.stock.sql(f"INSERT INTO sales VALUES ({sale.number})")
         self.one.forget(sale.gid, "booked again")
+        self.one.wait_passes("problem", "dismiss", "rows_suspect:stock", "--reason=the rows are checked", "--yes")
         self.start_relay()
         self.all_is_well()
 

@@ -4,8 +4,9 @@ use pactum_postgres_server::PostgresServer;
 
 use crate::support::{step, until};
 
-const TABLES: &str =
-    "SELECT schemaname || '.' || tablename FROM pg_tables WHERE schemaname LIKE 'pactum%' ORDER BY 1";
+/// PostgreSQL never publishes an unlogged table.
+const TABLES: &str = "SELECT nspname || '.' || relname FROM pg_namespace n JOIN pg_class ON relnamespace = n.oid \
+                      WHERE nspname LIKE 'pactum%' AND relkind IN ('r', 'p') AND relpersistence = 'p' ORDER BY 1";
 
 const CATALOG: &str = "SELECT nspname, relname, relnatts FROM pg_namespace n LEFT JOIN pg_class ON relnamespace = n.oid \
                        WHERE nspname LIKE 'pactum%' ORDER BY 1, 2";
