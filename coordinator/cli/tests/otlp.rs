@@ -186,8 +186,11 @@ impl Participant {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
 fn django_python_and_plain_clients_reach_a_collector_with_tls() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    // pytest itself leaves its directories behind.
+    let temporary = tempfile::tempdir().unwrap();
     let output = std::process::Command::new(&*PYTHON)
-        .args(["-B", "-m", "pytest", "--quiet"])
+        .args(["-B", "-m", "pytest", "--quiet", "--basetemp"])
+        .arg(temporary.path().join("pytest"))
         .current_dir(format!("{root}/tests/traces"))
         .env("PACTUM", env!("CARGO_BIN_EXE_pactum"))
         .output()
