@@ -103,7 +103,7 @@ pub(crate) fn no_snapshot(error: &SnapshotError) -> Report {
     }
 }
 
-/// A session outside of a transaction could not catch up.
+/// A session could not catch up.
 pub(crate) fn behind(problem: &str) -> Report {
     Report::error("55000", problem)
 }
@@ -146,6 +146,22 @@ pub(crate) fn escaped() -> Report {
         "this database has committed or prepared its part alone, and the other branches abort",
     )
     .hint("Send COMMIT as a statement of its own, and do not close the cursor pactum_guard.")
+}
+
+pub(crate) fn by_hand(statement: &str) -> Report {
+    let problem = format!(
+        "the application has sent {statement} inside a block of Pactum's client, so the transaction aborts: the block commits \
+         when it ends, and a nested block of the client replaces an inner transaction"
+    );
+    Report::error("25000", &problem)
+}
+
+pub(crate) fn split(database: &str) -> Report {
+    let problem = format!(
+        "the work in {database} is split between two branches, which do not see each other's changes: use one pool for each \
+         database, and give a service all its work in one call"
+    );
+    Report::error("25002", &problem)
 }
 
 pub(crate) fn malformed(fault: &dyn Error) -> Report {

@@ -1,6 +1,7 @@
 //! What the gateway does at each event of a session: COMMIT, the abort of an open branch, and the [`calls`].
 
 mod calls;
+mod managed;
 mod origin;
 
 use std::future::pending;
@@ -169,6 +170,10 @@ impl Session {
             }
             Event::Ping => return Break(refusals::stopping()),
             Event::NotBegun(error) => return Break(error),
+            Event::ByHand(statement) => {
+                self.served.metrics.ended(Ending::Aborted);
+                return Break(refusals::by_hand(statement));
+            }
             Event::Escaped => {
                 let transaction = self.open.as_ref().map(|open| tracing::field::display(open.context.id()));
                 tracing::error!(

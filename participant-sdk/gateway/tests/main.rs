@@ -12,6 +12,7 @@ mod drivers;
 mod forwarding;
 mod last_branch;
 mod logins;
+mod managed;
 mod reports;
 mod round_trips;
 mod savepoints;

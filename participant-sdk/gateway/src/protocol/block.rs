@@ -23,6 +23,17 @@ pub(super) enum End {
     RolledBack,
     /// The server has committed or prepared it.
     Escaped,
+    /// The application has sent BEGIN in a managed branch. Its next COMMIT or ROLLBACK would end the branch.
+    BegunByHand,
+}
+
+/// A branch that a client library has opened with `pactum.enter`, and that only this library may commit.
+#[derive(Debug)]
+pub(super) struct Managed {
+    /// How the names of the savepoints begin that the library sets in all databases.
+    pub(super) savepoint_prefix: String,
+    /// Whether the library has announced its COMMIT with `pactum.finish`.
+    pub(super) is_finished: bool,
 }
 
 /// The transaction block of a session.
@@ -34,7 +45,10 @@ pub(super) struct Block {
     pub(super) is_unguarded: bool,
     /// Whether work may have been rolled back that belongs to an included branch.
     is_half_undone: bool,
+    /// Whether a savepoint of this database alone was rolled back after work in another database.
+    is_undone_alone: bool,
     pub(super) role: Option<Role>,
+    pub(super) managed: Option<Managed>,
     pub(super) snapshot: Snapshot,
     /// Why it could not catch up. It then commits no change.
     pub(super) behind: Option<String>,
@@ -54,6 +68,7 @@ impl Block {
     /// A statement of the client has ended with this tag.
     pub(super) fn completed(&mut self, tag: &[u8], savepoint: Option<Name>) -> Option<End> {
         match tag {
+            b"BEGIN\0" | b"START TRANSACTION\0" if self.managed.is_some() => return Some(End::BegunByHand),
             b"BEGIN\0" | b"START TRANSACTION\0" => self.status = Status::Open,
             b"SAVEPOINT\0" => self.savepoints.define(savepoint),
             b"RELEASE\0" => self.savepoints.release(savepoint.as_ref()),
@@ -63,12 +78,21 @@ impl Block {
                 let older = self.savepoints.roll_back_to(savepoint.as_ref());
                 self.is_half_undone |= older < self.savepoints.around_include;
                 self.is_unguarded |= older < self.savepoints.around_guard;
+                self.is_undone_alone |=
+                    older < self.savepoints.around_turn && !self.is_shared(savepoint.as_ref());
+                self.savepoints.around_turn = self.savepoints.around_turn.min(self.savepoints.depth());
             }
             b"ROLLBACK\0" => return self.end(End::RolledBack),
             b"COMMIT\0" | b"PREPARE TRANSACTION\0" => return self.end(End::Escaped),
             _ => {}
         }
         None
+    }
+
+    /// Whether the client library has set this savepoint in all databases.
+    fn is_shared(&self, savepoint: Option<&Name>) -> bool {
+        let named = self.managed.as_ref().zip(savepoint);
+        named.is_some_and(|(managed, name)| name.as_bytes().starts_with(managed.savepoint_prefix.as_bytes()))
     }
 
     pub(super) fn failed(&mut self) {
@@ -108,6 +132,10 @@ impl Block {
             (_, true) => {
                 Some("it was rolled back to a savepoint after pactum.include, which cannot be undone")
             }
+            _ if self.is_undone_alone => Some(
+                "a savepoint was rolled back in this database alone, although it enclosed work elsewhere: use the nested block \
+                 of Pactum's client, which covers all databases",
+            ),
             (_, false) => self.snapshot.flaw(),
         }
     }
@@ -126,6 +154,12 @@ impl Block {
             (Function::Outcome | Function::CatchUp, ..)
             | (Function::Snapshot, _, None)
             | (Function::Include, Status::Open, Some(Role::Root)) => None,
+            (Function::Turn | Function::Finish, ..) if self.managed.is_some() => None,
+            (Function::Turn | Function::Finish, ..) => refuse(
+                "25000",
+                "found no branch of pactum.enter: the application may have rolled it back by hand",
+                "To roll back, leave the block of Pactum's client with an error.",
+            ),
             (Function::Snapshot, ..) => refuse(
                 "25001",
                 "was called in a branch, whose writes it would not see",
@@ -141,12 +175,12 @@ impl Block {
                 "needs the transaction that has called pactum.begin",
                 "A service that has joined returns the branches to its caller, separated by commas.",
             ),
-            (Function::Begin | Function::Join, _, Some(_)) => refuse(
+            (Function::Begin | Function::Join | Function::Enter, _, Some(_)) => refuse(
                 "25001",
                 "was called in a transaction that is a branch already",
                 "Call it once in each transaction.",
             ),
-            (Function::Begin | Function::Join, _, None) => None,
+            (Function::Begin | Function::Join | Function::Enter, _, None) => None,
         }
     }
 }

@@ -93,7 +93,14 @@ impl Meaning {
         match self {
             Self::Savepoint(..) | Self::Call(_, _, Some(_)) => true,
             Self::Call(function, Value::Known(_), None) => {
-                matches!(function, Function::Join | Function::Include | Function::Outcome)
+                matches!(
+                    function,
+                    Function::Join
+                        | Function::Include
+                        | Function::Outcome
+                        | Function::Enter
+                        | Function::Finish
+                )
             }
             Self::Commit | Self::RollBack | Self::Call(..) => false,
         }

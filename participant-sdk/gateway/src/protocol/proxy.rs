@@ -19,7 +19,7 @@ use self::own::Prepared;
 pub use self::own::Reply;
 use self::shortcuts::Begin;
 use self::statements::{Taken, begins_call};
-use super::block::{Block, End, Role};
+use super::block::{Block, End, Managed, Role};
 use super::flow::{Flow, Owner};
 use super::message::{Backend, Field, Frontend, Status};
 use super::names::Names;
@@ -86,6 +86,9 @@ pub enum Event {
     Ping,
     /// The server has refused a BEGIN that the gateway had answered. Nothing has run since, and the session must end.
     NotBegun(Report),
+    /// The application has sent this statement in a [managed](Proxy::manage) branch. The session must end, since later
+    /// statements could commit alone.
+    ByHand(&'static str),
 }
 
 /// The client's message that waits for an answer to its event.
@@ -316,8 +319,12 @@ impl Proxy {
             }
             _ => None,
         };
-        self.down.is_hidden |= end == Some(End::Escaped);
-        Ok(end.map(|end| if end == End::Escaped { Event::Escaped } else { Event::RolledBack }))
+        self.down.is_hidden |= end.is_some_and(|end| end != End::RolledBack);
+        Ok(end.map(|end| match end {
+            End::RolledBack => Event::RolledBack,
+            End::Escaped => Event::Escaped,
+            End::BegunByHand => Event::ByHand("BEGIN"),
+        }))
     }
 
     fn replace_error(&mut self, owner: &Owner, body: &[u8]) {
@@ -363,6 +370,24 @@ impl Proxy {
         self.block.role = Some(role);
         self.block.guards();
         self.begin = Begin::MayBeDelayed;
+    }
+
+    /// The new branch belongs to a client library, which sets the savepoints with this prefix in all databases.
+    pub fn manage(&mut self, savepoint_prefix: String) {
+        self.block.managed = Some(Managed { savepoint_prefix, is_finished: false });
+    }
+
+    /// The client has worked elsewhere since its last statement in this branch.
+    pub fn turned(&mut self) {
+        self.block.savepoints.around_turn = self.block.savepoints.depth();
+    }
+
+    /// The client library has announced the COMMIT of its branch.
+    pub fn finished(&mut self) {
+        self.block.includes();
+        if let Some(managed) = &mut self.block.managed {
+            managed.is_finished = true;
+        }
     }
 
     /// The new branch keeps one snapshot for all its statements.

@@ -34,6 +34,8 @@ pub(super) struct Savepoints {
     /// The oldest ones. There may be fewer, since a RELEASE can end several.
     counted: usize,
     named: Vec<Name>,
+    /// How many may be older than the last `pactum.turn`, and so enclose work in another database.
+    pub(super) around_turn: usize,
     /// How many may be older than the branch's guard, and than its last `include`.
     pub(super) around_guard: usize,
     pub(super) around_include: usize,
@@ -57,6 +59,7 @@ impl Savepoints {
             None => self.only_count(self.depth().saturating_sub(1)),
         }
         self.around_guard = self.around_guard.min(self.depth());
+        self.around_turn = self.around_turn.min(self.depth());
         self.around_include = self.around_include.min(self.depth());
     }
 

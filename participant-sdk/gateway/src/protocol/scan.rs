@@ -21,11 +21,26 @@ pub enum Function {
     Snapshot,
     /// `pactum.catch_up([databases])`
     CatchUp,
+    /// `pactum.enter([options])`
+    Enter,
+    /// `pactum.turn()`
+    Turn,
+    /// `pactum.finish([enlisted])`
+    Finish,
 }
 
 impl Function {
-    const ALL: [Self; 6] =
-        [Self::Begin, Self::Join, Self::Include, Self::Outcome, Self::Snapshot, Self::CatchUp];
+    const ALL: [Self; 9] = [
+        Self::Begin,
+        Self::Join,
+        Self::Include,
+        Self::Outcome,
+        Self::Snapshot,
+        Self::CatchUp,
+        Self::Enter,
+        Self::Turn,
+        Self::Finish,
+    ];
 
     /// Its name in SQL, without the schema.
     pub fn name(self) -> &'static str {
@@ -36,6 +51,9 @@ impl Function {
             Self::Outcome => "outcome",
             Self::Snapshot => "snapshot",
             Self::CatchUp => "catch_up",
+            Self::Enter => "enter",
+            Self::Turn => "turn",
+            Self::Finish => "finish",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The calls of the schema `pactum`.
 
 use std::ops::ControlFlow::{Break, Continue};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -10,7 +11,7 @@ use pactum::resource::BranchError;
 use pactum::resource::postgres::{JoinError, LentBranch};
 use pactum::{Context, Transaction};
 use pactum_guards::session::POOLER_CURE;
-use pactum_proto::headers;
+use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::{Open, Session, Step, origin};
 use crate::cancellable::cancellable;
@@ -26,7 +27,7 @@ const FORBID_COMMIT: &str = "DECLARE pactum_behind CURSOR WITH HOLD FOR \
     SELECT pg_catalog.current_setting('pactum: this database is behind, so send COMMIT as a statement of its own')";
 
 /// A call has failed.
-enum Failed {
+pub(super) enum Failed {
     Refused(Report),
     Fatal(Report),
 }
@@ -37,15 +38,30 @@ impl From<Report> for Failed {
     }
 }
 
-impl From<JoinError> for Failed {
-    fn from(error: JoinError) -> Self {
+impl Failed {
+    fn not_joined(database: &str, error: JoinError) -> Self {
         match error {
             // A new connection goes where the address leads now.
             JoinError::Elsewhere(problem) => Self::Fatal(refusals::unavailable(&problem)),
             JoinError::Branch(error) => refusals::not_joined(&error).into(),
+            JoinError::SecondBranch => refusals::split(database).into(),
             _ => refusals::other_login(&error.to_string()).into(),
         }
     }
+}
+
+/// How a transaction is begun.
+pub(super) struct Root {
+    pub(super) timeout: Duration,
+    pub(super) name: Option<String>,
+    pub(super) traceparent: Option<Arc<str>>,
+}
+
+/// How many branches a transaction may have in the session's database.
+#[derive(Clone, Copy)]
+pub(super) enum Branches {
+    One,
+    Any,
 }
 
 impl Session {
@@ -53,6 +69,9 @@ impl Session {
         let result = match function {
             Function::Begin => self.begin(argument).await,
             Function::Join => self.join(argument).await,
+            Function::Enter => self.enter(argument).await,
+            Function::Turn => self.turn().await.map_err(Failed::from),
+            Function::Finish => self.finish(argument).await.map_err(Failed::from),
             Function::Include => self.include(argument).await.map_err(Failed::from),
             Function::Outcome => {
                 let asking = outcome(&self.shared, argument);
@@ -79,27 +98,34 @@ impl Session {
             let hint = "Give a whole number of seconds from 1 to 3600, or nothing.";
             return Err(refusals::invalid("the timeout of pactum.begin is invalid", hint).into());
         };
+        let name = self.link.proxy.held_query().and_then(origin::name_in_comment).map(str::to_owned);
+        let traceparent = self.link.proxy.traceparent.take();
+        self.open_root(Root { timeout: time, name, traceparent }, Branches::Any).await?;
+        Ok(self.open_branch()?.context_text())
+    }
+
+    pub(super) async fn open_root(&mut self, options: Root, branches: Branches) -> Result<(), Failed> {
         self.admit().await?;
-        let mut begin = self.shared.pactum.begin().timeout(time);
-        if let Some(traceparent) = self.link.proxy.traceparent.take() {
+        let mut begin = self.shared.pactum.begin().timeout(options.timeout);
+        if let Some(traceparent) = options.traceparent {
             begin = begin.traceparent(&*traceparent);
         }
         let mut root = begin.clone().await.map_err(|error| refusals::not_begun(&error))?;
-        let mut joined = self.lend(root.context()).await;
+        let mut joined = self.lend(root.context(), branches).await;
         // Its coordinator may have begun to stop after it was chosen.
         if let Err(JoinError::Branch(BranchError::NotEnlisted(_))) = joined
             && let Some(Ok(other)) = begin.into_future().now_or_never()
             && other.id().incarnation != root.id().incarnation
             && self.link.commands(&["CLOSE pactum_guard"]).await.is_ok()
         {
-            (joined, root) = (self.lend(other.context()).await, other);
+            (joined, root) = (self.lend(other.context(), branches).await, other);
         }
         let context = root.context().clone();
-        let branch = joined?;
-        origin::describe(&mut root, &branch, &self.login, self.link.proxy.held_query());
+        let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
+        origin::describe(&mut root, &branch, &self.login, options.name.as_deref());
         self.opened(branch, context.clone(), Some(root));
         self.shared.neighbours.serve(&self.shared.pactum, context.id().incarnation);
-        Ok(headers::format_context(&context.id(), context.time_left()))
+        Ok(())
     }
 
     async fn join(&mut self, context: Option<&str>) -> Result<String, Failed> {
@@ -107,19 +133,28 @@ impl Session {
             let hint = "Pass the result of pactum.begin, or the header pactum-context of the request.";
             refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
         })?;
+        self.open_joined(context, Branches::Any).await?;
+        Ok(list(vec![self.open_branch()?.branch.enlisted().clone()]))
+    }
+
+    pub(super) async fn open_joined(&mut self, context: Context, branches: Branches) -> Result<(), Failed> {
         self.admit().await?;
         let neighbour = self.shared.neighbour(context.id()).await;
         if neighbour.is_some_and(|neighbour| neighbour.is_gone()) {
             return Err(refusals::aborted_for("the gateway of its root has ended", true).into());
         }
-        let branch = self.lend(&context).await?;
-        let enlisted = list(vec![branch.enlisted().clone()]);
+        let joined = self.lend(&context, branches).await;
+        let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
         self.opened(branch, context, None);
-        Ok(enlisted)
+        Ok(())
+    }
+
+    pub(super) fn open_branch(&self) -> Result<&Open, Report> {
+        self.open.as_ref().ok_or_else(|| refusals::aborted_for("it is not open", false))
     }
 
     /// An error would end an open transaction. That may go on reading, so it gets the problem as the result.
-    async fn catch_up(&mut self, seen: Option<&str>) -> Result<String, Report> {
+    pub(super) async fn catch_up(&mut self, seen: Option<&str>) -> Result<String, Report> {
         let (shared, open) = (&self.shared, &self.open);
         let aborted = async {
             let open = open.as_ref()?;
@@ -168,8 +203,12 @@ impl Session {
         Ok(())
     }
 
-    async fn lend(&mut self, context: &Context) -> Result<LentBranch, JoinError> {
-        let branch = self.served.database.resource().join(context, &mut self.link).await?;
+    async fn lend(&mut self, context: &Context, branches: Branches) -> Result<LentBranch, JoinError> {
+        let resource = self.served.database.resource();
+        let branch = match branches {
+            Branches::One => resource.join_as_sole_branch(context, &mut self.link).await?,
+            Branches::Any => resource.join(context, &mut self.link).await?,
+        };
         if self.link.stays_on(branch.server_process()) {
             return Ok(branch);
         }
@@ -191,26 +230,40 @@ impl Session {
     }
 
     async fn include(&mut self, enlisted: Option<&str>) -> Result<String, Report> {
+        self.receive_pending_answers().await?;
+        let enlisted = parse_branches(Function::Include, enlisted.unwrap_or_default())?;
+        Ok(self.open_branch()?.include(&enlisted))
+    }
+
+    /// Brings the answers to the client's Parse and Bind.
+    pub(super) async fn receive_pending_answers(&mut self) -> Result<(), Report> {
         if self.link.proxy.is_busy() {
-            // Brings the answers to the client's Parse and Bind.
             self.link.commands(&[]).await.map_err(|error| refusals::unavailable(&error.to_string()))?;
         }
-        let enlisted = enlisted.unwrap_or_default();
-        let invalid = |problem: &str| {
-            let hint = "Pass the result of pactum.join, or the header pactum-enlisted of the response. If there is none, the \
-                 service has not joined, and may have committed its work alone.";
-            refusals::invalid(&format!("pactum.include needs a list of branches: {problem}"), hint)
-        };
-        if enlisted.is_empty() {
-            return Err(invalid("it is empty"));
-        }
-        headers::parse_enlisted(enlisted).map_err(|error| invalid(error.rule))?;
-        let value = HeaderValue::from_str(enlisted).map_err(|error| invalid(&error.to_string()))?;
-        let open = self.open.as_ref().ok_or_else(|| refusals::aborted_for("it is not open", false))?;
-        open.context.record_response(&HeaderMap::from_iter([(
-            http::HeaderName::from_static(ENLISTED_HEADER),
-            value,
-        )]));
-        Ok(receipt(&open.context))
+        Ok(())
     }
+}
+
+impl Open {
+    pub(super) fn context_text(&self) -> String {
+        headers::format_context(&self.context.id(), self.context.time_left())
+    }
+
+    /// Adds branches to those that the root's commit names. Returns the receipt.
+    pub(super) fn include(&self, enlisted: &EnlistedHeader) -> String {
+        if let Some(Ok(value)) = headers::format_enlisted(enlisted).map(HeaderValue::try_from) {
+            let name = http::HeaderName::from_static(ENLISTED_HEADER);
+            self.context.record_response(&HeaderMap::from_iter([(name, value)]));
+        }
+        receipt(&self.context)
+    }
+}
+
+pub(super) fn parse_branches(function: Function, enlisted: &str) -> Result<EnlistedHeader, Report> {
+    headers::parse_enlisted(enlisted).map_err(|error| {
+        let (name, problem) = (function.name(), if enlisted.is_empty() { "it is empty" } else { error.rule });
+        let hint = "Pass the result of pactum.join, or the header pactum-enlisted of the response. If there is none, the \
+             service has not joined, and may have committed its work alone.";
+        refusals::invalid(&format!("pactum.{name} needs a list of branches: {problem}"), hint)
+    })
 }

@@ -147,15 +147,20 @@ impl Proxy {
     /// Whether the gateway's statements can be sent together with a delayed BEGIN, and with the Parse and Bind of an Execute.
     fn may_follow_at_once(&self, kind: Frontend, meaning: &Meaning) -> bool {
         let asks_the_server =
-            matches!(meaning, Meaning::Call(Function::Begin | Function::Join | Function::Include, ..))
-                || *meaning == Meaning::Commit && self.block.role.is_some() && self.block.flaw().is_none();
+            matches!(
+                meaning,
+                Meaning::Call(
+                    Function::Begin | Function::Join | Function::Include | Function::Enter | Function::Finish,
+                    ..
+                )
+            ) || *meaning == Meaning::Commit && self.block.role.is_some() && self.block.flaw().is_none();
         let is_open = self.block.status == Status::Open && self.block.doom.is_none();
         let runs_nothing =
             if kind == Frontend::Execute { self.flow.only_prepares() } else { self.flow.only_begins() };
         asks_the_server && is_open && runs_nothing && self.down.bytes == 0
     }
 
-    /// Whether this is a Parse or Bind of `begin` or `join`. It takes a snapshot, after which writes cannot be allowed.
+    /// Whether this is a Parse or Bind of a call that opens a branch. It takes a snapshot, after which writes cannot be allowed.
     fn prepares_branch(
         &mut self,
         kind: Frontend,
@@ -167,7 +172,7 @@ impl Proxy {
             Frontend::Bind => rest.text().and_then(|statement| self.statements.get(statement)),
             _ => None,
         };
-        matches!(meaning, Some(Meaning::Call(Function::Begin | Function::Join, ..)))
+        matches!(meaning, Some(Meaning::Call(Function::Begin | Function::Join | Function::Enter, ..)))
     }
 
     /// Whether the statement must wait for all earlier ones. This is asked again then.
@@ -255,6 +260,9 @@ impl Proxy {
     fn event_of(&mut self, meaning: &Meaning) -> Option<Event> {
         match *meaning {
             Meaning::Commit if self.block.role.is_none() => return Some(Event::LocalCommit),
+            Meaning::Commit if self.block.managed.as_ref().is_some_and(|managed| !managed.is_finished) => {
+                return Some(Event::ByHand("COMMIT"));
+            }
             Meaning::Commit | Meaning::RollBack => return Some(Event::Commit(self.block.flaw())),
             // The savepoints have gone with the aborted work. Frameworks lose track of their transaction if they cannot
             // unwind. At the server it stays failed, so nothing else can run or commit.

@@ -26,7 +26,7 @@ use sqlx::PgPool;
 use tokio::time::timeout;
 
 pub use self::admission::JoinError;
-use self::admission::{Admitted, admit, in_time, mark};
+use self::admission::{Admitted, admit, in_time, restore_marks};
 use self::voting::Left;
 use super::early_votes::Slot;
 use super::last;
@@ -114,7 +114,19 @@ impl LentResource {
         context: &'a Context,
         session: &'a mut dyn Session,
     ) -> BoxFuture<'a, Result<LentBranch, JoinError>> {
-        Box::pin(join(&self.inner, context, session))
+        Box::pin(join(&self.inner, context, session, false))
+    }
+
+    /// Like [`join`](Self::join), but at most one branch of a transaction can write to a database in this way.
+    ///
+    /// # Errors
+    /// Also [`JoinError::SecondBranch`].
+    pub fn join_as_sole_branch<'a>(
+        &'a self,
+        context: &'a Context,
+        session: &'a mut dyn Session,
+    ) -> BoxFuture<'a, Result<LentBranch, JoinError>> {
+        Box::pin(join(&self.inner, context, session, true))
     }
 
     /// Whether a branch has neither voted nor aborted. It would abort if its participant stopped.
@@ -137,6 +149,7 @@ async fn join(
     inner: &Arc<Inner>,
     context: &Context,
     session: &mut dyn Session,
+    is_sole: bool,
 ) -> Result<LentBranch, JoinError> {
     let enlister = inner.enlister().ok_or(BranchError::NotStarted)?;
     let Ok(cluster) = timeout(JOIN_WAIT.get(), enlister.wait_for_cluster()).await else {
@@ -147,7 +160,7 @@ async fn join(
     }
     let name = PreparedName { cluster, id: context.id(), branch: BranchId::withdrawable(rand::random()) };
     let branch = BranchContext { name, deadline: context.deadline() };
-    let admitted = admit(inner, session, &branch).await?;
+    let admitted = admit(inner, session, &branch, is_sole).await?;
     // Before the coordinator knows the branch, since a hook may come at once.
     let (mut slot, age) = (inner.early.open(branch.name.clone()), inner.ages.begin(&branch.name));
     let added = timeout(JOIN_WAIT.get(), enlister.add(context, &inner.name, branch.name.branch)).await;
@@ -219,7 +232,7 @@ impl LentBranch {
     pub fn restart<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
         Box::pin(in_time(&self.branch, async move {
             run(session, Sql::default().text("ROLLBACK AND CHAIN")).await?;
-            mark(session, &self.branch, None).await.map(drop)
+            restore_marks(session, &self.branch, &self.admitted).await
         }))
     }
 
@@ -232,7 +245,7 @@ impl LentBranch {
             if one_row(session, IS_MARKED, &[Some(&self.branch.name.to_string())]).await?.get(0)? {
                 return Ok(());
             }
-            mark(session, &self.branch, None).await.map(drop)
+            restore_marks(session, &self.branch, &self.admitted).await
         }))
     }
 

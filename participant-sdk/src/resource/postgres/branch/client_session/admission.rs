@@ -1,5 +1,6 @@
 //! Makes the open transaction of a lent session a branch, and checks that the resource could end it. That takes one round trip.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use pactum_core::commit_order::CommitOrder;
@@ -56,6 +57,16 @@ const MARK: &str = concat!(
          THEN (pg_identify_object('pg_catalog.pg_class'::regclass, relation, 0)).identity = 'pactum_participant.outbox' END LIMIT 1)::text END"
 );
 
+/// [`MARK`] with one more column: whether the branch has got the advisory lock that `$7` names. The lock survives a PREPARE and
+/// ends with a rollback, so every gateway sees whether a transaction has work here. A READ ONLY branch takes no lock, because a
+/// branch with a lock must be prepared.
+static MARK_SOLE: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "{MARK}, CASE current_setting('transaction_read_only') WHEN 'on' THEN 'true' \
+         ELSE pg_try_advisory_xact_lock(hashtextextended($7, 0))::text END"
+    )
+});
+
 /// A session could not join a transaction.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -66,10 +77,15 @@ pub enum JoinError {
     /// The resource could not end a branch of this login. The text names the cure.
     #[error("{0}")]
     OtherLogin(String),
+    /// The branch must be its transaction's only one in this database, and there is another.
+    #[error("{SECOND_BRANCH}")]
+    SecondBranch,
     /// The database or the coordinator has refused, or did not answer.
     #[error(transparent)]
     Branch(#[from] BranchError),
 }
+
+const SECOND_BRANCH: &str = "the transaction has another branch in this database";
 
 /// A session, as it was when it joined.
 pub(super) struct Admitted {
@@ -85,14 +101,27 @@ pub(super) struct Admitted {
     pub(super) application: String,
     /// Its setting `pactum.name`.
     pub(super) name: String,
+    /// The name of the lock that keeps a second branch of the transaction out of this database.
+    pub(super) sole_lock: Option<String>,
 }
 
-/// Gives the transaction its name, time limits and guard.
-pub(super) async fn mark(
+/// Marks a branch whose local transaction has lost its marks in a rollback.
+pub(super) async fn restore_marks(
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    admitted: &Admitted,
+) -> Result<(), sqlx::Error> {
+    let marked = mark(session, branch, None, admitted.sole_lock.as_deref()).await?;
+    marked.map(drop).ok_or_else(|| sqlx::Error::InvalidArgument(SECOND_BRANCH.into()))
+}
+
+/// Gives the transaction its name, time limits and guard. Returns `None` if another branch has the `sole_lock`.
+async fn mark(
     session: &mut dyn Session,
     branch: &BranchContext,
     owner: Option<&str>,
-) -> Result<Row, sqlx::Error> {
+    sole_lock: Option<&str>,
+) -> Result<Option<Row>, sqlx::Error> {
     let left = branch.deadline.saturating_duration_since(Instant::now());
     let limits = [BeginOptions::new().lock_time_max(left), left.saturating_add(ABANDONED_GRACE.get()), left]
         .map(|it| milliseconds(it).to_string());
@@ -101,26 +130,28 @@ pub(super) async fn mark(
     let values: Vec<_> = [owner.as_deref()]
         .into_iter()
         .chain(names.iter().chain(&limits).map(|it| Some(it.as_str())))
+        .chain(sole_lock.map(Some))
         .collect();
     let guard = Sql::default().text(forbid_commit!("send COMMIT as a statement of its own"));
-    session
-        .query_and_run(MARK, &values, Message::new(&guard, false))
-        .await?
-        .rows
-        .pop()
-        .ok_or(sqlx::Error::RowNotFound)
+    let query = if sole_lock.is_some() { MARK_SOLE.as_str() } else { MARK };
+    let mut answer = session.query_and_run(query, &values, Message::new(&guard, false)).await?;
+    let row = answer.rows.pop().ok_or(sqlx::Error::RowNotFound)?;
+    Ok((sole_lock.is_none() || row.is(11, "true")).then_some(row))
 }
 
 pub(super) async fn admit(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
+    is_sole: bool,
 ) -> Result<Admitted, JoinError> {
     let ending = &inner.ending().connections;
     let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
     let owner = ending.role().await.map_err(no_connection)?;
+    let sole_lock = is_sole.then(|| format!("pactum-branch:{}:{}", branch.name.id.gid, inner.name));
+    let marking = mark(session, branch, Some(owner.name()), sole_lock.as_deref());
+    let row = in_time(branch, marking).await?.ok_or(JoinError::SecondBranch)?;
     let asked = async {
-        let row = mark(session, branch, Some(owner.name())).await?;
         let level: String = row.get(4)?;
         let admitted = Admitted {
             settings: row.get(2)?,
@@ -133,6 +164,7 @@ pub(super) async fn admit(
             may_claim: row.optional(10)?,
             application: row.get(7)?,
             name: row.get::<Hex>(8)?.0,
+            sole_lock,
             backend: Backend::of(session, row.optional(6)?).await?,
         };
         Ok((admitted, row.get::<Hex>(0)?.0, row.is(1, "true"), row.optional::<String>(3)?))

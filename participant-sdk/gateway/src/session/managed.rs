@@ -1,0 +1,130 @@
+//! The three calls for client libraries: `enter`, `turn` and `finish`. `docs/clients.md` says how a library uses them.
+//!
+//! They do the work of `begin`, `join`, `catch_up` and `include`, and add the checks that each library would otherwise need. A
+//! branch that `enter` has opened is called *managed*. `protocol/block.rs` watches its statements.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pactum::context::TIME_LEFT_MAX;
+use pactum::{Branch, Context};
+use pactum_core::id::ResourceName;
+use pactum_proto::headers::{self, EnlistedHeader};
+
+use super::Session;
+use super::calls::{Branches, Failed, Root, parse_branches};
+use crate::protocol::Report;
+use crate::protocol::scan::Function;
+use crate::refusals;
+
+impl Session {
+    /// Opens a managed branch, and returns the context of its transaction.
+    pub(super) async fn enter(&mut self, options: Option<&str>) -> Result<String, Failed> {
+        let Options { context, root, savepoint_prefix } =
+            Options::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
+
+        if let Some(context) = context {
+            self.open_joined(context, Branches::One).await?;
+            self.link.proxy.manage(savepoint_prefix);
+            self.catch_up_with_transaction().await?;
+        } else {
+            self.open_root(root, Branches::One).await?;
+            self.link.proxy.manage(savepoint_prefix);
+        }
+        Ok(self.open_branch()?.context_text())
+    }
+
+    /// The client comes back from another database, or from a call to a service.
+    pub(super) async fn turn(&mut self) -> Result<String, Report> {
+        self.link.proxy.turned();
+        self.catch_up_with_transaction().await
+    }
+
+    /// Waits for the commits that the transaction may have seen in any of its databases. A failed wait is an error.
+    async fn catch_up_with_transaction(&mut self) -> Result<String, Report> {
+        let its_databases = format!("{}?", self.open_branch()?.context_text());
+        let answer = self.catch_up(Some(&its_databases)).await?;
+        self.link.proxy.behind().map_or(Ok(answer), |problem| Err(refusals::behind(problem)))
+    }
+
+    /// Allows the branch's COMMIT. A joined branch returns the given branches and itself, and a root returns the receipt.
+    pub(super) async fn finish(&mut self, others: Option<&str>) -> Result<String, Report> {
+        self.receive_pending_answers().await?;
+        let mut enlisted = match others {
+            None | Some("") => EnlistedHeader::default(),
+            Some(others) => parse_branches(Function::Finish, others)?,
+        };
+
+        let open = self.open_branch()?;
+        enlisted.branches.push(open.branch.enlisted().clone());
+        if let Some(database) = split_database(&enlisted.branches) {
+            return Err(refusals::split(database.as_str()));
+        }
+
+        let answer = match open.root {
+            Some(_) => open.include(&enlisted),
+            None => headers::format_enlisted(&enlisted).unwrap_or_default(),
+        };
+        self.link.proxy.finished();
+        Ok(answer)
+    }
+}
+
+/// A database in which the branches have two local transactions. The lock of `enter` keeps only managed branches apart.
+///
+/// One process of an SDK continues its earlier work under a new branch id. At a gateway, whose branches are the withdrawable
+/// ones, each id is a local transaction of its own. A remote system, such as a payment provider, has no local transactions.
+fn split_database(branches: &[Branch]) -> Option<&ResourceName> {
+    let mut first_branches = BTreeMap::new();
+    branches.iter().filter(|branch| !branch.id.is_remote()).find_map(|branch| {
+        let first: &Branch = first_branches.entry(&branch.resource).or_insert(branch);
+        let is_split =
+            first.instance != branch.instance || first.id != branch.id && branch.id.is_withdrawable();
+        is_split.then_some(&branch.resource)
+    })
+}
+
+/// The argument of `pactum.enter`, which has the form of a URL's query.
+struct Options {
+    /// The transaction to join. Without one, the branch is the root of a new transaction.
+    context: Option<Context>,
+    root: Root,
+    savepoint_prefix: String,
+}
+
+impl Options {
+    fn parse(text: &str, timeout: Duration) -> Result<Self, Report> {
+        let invalid = |problem: &str| {
+            let hint =
+                "The options are context, timeout_ms, name, traceparent and savepoints, as in a URL's query.";
+            refusals::invalid(&format!("pactum.enter needs {problem}"), hint)
+        };
+        let root = Root { timeout, name: None, traceparent: None };
+        let mut options = Self { context: None, root, savepoint_prefix: String::from("pactum_") };
+
+        for (key, value) in url::form_urlencoded::parse(text.as_bytes()) {
+            match &*key {
+                "context" => {
+                    let context = Context::parse(&value);
+                    options.context =
+                        Some(context.map_err(|error| invalid(&format!("a valid context: {}", error.rule)))?);
+                }
+                "timeout_ms" => {
+                    let given = value.parse().ok().map(Duration::from_millis);
+                    options.root.timeout = given
+                        .filter(|time| !time.is_zero() && *time <= TIME_LEFT_MAX)
+                        .ok_or_else(|| invalid("a timeout of 1 to 3600000 milliseconds"))?;
+                }
+                "name" => options.root.name = Some(value.into_owned()),
+                "traceparent" => {
+                    options.root.traceparent = headers::is_traceparent(&value).then(|| value.into())
+                }
+                "savepoints" if value.is_empty() => return Err(invalid("a prefix in the option savepoints")),
+                "savepoints" => options.savepoint_prefix = value.into_owned(),
+                // If a misspelt `context` were ignored, a service would commit alone.
+                _ => return Err(invalid("options that this gateway knows")),
+            }
+        }
+        Ok(options)
+    }
+}

@@ -1,0 +1,159 @@
+//! The calls for client libraries. `tests/frameworks` tests the libraries themselves.
+
+use std::time::Duration;
+
+use pactum_timers::sdk::CATCH_UP;
+
+use crate::client::{Client, bind, execute, extended, parse, sync};
+use crate::stand::{NONE, Stand};
+
+async fn try_enter(client: &mut Client, options: &str) -> Vec<String> {
+    client.run("BEGIN").await;
+    client.ask(&format!("SELECT pactum.enter('{options}')")).await
+}
+
+/// Also inserts an item.
+async fn enter(client: &mut Client, options: &str, item: i32) -> String {
+    client.run("BEGIN").await;
+    let context = client.run(&format!("SELECT pactum.enter('timeout_ms=600000&{options}')")).await;
+    client.run(&format!("INSERT INTO items VALUES ({item})")).await;
+    context
+}
+
+async fn commit(client: &mut Client, branches: &str) -> String {
+    let answer = client.run(&format!("SELECT pactum.finish('{branches}')")).await;
+    client.run("COMMIT").await;
+    answer
+}
+
+#[tokio::test]
+async fn a_root_gets_a_receipt_with_and_without_other_branches() {
+    let stand = Stand::start().await;
+    let (mut a, mut b) = (stand.client("a_strict").await, stand.client("b").await);
+    let context = enter(&mut a, "name=it%27s+a+sale&traceparent=invalid", 1).await;
+    enter(&mut b, &format!("context={context}"), 1).await;
+    assert_eq!(a.run("SELECT pactum.turn()").await, "ok");
+    let receipt = commit(&mut a, &commit(&mut b, "").await).await;
+    assert_eq!(b.run(&format!("SELECT pactum.outcome('{receipt}')")).await, "committed");
+
+    let call = |name| {
+        [parse("", &format!("SELECT pactum.{name}($1)")), bind("", "", Some("")), execute("")].concat()
+    };
+    let work = extended("INSERT INTO items VALUES (2)");
+    let answers = a
+        .exchange(&[extended("BEGIN"), call("enter"), work, call("finish"), extended("COMMIT"), sync()])
+        .await;
+    let receipt = answers.iter().rev().find_map(|answer| answer.strip_prefix("D ")).unwrap();
+    assert_eq!(b.run(&format!("SELECT pactum.outcome('{receipt}')")).await, "committed");
+    assert_eq!(stand.items().await, [vec![1, 2], vec![1]]);
+}
+
+#[tokio::test]
+async fn invalid_options_are_refused() {
+    let stand = Stand::start().await;
+    let mut a = stand.client("a").await;
+    for options in
+        ["context=", "context=%ff", "contxt=1", "timeout_ms=0", "timeout_ms=3600001", "savepoints", "30"]
+    {
+        assert_eq!(try_enter(&mut a, options).await, ["E 22023", "Z E"], "{options}");
+        a.run("ROLLBACK").await;
+    }
+}
+
+#[tokio::test]
+async fn a_second_branch_in_a_database_is_refused_at_any_gateway_until_the_first_is_withdrawn() {
+    let stand = Stand::start().await;
+    let second = stand.second().await;
+    let ((mut a, mut b), mut other) = (stand.both().await, second.client("b").await);
+    // At this level, the branch begins again at its first statement.
+    b.run("SET default_transaction_isolation = serializable").await;
+    let options = format!("context={}", a.begin().await);
+
+    enter(&mut other, &options, 1).await;
+    assert_eq!(try_enter(&mut b, &options).await, ["E 25002", "Z E"]);
+    b.run("ROLLBACK").await;
+    other.run("ROLLBACK").await;
+
+    enter(&mut b, &options, 2).await;
+    a.include(&commit(&mut b, "").await).await;
+    assert_eq!(try_enter(&mut other, &options).await, ["E 25002", "Z E"]);
+    a.run("COMMIT").await;
+    assert_eq!(stand.items().await, [vec![], vec![2]]);
+}
+
+#[tokio::test]
+async fn a_second_branch_of_another_client_is_refused_at_the_end() {
+    let stand = Stand::start().await;
+    let (mut a, mut other) = (stand.client("a").await, stand.client("a").await);
+    let branch = other.join(&enter(&mut a, "", 1).await).await;
+    other.run("COMMIT").await;
+    assert_eq!(a.ask(&format!("SELECT pactum.finish('{branch}')")).await, ["E 25002", "Z E"]);
+    a.run("ROLLBACK").await;
+    assert_eq!(stand.items().await, NONE);
+}
+
+#[tokio::test]
+async fn the_application_can_neither_begin_nor_commit_by_hand() {
+    let stand = Stand::start().await;
+    for statement in ["COMMIT", "begin", "START TRANSACTION; INSERT INTO items VALUES (2); COMMIT"] {
+        let mut a = stand.client("a").await;
+        enter(&mut a, "", 1).await;
+        assert_eq!(a.ask(statement).await.last().unwrap(), "F 25000", "{statement}");
+        assert_eq!(stand.items().await, NONE);
+    }
+
+    let mut a = stand.client("a").await;
+    enter(&mut a, "", 1).await;
+    a.run("ROLLBACK AND CHAIN").await;
+    assert_eq!(a.ask("SELECT pactum.finish()").await, ["E 25000", "Z E"]);
+}
+
+#[tokio::test]
+async fn a_savepoint_around_work_elsewhere_must_cover_all_databases() {
+    let stand = Stand::start().await;
+    let mut a = stand.client("a").await;
+    for (item, options, steps, end) in [
+        (1, "", "SAVEPOINT own,turn,ROLLBACK TO own", "E 40000"),
+        (2, "", "SAVEPOINT own,SAVEPOINT pactum_1,turn,RELEASE pactum_1,ROLLBACK TO own", "E 40000"),
+        (3, "", "SAVEPOINT own,turn,RELEASE own,SAVEPOINT own,ROLLBACK TO own", "C COMMIT"),
+        (
+            4,
+            "",
+            "SAVEPOINT pactum_1,SAVEPOINT own,turn,ROLLBACK TO pactum_1,SAVEPOINT own,ROLLBACK TO own",
+            "C COMMIT",
+        ),
+        (5, "savepoints=ow", "SAVEPOINT own,turn,ROLLBACK TO own", "C COMMIT"),
+    ] {
+        enter(&mut a, options, item).await;
+        for step in steps.replace("turn", "SELECT pactum.turn()").split(',') {
+            a.run(step).await;
+        }
+        a.run("SELECT pactum.finish()").await;
+        assert_eq!(a.ask("COMMIT").await, [end, "Z I"], "{steps}");
+    }
+    assert_eq!(stand.items().await[0], [3, 4, 5]);
+}
+
+#[tokio::test]
+async fn a_failed_wait_is_an_error_that_no_savepoint_undoes() {
+    CATCH_UP.set(Duration::from_millis(20));
+    let stand = Stand::start().await;
+    let (mut a, mut b) = stand.both().await;
+    let context = enter(&mut a, "", 1).await;
+    enter(&mut b, &format!("context={context}"), 1).await;
+    let (mut other_root, mut other_branch) = stand.open(2).await;
+    other_branch.run("COMMIT").await;
+
+    // The log cannot tell whether the other transaction has committed.
+    stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
+    b.run("SAVEPOINT pactum_1").await;
+    assert_eq!(b.ask("SELECT pactum.turn()").await, ["E 55000", "Z E"]);
+    stand.send(0, "ALTER TABLE pactum.decisions RENAME unreadable TO decision").await;
+
+    b.run("ROLLBACK TO pactum_1").await;
+    b.run("SELECT pactum.finish()").await;
+    assert_eq!(b.ask("COMMIT").await, ["E 40000", "Z I"]);
+    a.run("ROLLBACK").await;
+    other_root.run("ROLLBACK").await;
+    assert_eq!(stand.items().await, NONE);
+}
