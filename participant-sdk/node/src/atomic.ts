@@ -1,0 +1,63 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { Block } from "./block";
+import { isConflict, UsageError } from "./errors";
+import { type IdempotencyKey, runOnce } from "./idempotency";
+import { currentBlock, outside, type Work } from "./scope";
+import { activeTraceparent } from "./trace";
+import { Transaction, type TransactionOptions } from "./transaction";
+
+export interface AtomicOptions extends TransactionOptions {
+  /** How often the block runs again after a conflict. The default is 10. */
+  retries?: number | undefined;
+  /** A repeated request gets the first result, as parsed from its JSON, and skips the block. */
+  idempotency?: IdempotencyKey | undefined;
+}
+
+/**
+ * Runs the work in one transaction across all databases, and again after a conflict.
+ * Inside another block it is a savepoint, and the options of the outermost block apply.
+ */
+export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Promise<T> {
+  const { retries = 10, idempotency, traceparent = activeTraceparent() } = options;
+
+  const outer = currentBlock();
+  if (outer && idempotency) throw new UsageError("only the outermost block can have an idempotency key");
+  if (outer) return outer.nest(() => work(), options.isolation);
+
+  for (let run = 0; ; run++) {
+    const transaction = new Transaction({ ...options, traceparent });
+    const block = new Block(transaction);
+
+    let result: T;
+    try {
+      result = await block.run(idempotency ? () => runOnce(block, idempotency, work) : work);
+      await transaction.commit();
+    } catch (error) {
+      // The transaction remembers a conflict that the application has caught or wrapped.
+      const mayRepeat = run < retries && isConflict(transaction.failure ?? error);
+      await transaction.close();
+      if (!mayRepeat) throw error;
+
+      await sleep(Math.random() * Math.min(10 * 2 ** run, 1000));
+      continue;
+    }
+
+    await transaction.close();
+    for (const hook of block.hooks) {
+      await outside(hook).catch((error) => console.error("pactum: a hook has failed after the commit:", error));
+    }
+    return result;
+  }
+}
+
+/** Runs the hook once, after the surrounding block has committed. */
+export function afterCommit(hook: Work<unknown>): void {
+  const block = currentBlock();
+  if (!block) throw new UsageError("afterCommit() needs a block of atomic()");
+  if (block.transaction.isJoined) {
+    throw new UsageError("a called service never learns the outcome, so it cannot have hooks: use the outbox");
+  }
+
+  block.check();
+  block.hooks.push(hook);
+}

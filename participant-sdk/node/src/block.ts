@@ -1,0 +1,155 @@
+// The lifetime of a block, and the savepoints of a nested one.
+
+import type { QueryConfig, QueryResult } from "pg";
+import type { Connection, Database } from "./database";
+import { waitUntil } from "./deadline";
+import { TransactionAborted, UsageError } from "./errors";
+import { runIn, type Work } from "./scope";
+import { ISOLATION_LEVELS, type Isolation, type Transaction } from "./transaction";
+
+export class Block {
+  readonly transaction: Transaction;
+  /** The blocks from the outermost one to this one. */
+  readonly path: Block[];
+  readonly hooks: Work<unknown>[] = [];
+
+  #state: "open" | "succeeded" | "failed" = "open";
+  /** The statements, calls and nested blocks that have not ended, including those of nested blocks. */
+  #running = 0;
+  /** The branches that have this block's savepoint. Each gets it with the block's first statement there. */
+  readonly #saved = new Set<Connection>();
+  /** Why a rollback to the savepoint would undo too little or too much. */
+  #irreversible: string | undefined;
+  #child: Block | undefined;
+  #children: Promise<unknown> = Promise.resolve();
+
+  constructor(transaction: Transaction, parent?: Block) {
+    this.transaction = transaction;
+    this.path = [...(parent?.path ?? []), this];
+  }
+
+  get #savepoint(): string {
+    return `SAVEPOINT pactum_${this.path.length}`;
+  }
+
+  get #isRolledBack(): boolean {
+    return this.path.some((block) => block.#state === "failed");
+  }
+
+  /** Throws unless the block can take more work. */
+  check(): void {
+    if (this.path.some((block) => block.#state !== "open")) {
+      const error = new UsageError("the block has ended: await this work in the block, or start it with outside()");
+      // The earlier statements of a forgotten task must not commit without this one.
+      throw this.#isRolledBack ? error : this.transaction.doom(error);
+    }
+    this.transaction.check();
+  }
+
+  async run<T>(work: Work<T>): Promise<T> {
+    try {
+      const result = await runIn({ block: this }, work);
+      if (this.#running > 0) {
+        throw new UsageError("the block has ended while a statement, call or nested block was running: await it");
+      }
+      this.transaction.check(this.#saved);
+      this.#state = "succeeded";
+      return result;
+    } catch (error) {
+      this.#state = "failed";
+      throw error;
+    }
+  }
+
+  /** Runs work that must end before the block does. */
+  async track<T>(work: () => Promise<T>): Promise<T> {
+    this.check();
+    for (const block of this.path) block.#running++;
+    try {
+      return await work();
+    } finally {
+      for (const block of this.path) block.#running--;
+    }
+  }
+
+  query(database: Database, statement: string | QueryConfig, values?: unknown[]): Promise<QueryResult> {
+    const send = async (branch: Connection) => {
+      await this.#setSavepoints(branch);
+      return branch.query(statement, values);
+    };
+    const step = () => {
+      this.check();
+      return this.transaction.use(database, send);
+    };
+    return this.track(() => this.transaction.enqueue(step));
+  }
+
+  async #setSavepoints(branch: Connection): Promise<void> {
+    for (const block of this.path.slice(1)) {
+      if (block.#saved.has(branch)) continue;
+      await branch.query(block.#savepoint);
+      block.#saved.add(branch);
+    }
+
+    for (let inner = this.#child; inner; inner = inner.#child) {
+      if (inner.#saved.has(branch)) inner.#irreversible = "an outer block has used its database at the same time";
+    }
+  }
+
+  /** Accepts the branches of a called service. */
+  enlist(branches: string): void {
+    if (this.#isRolledBack) {
+      throw this.transaction.doom(new TransactionAborted("a service has worked for a block that was rolled back"));
+    }
+    this.transaction.enlisted.push(branches);
+    for (const block of this.path) block.#irreversible = "it has called a service";
+  }
+
+  /** Runs a nested block. Savepoints form a stack, so it first waits for those that were started earlier. */
+  async nest<T>(work: (inner: Block) => T | PromiseLike<T>, isolation?: Isolation): Promise<T> {
+    const level = this.transaction.options.isolation ?? "read committed";
+    if (isolation && ISOLATION_LEVELS.indexOf(isolation) > ISOLATION_LEVELS.indexOf(level)) {
+      throw new UsageError(`a nested block cannot raise the isolation level: give the outermost one "${isolation}"`);
+    }
+
+    const earlier = this.#children;
+    const result = this.track(async () => {
+      await waitUntil(this.transaction.deadline, "the end of another nested block", earlier);
+      this.check();
+      return this.#runChild(work);
+    });
+    this.#children = Promise.allSettled([earlier, result]).then(() => undefined);
+    return result;
+  }
+
+  async #runChild<T>(work: (inner: Block) => T | PromiseLike<T>): Promise<T> {
+    const child = new Block(this.transaction, this);
+    this.#child = child;
+    try {
+      const result = await child.run(() => work(child));
+      this.hooks.push(...child.hooks);
+      return result;
+    } finally {
+      // The rollback of an outer block removes the child's savepoints too.
+      if (!this.#isRolledBack) await this.transaction.enqueue(() => child.#endSavepoints());
+      this.#child = undefined;
+    }
+  }
+
+  async #endSavepoints(): Promise<void> {
+    const hasFailed = this.#state === "failed";
+    if (hasFailed && this.#irreversible) {
+      this.transaction.doom(new TransactionAborted(`a nested block cannot roll back, since ${this.#irreversible}`));
+    }
+    if (this.transaction.failure) return;
+
+    try {
+      for (const branch of this.#saved) {
+        if (hasFailed) await branch.query(`ROLLBACK TO ${this.#savepoint}`);
+        await branch.query(`RELEASE ${this.#savepoint}`);
+      }
+    } catch (error) {
+      this.transaction.doom(error);
+    }
+  }
+}

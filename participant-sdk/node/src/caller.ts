@@ -1,0 +1,71 @@
+// The caller's side of a call between services.
+
+import type { Block } from "./block";
+import { firstDatabase } from "./database";
+import { TransactionAborted } from "./errors";
+import { currentBlock, outside } from "./scope";
+import { activeTraceparent } from "./trace";
+
+export interface ServiceResponse {
+  /** As in HTTP, 400 or more means that the service has refused. */
+  status: number;
+  headers: { get(name: string): string | null | undefined };
+}
+
+/** Like `fetch`, but in a block the service's work becomes part of the transaction, and no redirect is followed. */
+export async function fetchInTransaction(input: string | URL | Request, init?: RequestInit): Promise<Response> {
+  if (!currentBlock()) return fetch(input, init);
+
+  return callService(({ traceparent, ...ours }) => {
+    const headers = new Headers(init?.headers ?? (input instanceof Request ? input.headers : undefined));
+    for (const [name, value] of Object.entries(ours)) headers.set(name, value);
+
+    // OpenTelemetry's instrumentation of fetch appends its header later, and two values are invalid.
+    if (traceparent && !headers.has("traceparent") && !activeTraceparent()) headers.set("traceparent", traceparent);
+
+    // Following a redirect would lose the branches of the first response, and give the context to another address.
+    return outside(() => fetch(input, { ...init, headers, redirect: "manual" }));
+  });
+}
+
+/** Calls a service over any transport. `send` passes the headers on, and returns the response even for a refusal. */
+export async function callService<R extends ServiceResponse>(
+  send: (headers: Record<string, string>) => Promise<R>,
+): Promise<R> {
+  const block = currentBlock();
+  if (!block) return send({});
+  const { transaction } = block;
+
+  return block.track(async () => {
+    await transaction.enqueue(async () => transaction.context ?? transaction.enter(firstDatabase()));
+    block.check();
+
+    const traceparent = activeTraceparent() ?? transaction.options.traceparent;
+    try {
+      const response = await send({ "pactum-context": `${transaction.context}`, ...(traceparent && { traceparent }) });
+      accept(block, response);
+      return response;
+    } finally {
+      transaction.upToDate = undefined;
+    }
+  });
+}
+
+function accept(block: Block, { status, headers }: ServiceResponse): void {
+  const { transaction } = block;
+
+  const aborted = headers.get("pactum-aborted");
+  if (typeof aborted === "string") {
+    transaction.wasAbortedByService = true;
+    const isConflict = aborted.split(";")[0] === "conflict";
+    throw transaction.doom(new TransactionAborted(`a called service has aborted: ${aborted}`, { isConflict }));
+  }
+
+  const enlisted = headers.get("pactum-enlisted");
+  if (enlisted) {
+    block.enlist(enlisted);
+  } else if (!(status >= 400)) {
+    const reason = `a service has answered ${status} without joining the transaction, and may have committed alone`;
+    throw transaction.doom(new TransactionAborted(reason));
+  }
+}

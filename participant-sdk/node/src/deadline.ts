@@ -1,0 +1,10 @@
+import { TransactionAborted } from "./errors";
+
+/** Waits until the deadline at most, which is a time of `performance.now()`. */
+export function waitUntil<T>(deadline: number, subject: string, promise: Promise<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const expire = () => reject(new TransactionAborted(`timeout while waiting for ${subject}`));
+    const timer = setTimeout(expire, Math.max(0, deadline - performance.now()));
+    promise.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
+}

@@ -1,0 +1,36 @@
+import { databaseOf } from "./database";
+import { overlay } from "./overlay";
+import { currentBlock, runIn } from "./scope";
+import type { Isolation } from "./transaction";
+
+/** Drizzle's own types differ between `import` and `require`, so only the shape is named here. */
+interface Drizzle {
+  transaction<T>(work: (tx: Drizzle) => Promise<T>, config?: { isolationLevel?: Isolation }): Promise<T>;
+}
+
+/** Makes `db.transaction()` a nested block when it is called in a block. `db` must use a pool of `wrapPool`. */
+export function wrapDrizzle<D extends Drizzle>(db: D): D {
+  // This refuses any other pool, whose statements would commit alone.
+  databaseOf(db);
+  return withNestedBlocks(db);
+}
+
+function withNestedBlocks<D extends Drizzle>(db: D): D {
+  const transaction: Drizzle["transaction"] = async (work, config) => {
+    const outer = currentBlock();
+    if (outer) {
+      return outer.nest((block) => {
+        const unmuted = (tx: Drizzle) => runIn({ block }, () => work(withNestedBlocks(tx)));
+        return runIn({ block, isMuted: true }, () => db.transaction(unmuted));
+      }, config?.isolationLevel);
+    }
+
+    let isOpen = true;
+    try {
+      return await db.transaction((tx) => runIn({ isInLocalTransaction: () => isOpen }, () => work(tx)), config);
+    } finally {
+      isOpen = false;
+    }
+  };
+  return overlay(db, { transaction });
+}

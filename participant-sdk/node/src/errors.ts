@@ -1,0 +1,44 @@
+/** The transaction or the nested block was rolled back. Errors of a database keep their own type instead. */
+export class TransactionAborted extends Error {
+  override readonly name = "TransactionAborted";
+  /** Whether another run may succeed. */
+  readonly isConflict: boolean;
+
+  constructor(reason: string, options: { cause?: unknown; isConflict?: boolean } = {}) {
+    super(options.cause instanceof Error ? `${reason}: ${options.cause.message}` : reason, options);
+    this.isConflict = options.isConflict ?? isConflict(options.cause);
+  }
+}
+
+/** The transaction may have committed. Pass the receipt to `outcome` before you repeat the work. */
+export class OutcomeUnknown extends Error {
+  override readonly name = "OutcomeUnknown";
+  readonly receipt: string;
+
+  constructor(receipt: string, options?: { cause?: unknown }) {
+    super(`the transaction may have committed: ask with outcome("${receipt}")`, options);
+    this.receipt = receipt;
+  }
+}
+
+/** The idempotency key was used for another request. */
+export class KeyReused extends Error {
+  override readonly name = "KeyReused";
+}
+
+/** The program has a mistake, so another run would fail too. */
+export class UsageError extends Error {
+  override readonly name = "UsageError";
+}
+
+/** Errors of a socket also have a `code`, such as EPIPE, but only those of a server have a `severity`. */
+export function sqlState(error: unknown): string | undefined {
+  const { severity, code } = Object(error);
+  return severity ? code : undefined;
+}
+
+export function isConflict(error: unknown): boolean {
+  return error instanceof TransactionAborted ? error.isConflict : ["40001", "40P01"].includes(sqlState(error) ?? "");
+}
+
+export function ignore(): void {}

@@ -1,0 +1,75 @@
+import type { ServerResponse } from "node:http";
+import { ignore } from "./errors";
+
+const SENDING_METHODS = ["writeHead", "flushHeaders", "write", "end"] as const;
+
+/** Keeps one response in memory. Node has no event before sending, so this wraps that response's methods. */
+export class HeldResponse {
+  /** Resolves with the status when the handler ends the response. */
+  readonly ended: Promise<number>;
+  readonly #response: ServerResponse;
+  /** Bypasses later middleware, such as compression, which ignores a second `end`. */
+  readonly #end: () => void;
+  readonly #calls: (() => void)[] = [];
+  #status: number | undefined;
+  #state: "holding" | "complete" | "passing" = "holding";
+
+  constructor(response: ServerResponse) {
+    this.#response = response;
+    this.#end = response.end.bind(response);
+
+    // Error handlers read `headersSent` to decide whether they can still send a response of their own.
+    Object.defineProperty(response, "headersSent", { configurable: true, get: () => this.#status !== undefined });
+
+    this.ended = new Promise((resolve, reject) => {
+      for (const method of SENDING_METHODS) this.#hold(method, resolve);
+      response.once("close", () => reject(new Error("the connection was closed before the response")));
+    });
+    // If the block fails to begin, this promise has no other handler.
+    this.ended.catch(ignore);
+  }
+
+  #hold(method: (typeof SENDING_METHODS)[number], onEnd: (status: number) => void): void {
+    const response = this.#response;
+    const original = response[method];
+
+    Reflect.set(response, method, (...parameters: unknown[]) => {
+      if (this.#state === "passing") return Reflect.apply(original, response, parameters);
+
+      // A handler may wait for one write before it makes the next, and may then reuse its buffer.
+      if (method === "write" && typeof parameters.at(-1) === "function") {
+        process.nextTick(parameters.pop() as () => void);
+        if (parameters[0] instanceof Uint8Array) parameters[0] = Buffer.from(parameters[0]);
+      }
+
+      this.#status ??= method === "writeHead" ? Number(parameters[0]) : response.statusCode;
+      if (this.#state === "holding") this.#calls.push(() => Reflect.apply(original, response, parameters));
+      if (method === "end") {
+        this.#state = "complete";
+        onEnd(this.#status);
+      }
+      return method === "write" ? true : response;
+    });
+  }
+
+  /** Sends what the handler has written. */
+  send(headers: Record<string, string>): void {
+    this.#stopHolding(this.#status ?? 500, headers);
+    for (const call of this.#calls) call();
+  }
+
+  /** Sends status 500 instead of what the handler has written. */
+  fail(headers: Record<string, string>): void {
+    for (const name of this.#response.getHeaderNames()) this.#response.removeHeader(name);
+    this.#stopHolding(500, headers);
+    this.#end();
+  }
+
+  #stopHolding(status: number, headers: Record<string, string>): void {
+    this.#state = "passing";
+    Reflect.deleteProperty(this.#response, "headersSent");
+
+    this.#response.statusCode = status;
+    for (const [name, value] of Object.entries(headers)) this.#response.setHeader(name, value);
+  }
+}

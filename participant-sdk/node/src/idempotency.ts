@@ -1,0 +1,35 @@
+import type { Block } from "./block";
+import { databaseOf } from "./database";
+import { KeyReused } from "./errors";
+import type { Work } from "./scope";
+
+export interface IdempotencyKey {
+  /** The wrapped pool, or the instance of Knex or Drizzle, whose database stores the keys. */
+  database: object;
+  /** Whose key it is, such as a customer's id. */
+  scope: string;
+  key: string;
+  /** What the request asks for. The same key with another request throws `KeyReused`. */
+  request: string;
+  /** For how many milliseconds the key is kept. */
+  keepMs?: number | undefined;
+}
+
+/** Returns the key's stored result, or runs the work and stores its result as JSON. */
+export async function runOnce<T>(block: Block, options: IdempotencyKey, work: Work<T>): Promise<T> {
+  const { scope, key, request, keepMs } = options;
+  const database = databaseOf(options.database);
+
+  const keep = keepMs === undefined ? null : `${keepMs} milliseconds`;
+  const claim = "SELECT pactum_participant.claim_key($1, $2, $3, $4) AS stored";
+  const { rows } = await block.query(database, claim, [scope, key, request, keep]).catch((cause) => {
+    if (cause.code !== "23505" || cause.constraint !== "pactum_idempotency_key") throw cause;
+    throw new KeyReused("the idempotency key was used for another request", { cause });
+  });
+  if (rows[0].stored !== null) return JSON.parse(rows[0].stored);
+
+  const result = await work();
+  const json = JSON.stringify(result ?? null);
+  await block.query(database, "SELECT pactum_participant.store_result($1, $2, $3)", [scope, key, json]);
+  return result;
+}

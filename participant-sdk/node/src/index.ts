@@ -1,0 +1,11 @@
+export { type AtomicOptions, afterCommit, atomic } from "./atomic";
+export { callService, fetchInTransaction, type ServiceResponse } from "./caller";
+export { wrapDrizzle } from "./drizzle";
+export { KeyReused, OutcomeUnknown, TransactionAborted, UsageError } from "./errors";
+export type { IdempotencyKey } from "./idempotency";
+export { type Joined, type JoinOptions, join } from "./join";
+export { joinCaller } from "./middleware";
+export { type Outcome, outcome } from "./outcome";
+export { wrapPool } from "./pool";
+export { outside } from "./scope";
+export type { Isolation } from "./transaction";

@@ -1,0 +1,51 @@
+// The called side of a call between services, for any transport.
+
+import { Block } from "./block";
+import { firstDatabase } from "./database";
+import { isConflict, sqlState, UsageError } from "./errors";
+import type { Work } from "./scope";
+import { Transaction, type TransactionOptions } from "./transaction";
+
+export type JoinOptions = Pick<TransactionOptions, "isolation" | "traceparent">;
+
+/** The response must carry the headers in both cases. */
+export type Joined<T> = { headers: Record<string, string> } & ({ ok: true; value: T } | { ok: false; error: unknown });
+
+const REASON_LENGTH_MAX = 300;
+
+/** Checks only the form. The gateway checks the rest. */
+export function isContext(text: unknown): text is string {
+  return typeof text === "string" && /^[0-9a-f]+-[0-9a-f]+-\d{1,9}$/.test(text);
+}
+
+/** Runs the work in the caller's transaction, and prepares it. `context` is the request's `pactum-context`. */
+export async function join<T>(context: unknown, work: Work<T>, options: JoinOptions = {}): Promise<Joined<T>> {
+  if (!isContext(context)) {
+    return { ok: false, error: new UsageError("the request needs a valid pactum-context"), headers: {} };
+  }
+
+  const transaction = new Transaction(options, context);
+  try {
+    const value = await new Block(transaction).run(work);
+    // Without a branch, the caller could not tell this service from one that has ignored the context.
+    if (transaction.isEmpty) await transaction.enter(firstDatabase());
+
+    const enlisted = await transaction.commit();
+    transaction.check();
+    return { ok: true, value, headers: { "pactum-enlisted": enlisted } };
+  } catch (error) {
+    const cause = transaction.failure ?? error;
+    const mustAbort = isConflict(cause) || transaction.wasAbortedByService;
+    return { ok: false, error, headers: mustAbort ? abortHeaders(cause) : {} };
+  } finally {
+    await transaction.close();
+  }
+}
+
+function abortHeaders(cause: unknown): Record<string, string> {
+  const kind = isConflict(cause) ? "conflict" : "failed";
+  // Knex adds the statement and its values to a database's message, and the caller must not see those.
+  const state = sqlState(cause);
+  const reason = state ? `SQLSTATE ${state}` : String(cause).replace(/[^ -~]/g, "?");
+  return { "pactum-aborted": `${kind}; ${reason.slice(0, REASON_LENGTH_MAX)}`, "pactum-enlisted": "too-many" };
+}

@@ -1,0 +1,129 @@
+// A dialect of Knex. Like each dialect, it consists of a subclass of Client and one of Transaction.
+
+import type { Knex } from "knex";
+import { BlockClient } from "./block-client";
+import { type Database, databases } from "./database";
+import { ignore, TransactionAborted, UsageError } from "./errors";
+import { currentBlock, refuseInBlock, runIn, scopes } from "./scope";
+import type { Isolation } from "./transaction";
+
+type Container = (trx: Knex.Transaction) => unknown;
+
+/** Knex ships no types for the base class of its transactions. */
+declare class KnexTransaction {
+  constructor(client: Knex.Client, container: Container, config: unknown, outer: unknown);
+  client: Knex.Client;
+  isolationLevel?: Isolation;
+  acquireConnection(config: Knex.TransactionConfig, run: (connection: unknown) => Promise<unknown>): Promise<unknown>;
+  query(connection: unknown, sql: string, status?: number, value?: unknown): Promise<unknown>;
+}
+
+const PostgresClient: typeof Knex.Client = require("knex/lib/dialects/postgres");
+const BaseTransaction: typeof KnexTransaction = require("knex/lib/execution/transaction");
+
+/** The values of `status` with which a dialect ends a transaction. */
+const COMMIT = 1;
+const ROLLBACK = 2;
+
+/** A transaction of Knex that is a nested block. */
+class NestedTransaction extends BaseTransaction {
+  #ended: Promise<unknown> | undefined;
+  #status: number | undefined;
+
+  override async acquireConnection(config: Knex.TransactionConfig, run: (connection: unknown) => Promise<unknown>) {
+    const outer = config.connection ?? (await this.client.acquireConnection());
+    if (!(outer instanceof BlockClient)) throw new UsageError("a block cannot use a connection from outside");
+
+    // After `trx.rollback()` without an error, Knex resolves its promise. The block must roll back nevertheless.
+    const quietRollback = Symbol();
+    const nested = outer.block.nest(async (block) => {
+      const result = await run(new BlockClient(block, outer.source));
+      if (this.#status === ROLLBACK) throw quietRollback;
+      return result;
+    }, this.isolationLevel);
+
+    this.#ended = nested.catch((error) => {
+      if (error !== quietRollback) throw error;
+    });
+    return this.#ended;
+  }
+
+  /** Only the statements that begin and end the transaction come here. */
+  override async query(connection: unknown, sql: string, status?: number, value?: unknown) {
+    this.#status ??= status;
+    await runIn({ isMuted: true }, () => super.query(connection, sql, status, value));
+
+    if (status === COMMIT) await this.#ended;
+    if (status === ROLLBACK) await this.#ended?.catch(ignore);
+  }
+}
+
+/** Give Knex this class as its `client`, instead of "pg". Its queries then belong to the surrounding block. */
+export class PactumClient extends PostgresClient {
+  // Knex copies its clients without their constructor, so this cannot be a #field.
+  private readonly source: Database = async () => {
+    const client = await super.acquireConnection();
+    const release = async (mustClose: boolean) => {
+      if (mustClose) await this.destroyRawConnection(client).catch(ignore);
+      await super.releaseConnection(client);
+    };
+    return { client, release };
+  };
+
+  constructor(config: Knex.Config) {
+    super(config);
+    if (this.pool) databases.set(this, this.source);
+  }
+
+  override initializePool(config?: object) {
+    super.initializePool(config);
+    // Knex also calls this from its constructor, before the field exists.
+    if (this.source) databases.set(this, this.source);
+  }
+
+  override destroy(callback: unknown) {
+    databases.delete(this);
+    return super.destroy(callback);
+  }
+
+  override async acquireConnection() {
+    const block = currentBlock();
+    return block ? new BlockClient(block, this.source) : super.acquireConnection();
+  }
+
+  override async releaseConnection(connection: unknown) {
+    if (!(connection instanceof BlockClient)) await super.releaseConnection(connection);
+  }
+
+  override async query(connection: unknown, query: unknown) {
+    // Knex ends its transactions with plain strings. If those were refused, the pool would get an open transaction.
+    if (!(connection instanceof BlockClient) && typeof query !== "string") refuseInBlock();
+    return super.query(connection, query);
+  }
+
+  override async cancelQuery(connection?: unknown) {
+    if (!(connection instanceof BlockClient)) return Reflect.apply(super.cancelQuery, this, [connection]);
+
+    const { transaction } = connection.block;
+    transaction.doom(new TransactionAborted("a query was cancelled at its timeout"));
+    await transaction.close();
+  }
+
+  override transaction(container: Container, config: unknown, outer: unknown): Knex.Transaction {
+    if (outer instanceof NestedTransaction || currentBlock()) {
+      const nested: Container = (trx) => container(refuseExecutionPromise(trx));
+      return new NestedTransaction(this, nested, config, outer) as unknown as Knex.Transaction;
+    }
+
+    const local: Container = (trx) => scopes.run({ isInLocalTransaction: () => !trx.isCompleted() }, container, trx);
+    return super.transaction(local, config, outer);
+  }
+}
+
+/** Applications use `executionPromise` as a hook, but in a block it would resolve before the commit. */
+function refuseExecutionPromise(trx: Knex.Transaction): Knex.Transaction {
+  const get = () => {
+    throw new UsageError("in a block, use afterCommit() instead of executionPromise");
+  };
+  return Object.defineProperty(trx, "executionPromise", { get, enumerable: false });
+}

@@ -1,0 +1,47 @@
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { HeldResponse } from "./held-response";
+import { isContext, type JoinOptions, join } from "./join";
+import { currentBlock, runIn, scopes } from "./scope";
+
+/** Rolls the block back when the handler has chosen a status of 400 or more. */
+const REFUSAL = Symbol();
+
+/**
+ * Returns middleware for Express or node:http, which runs `next` in the caller's transaction.
+ * The block lasts until the handler ends its response, which is sent once the work is prepared.
+ */
+export function joinCaller(options: Pick<JoinOptions, "isolation"> = {}) {
+  return (request: IncomingMessage, response: ServerResponse, next: () => unknown): void => {
+    const context = request.headers["pactum-context"];
+    if (!isContext(context)) {
+      response.writeHead(400, { "content-type": "text/plain" }).end("The request needs a valid pactum-context.\n");
+      return;
+    }
+
+    const held = new HeldResponse(response);
+    const handle = async () => {
+      // The listeners of a request would run in the scope of its socket, and their statements would commit alone.
+      const block = currentBlock();
+      const { emit } = request;
+      request.emit = (...event: unknown[]) => scopes.run({ block }, () => Reflect.apply(emit, request, event));
+
+      // The handler's promise counts only if it fails, since the handler may wait for its response to be sent.
+      const handled = runIn({ block }, next).then(
+        () => held.ended,
+        (error) => Promise.reject(block?.transaction.doom(error)),
+      );
+      if ((await Promise.race([held.ended, handled])) >= 400) throw REFUSAL;
+    };
+
+    join(context, handle, { ...options, traceparent: request.headers.traceparent?.toString() })
+      .then((joined) => {
+        if (joined.ok || joined.error === REFUSAL) return held.send(joined.headers);
+        console.error("pactum: the work of a request was rolled back:", joined.error);
+        held.fail(joined.headers);
+      })
+      .catch((error) => {
+        console.error("pactum: a response could not be sent:", error);
+        response.destroy();
+      });
+  };
+}

@@ -1,0 +1,55 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { connect, type Database, databases } from "./database";
+import { waitUntil } from "./deadline";
+import { OutcomeUnknown, sqlState, TransactionAborted } from "./errors";
+
+export type Outcome = "committed" | "aborted" | "pending" | "unknown" | "heuristic" | "forgotten" | "no_record";
+
+const PATIENCE_MS = 10_000;
+const PAUSE_MS = 100;
+
+const isFinal = (answer?: Outcome) => answer !== undefined && answer !== "pending" && answer !== "unknown";
+
+/** Asks whether the transaction has committed. Throws `OutcomeUnknown` if no gateway answers. */
+export function outcome(receipt: string): Promise<Outcome> {
+  return askEach(receipt, [...databases.values()]);
+}
+
+async function askEach(receipt: string, pools: Database[]): Promise<Outcome> {
+  let latest: Outcome | undefined;
+  let cause: unknown;
+
+  for (const database of pools) {
+    const deadline = performance.now() + PATIENCE_MS;
+    try {
+      const { connection, answer } = await connect(database, deadline, (taken) =>
+        waitUntil(deadline, "the outcome", taken.call("outcome", receipt)),
+      );
+      await connection.release();
+      latest = answer as Outcome;
+      if (isFinal(latest)) break;
+    } catch (error) {
+      // A timeout of the question must not look like an abort of the transaction.
+      cause = error instanceof TransactionAborted ? new Error(error.message) : error;
+    }
+  }
+
+  if (!latest) throw new OutcomeUnknown(receipt, { cause });
+  return latest;
+}
+
+/** Handles an error of the root's COMMIT, and returns only if the transaction has committed. */
+export async function recoverOutcome(cause: unknown, receipt: string, pools: Database[]): Promise<void> {
+  const state = sqlState(cause);
+  if (state && !["08", "57", "HY"].includes(state.slice(0, 2))) throw cause;
+
+  // Before 08007, the gateway has waited already.
+  const deadline = performance.now() + (state === "08007" ? 0 : PATIENCE_MS);
+  for (;;) {
+    const answer = await askEach(receipt, pools).catch(() => undefined);
+    if (answer === "committed") return;
+    if (answer === "aborted") throw new TransactionAborted("the commit has aborted", { cause, isConflict: true });
+    if (isFinal(answer) || performance.now() >= deadline) throw new OutcomeUnknown(receipt, { cause });
+    await sleep(PAUSE_MS);
+  }
+}

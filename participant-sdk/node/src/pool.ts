@@ -1,0 +1,63 @@
+import type { Pool } from "pg";
+import { BlockClient } from "./block-client";
+import { type Database, databases, listenForErrors } from "./database";
+import { ignore } from "./errors";
+import { overlay } from "./overlay";
+import { currentBlock, refuseInBlock } from "./scope";
+
+/** Two wrappers of one pool would open two branches in one database. */
+const wrappers = new WeakMap<Pool, Pool>();
+
+/** Returns a pool whose statements belong to the surrounding block. Outside of a block, they run as before. */
+export function wrapPool(pool: Pool): Pool {
+  const known = wrappers.get(pool);
+  if (known) return known;
+
+  const database: Database = async () => {
+    const client = await pool.connect();
+    return { client, release: client.release };
+  };
+
+  const wrapper = overlay(pool, {
+    query(...parameters: unknown[]) {
+      const block = currentBlock();
+      const target = block ? new BlockClient(block, database) : pool;
+      return Reflect.apply(target.query, target, parameters);
+    },
+
+    connect(callback?: (error: unknown, client: unknown, release: () => void) => void) {
+      const block = currentBlock();
+      const taken = block ? Promise.resolve(new BlockClient(block, database)) : connectOutside(pool);
+      if (!callback) return taken;
+
+      taken.then(
+        (client) => callback(undefined, client, client.release),
+        (error) => callback(error, undefined, ignore),
+      );
+      return undefined;
+    },
+
+    end(...parameters: unknown[]) {
+      databases.delete(wrapper);
+      return Reflect.apply(pool.end, pool, parameters);
+    },
+  });
+
+  // A gateway closes idle connections at each deploy. The pool drops them, and reports that as an event.
+  pool.on("error", ignore);
+  wrappers.set(pool, wrapper).set(wrapper, wrapper);
+  databases.set(wrapper, database);
+  return wrapper;
+}
+
+async function connectOutside(pool: Pool) {
+  const client = await pool.connect();
+  listenForErrors(client);
+
+  return overlay(client, {
+    query(...parameters: unknown[]) {
+      refuseInBlock();
+      return Reflect.apply(client.query, client, parameters);
+    },
+  });
+}

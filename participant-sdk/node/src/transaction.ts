@@ -1,0 +1,179 @@
+// One run of a transaction: its branches, the order of its statements, and its commit.
+
+import { type Connection, connect, type Database } from "./database";
+import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
+import { recoverOutcome } from "./outcome";
+import { scopes } from "./scope";
+
+export const ISOLATION_LEVELS = ["read uncommitted", "read committed", "repeatable read", "serializable"] as const;
+export type Isolation = (typeof ISOLATION_LEVELS)[number];
+
+/** Bounds the wait for the first connection, before the gateway has told its own default. */
+const DEFAULT_TIMEOUT_MS = 30_000;
+
+export interface TransactionOptions {
+  /** Each run aborts after so many milliseconds. The default is the gateway's, usually 30 000. */
+  timeoutMs?: number | undefined;
+  /** What operators see, such as "checkout". */
+  name?: string | undefined;
+  /** The isolation level in each database. */
+  isolation?: Isolation | undefined;
+  /** The span under which the commit appears. The default is the active span of OpenTelemetry. */
+  traceparent?: string | undefined;
+}
+
+export class Transaction {
+  readonly options: TransactionOptions;
+  /** Whether the root is in a calling service. */
+  readonly isJoined: boolean;
+  /** The branches of called services. */
+  readonly enlisted: string[] = [];
+  context: string | undefined;
+  deadline: number;
+  /** Why the transaction cannot commit, even if the application has caught the error. */
+  failure: unknown;
+  wasAbortedByService = false;
+  /** The only branch that needs no `turn`, because no work elsewhere has ended since its last wait began. */
+  upToDate: Connection | undefined;
+
+  readonly #branches = new Map<Database, Connection>();
+  /** The error that has put a branch into the failed state. */
+  readonly #errors = new Map<Connection, unknown>();
+  #queue: Promise<unknown> = Promise.resolve();
+  #isClosed = false;
+
+  constructor(options: TransactionOptions, context?: string) {
+    if (options.isolation && !ISOLATION_LEVELS.includes(options.isolation)) {
+      throw new UsageError(`isolation must be one of: ${ISOLATION_LEVELS.join(", ")}`);
+    }
+    if (scopes.getStore()?.isInLocalTransaction?.()) {
+      throw new UsageError("a block cannot begin inside a transaction of one database: put atomic() around both");
+    }
+
+    this.options = options;
+    this.isJoined = context !== undefined;
+    this.context = context;
+    this.deadline = context ? deadlineOf(context) : performance.now() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+  }
+
+  get isEmpty(): boolean {
+    return this.#branches.size === 0 && this.enlisted.length === 0;
+  }
+
+  /** Prevents the commit, and returns the error. */
+  doom(error: unknown): unknown {
+    this.failure ??= error;
+    return error;
+  }
+
+  /** Throws if the transaction cannot commit, or if one of these branches is in the failed state. */
+  check(branches: Iterable<Connection> = []): void {
+    if (this.failure) throw new TransactionAborted("the transaction has aborted", { cause: this.failure });
+
+    for (const branch of branches) {
+      if (branch.status !== "E") continue;
+      throw new TransactionAborted("the block has aborted after a caught error", { cause: this.#errors.get(branch) });
+    }
+  }
+
+  /** Runs steps one after the other, so that no statement gets between another one and its wait or its savepoint. */
+  enqueue<T>(step: () => Promise<T>): Promise<T> {
+    const result = this.#queue.then(step);
+    this.#queue = result.catch(ignore);
+    return result;
+  }
+
+  /** Runs statements in the database's branch, after it has caught up. Call it in a step of the queue. */
+  async use<T>(database: Database, statements: (branch: Connection) => Promise<T>): Promise<T> {
+    const branch = this.#branches.get(database) ?? (await this.enter(database));
+    const hadFailed = branch.status === "E";
+
+    try {
+      if (this.upToDate !== branch) await this.#turn(branch);
+      return await statements(branch);
+    } catch (error) {
+      if (!hadFailed) this.#errors.set(branch, error);
+      if (isConflict(error) || branch.isBroken) this.doom(error);
+      throw error;
+    } finally {
+      if (branch.status === "I") this.doom(new UsageError("a statement has ended the transaction by hand"));
+    }
+  }
+
+  async #turn(branch: Connection): Promise<void> {
+    this.upToDate = branch;
+    try {
+      await branch.call("turn");
+    } catch (error) {
+      this.upToDate = undefined;
+      // 25P02 only repeats an earlier error, from which a nested block can still recover.
+      throw sqlState(error) === "25P02" ? error : this.doom(error);
+    }
+  }
+
+  async enter(database: Database): Promise<Connection> {
+    const { isolation } = this.options;
+    try {
+      const { connection } = await connect(database, this.deadline, async (branch) => {
+        await branch.query(isolation ? `BEGIN ISOLATION LEVEL ${isolation}` : "BEGIN");
+        this.upToDate = branch;
+        const context = await branch.call("enter", this.#enterOptions());
+        if (this.#isClosed) throw new UsageError("the block of this statement has ended");
+
+        if (!this.context) this.deadline = deadlineOf(context);
+        this.context ??= context;
+        this.#branches.set(database, branch);
+      });
+      return connection;
+    } catch (cause) {
+      if (!["3F000", "42883"].includes(sqlState(cause) ?? "")) throw this.doom(cause);
+      const problem = "the pool leads to PostgreSQL itself or to an old gateway, which lacks pactum.enter";
+      throw this.doom(new UsageError(problem, { cause }));
+    }
+  }
+
+  #enterOptions(): string {
+    const { timeoutMs, name, traceparent } = this.options;
+    const options = this.context ? { context: this.context } : { timeout_ms: timeoutMs, name, traceparent };
+
+    const query = new URLSearchParams();
+    for (const [key, value] of Object.entries(options)) {
+      if (value !== undefined) query.set(key, String(value));
+    }
+    return query.toString();
+  }
+
+  /** Commits, and returns the receipt. A called service only prepares, and returns its list of branches. */
+  async commit(): Promise<string> {
+    const branches = [...this.#branches.values()];
+    const root = this.isJoined ? undefined : branches[0];
+    this.check(branches);
+
+    let answer = this.enlisted.join(",");
+    for (const branch of branches.toReversed()) {
+      answer = await branch.call("finish", answer);
+      // A forgotten task may have tried a statement in the meantime.
+      this.check();
+
+      try {
+        await branch.query("COMMIT");
+      } catch (error) {
+        if (branch !== root) throw error;
+        await this.close();
+        await recoverOutcome(error, answer, [...this.#branches.keys()]);
+      }
+    }
+    return answer;
+  }
+
+  /** Rolls back what has not committed, and returns the connections to their pools. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.all([...this.#branches.values()].map((branch) => branch.release()));
+  }
+}
+
+/** The last field of a context is the number of milliseconds left. */
+function deadlineOf(context: string): number {
+  return performance.now() + Number(context.split("-").at(-1));
+}

@@ -1,0 +1,83 @@
+// One database, as each framework uses it.
+
+import { readFileSync } from "node:fs";
+import { sql } from "drizzle-orm";
+import { drizzle, type NodePgDatabase } from "drizzle-orm/node-postgres";
+import { integer, pgTable, serial } from "drizzle-orm/pg-core";
+import knex, { type Knex } from "knex";
+import { atomic, wrapDrizzle, wrapPool } from "pactum-pg";
+import { PactumClient } from "pactum-pg/knex";
+import pg from "pg";
+
+export interface Store {
+  handle: object;
+  write(n: number): PromiseLike<unknown>;
+  sql(text: string): PromiseLike<unknown>;
+  call(name: string, argument: string): Promise<string>;
+  transaction<T>(work: (inner: Store) => Promise<T>, isInBlock?: boolean): Promise<T>;
+}
+
+export const notes = pgTable("notes", { id: serial().primaryKey(), n: integer() });
+
+export function settings(database: string) {
+  const ssl = { ca: readFileSync(`${process.env.CERTIFICATE}`, "utf8") };
+  return { host: "127.0.0.1", port: Number(process.env.GATEWAY_PORT), user: "me", password: "secret", database, ssl };
+}
+
+export function openStore(variant: string, database: string, usesPackage: boolean): Store {
+  const connection = settings(database);
+  if (variant === "knex")
+    return knexStore(knex({ client: usesPackage ? PactumClient : "pg", connection, pool: { max: 8 } }));
+
+  const pool = new pg.Pool({ ...connection, max: 8 });
+  if (variant === "drizzle") return drizzleStore(usesPackage ? wrapDrizzle(drizzle(wrapPool(pool))) : drizzle(pool));
+  return pgStore(usesPackage ? wrapPool(pool) : pool);
+}
+
+function knexStore(db: Knex): Store {
+  return {
+    handle: db,
+    write: (n) => db("notes").insert({ n }),
+    sql: (text) => db.raw(text),
+    call: async (name, argument) => (await db.raw(`SELECT pactum.${name}(?) AS a`, [argument])).rows[0].a,
+    transaction: (work) => db.transaction((trx) => work(knexStore(trx))),
+  };
+}
+
+function drizzleStore(db: NodePgDatabase): Store {
+  return {
+    handle: db,
+    write: (n) => db.insert(notes).values({ n }),
+    sql: (text) => db.execute(text),
+    call: async (name, argument) =>
+      `${(await db.execute(sql`SELECT pactum.${sql.raw(name)}(${argument}) AS a`)).rows[0]?.a}`,
+    transaction: (work) => db.transaction((tx) => work(drizzleStore(tx))),
+  };
+}
+
+function pgStore(pool: pg.Pool, db: pg.Pool | pg.PoolClient = pool): Store {
+  return {
+    handle: pool,
+    write: (n) => db.query("INSERT INTO notes (n) VALUES ($1)", [n]),
+    sql: (text) => db.query(text),
+    call: async (name, argument) => (await db.query(`SELECT pactum.${name}($1) AS a`, [argument])).rows[0].a,
+
+    async transaction(work, isInBlock) {
+      const client = await pool.connect();
+      // node-postgres has no nested transactions of its own.
+      if (isInBlock) return atomic(() => work(pgStore(pool, client)));
+
+      try {
+        await client.query("BEGIN");
+        const result = await work(pgStore(pool, client));
+        await client.query("COMMIT");
+        return result;
+      } catch (error) {
+        await client.query("ROLLBACK");
+        throw error;
+      } finally {
+        client.release();
+      }
+    },
+  };
+}
