@@ -1,0 +1,186 @@
+package pactum
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+)
+
+// block is a call of Atomic or Join, or a Tx inside one. An inner block has a savepoint in each database
+// that it has used.
+type block struct {
+	transaction *transaction
+	parent      *block
+	savepoint   string
+	failure     error
+	hasEnded    bool
+	hasEnlisted bool
+	unfinished  int // Its statements, calls and inner blocks that have not ended.
+
+	// Steps are statements, calls and hooks, also those of inner blocks. If the transaction has taken more
+	// steps than these two counts, other code has worked during this block.
+	steps, stepsBefore int
+}
+
+func (b *block) run(ctx context.Context, work func(context.Context) error) error {
+	// After a panic or runtime.Goexit, only this call ends the block.
+	defer b.end(errRollback)
+	return b.end(work(context.WithValue(ctx, contextKey{}, b)))
+}
+
+func (b *block) nest(isolation sql.IsolationLevel) (*block, error) {
+	t := b.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if err := b.refusal(); err != nil {
+		return nil, err
+	}
+	if isolation > max(t.isolation, sql.LevelReadCommitted) {
+		return nil, errNestedMode
+	}
+	b.unfinished++
+	t.savepoints++
+	name := fmt.Sprint("pactum_", t.savepoints)
+	return &block{transaction: t, parent: b, savepoint: name, stepsBefore: t.outermost.steps}, nil
+}
+
+// refusal returns the reason why the block takes no more work, or nil.
+func (b *block) refusal() error {
+	for ; b != nil; b = b.parent {
+		if b.hasEnded {
+			return ErrBlockEnded
+		}
+		if b.failure != nil {
+			return b.failure
+		}
+	}
+	return nil
+}
+
+// fail keeps the block from committing, and returns its first failure.
+func (b *block) fail(cause error) error {
+	if b.failure == nil {
+		aborted, ok := cause.(*AbortedError)
+		if !ok {
+			aborted = &AbortedError{Cause: cause, Conflict: isConflict(cause)}
+		}
+		b.failure = aborted
+	}
+	return b.failure
+}
+
+func (b *block) countStep() {
+	for ; b != nil; b = b.parent {
+		b.steps++
+	}
+}
+
+func (b *block) isWithin(outer *block) bool {
+	return b != nil && (b == outer || b.parent.isWithin(outer))
+}
+
+// end keeps the block's work if err is nil and nothing has failed. Otherwise it rolls back, and says why.
+func (b *block) end(err error) error {
+	t := b.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if b.hasEnded {
+		return ErrBlockEnded
+	}
+	if b.unfinished > 0 {
+		t.fail(errUnfinished)
+	}
+	err = cmp.Or(err, b.refusal())
+	b.hasEnded = true
+
+	ctx, cancel := t.bounded(t.ctx)
+	defer cancel()
+	if b.parent == nil {
+		defer t.close()
+		if err != nil {
+			return err
+		}
+		return t.commit(ctx)
+	}
+
+	b.parent.unfinished--
+	b.parent.hasEnlisted = b.parent.hasEnlisted || b.hasEnlisted
+	if err == nil && slices.ContainsFunc(t.branches, b.hasFailedIn) {
+		err = b.fail(errSwallowed)
+	}
+	if err != nil && b.parent.refusal() == nil {
+		b.rollBack(ctx)
+	}
+	if b.parent.refusal() == nil {
+		t.releaseSavepoints(ctx)
+	}
+	return cmp.Or(err, b.parent.refusal())
+}
+
+// cancel is the Rollback of a Tx. If it cannot undo the work, the enclosing block reports that.
+func (b *block) cancel() error {
+	if err := b.end(errRollback); err != errRollback {
+		return err
+	}
+	return nil
+}
+
+func (b *block) hasFailedIn(br *branch) bool {
+	return br.running == nil && slices.Contains(br.savepoints, b) && br.conn.status() == statusFailed
+}
+
+func (b *block) setSavepoints(ctx context.Context, br *branch) error {
+	if b.parent == nil || slices.Contains(br.savepoints, b) {
+		return nil
+	}
+	if err := b.parent.setSavepoints(ctx, br); err != nil {
+		return err
+	}
+	br.savepoints = append(br.savepoints, b)
+	return br.conn.exec(ctx, "SAVEPOINT "+b.savepoint)
+}
+
+func (b *block) rollBack(ctx context.Context) {
+	t := b.transaction
+	if b.hasEnlisted {
+		t.fail(errCallUndone)
+		return
+	}
+	// The other work may belong to this block, or to a goroutine that relies on it. So neither keeping it
+	// nor undoing it is safe.
+	if t.outermost.steps != b.stepsBefore+b.steps {
+		b.parent.fail(errOverlap)
+		return
+	}
+
+	t.hooks = slices.DeleteFunc(t.hooks, func(h hook) bool { return h.block.isWithin(b) })
+	for _, br := range t.branches {
+		if i := slices.Index(br.savepoints, b); i >= 0 {
+			br.savepoints = br.savepoints[:i+1]
+			if err := br.conn.exec(ctx, "ROLLBACK TO SAVEPOINT "+b.savepoint); err != nil {
+				t.fail(err)
+			}
+		}
+	}
+}
+
+// releaseSavepoints keeps a savepoint while a later one is in use, since RELEASE would remove both.
+func (t *transaction) releaseSavepoints(ctx context.Context) {
+	for _, br := range t.branches {
+		kept := len(br.savepoints)
+		for kept > 0 && br.savepoints[kept-1].hasEnded {
+			kept--
+		}
+		if kept == len(br.savepoints) || br.running != nil {
+			continue
+		}
+		if err := br.conn.exec(ctx, "RELEASE SAVEPOINT "+br.savepoints[kept].savepoint); err != nil {
+			t.fail(err)
+		}
+		br.savepoints = br.savepoints[:kept]
+	}
+}

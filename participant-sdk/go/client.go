@@ -1,0 +1,106 @@
+// Package pactum commits changes to several PostgreSQL databases together, through Pactum's gateway.
+//
+// [Client.SQL] and [Client.Pool] make a handle for each of the application's pools. [Client.Atomic] runs a
+// function, called a block, in one transaction. The handles find that transaction in the context.
+package pactum
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"time"
+)
+
+// Version is the release of Pactum that this module belongs to.
+const Version = "0.3.0"
+
+// Client knows an application's pools. Its zero value is ready for use. Once it has made all its handles,
+// it is safe for concurrent use.
+type Client struct {
+	// Traceparent, if set, returns the W3C traceparent of the context's current span.
+	Traceparent func(context.Context) string
+
+	pools   []pool
+	handles []any
+}
+
+// Atomic runs work in one transaction, which commits if work returns nil. After a conflict, work runs again.
+// Any error other than an [OutcomeUnknownError] means that nothing has committed.
+//
+// Inside another block, Atomic is a savepoint in all databases, and the outer block's options apply.
+func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, options ...Option) error {
+	settings := c.settings(ctx, options)
+	if outer := blockOf(ctx); outer != nil {
+		inner, err := outer.nest(settings.isolation)
+		if err != nil {
+			return err
+		}
+		return inner.run(ctx, work)
+	}
+
+	pauseLimit := 10 * time.Millisecond
+	for attempt := 0; ; attempt++ {
+		t := &transaction{client: c, settings: settings}
+		err := t.run(ctx, work)
+		if t.lostAnswer != nil {
+			err = t.resolve(context.WithoutCancel(ctx))
+		}
+		if err == nil {
+			for _, hook := range t.hooks {
+				runHook(ctx, hook.run)
+			}
+			return nil
+		}
+		if attempt >= settings.retries || !t.hadConflict(err) {
+			return err
+		}
+
+		select {
+		case <-ctx.Done():
+			return errors.Join(err, ctx.Err())
+		case <-time.After(rand.N(pauseLimit)):
+			pauseLimit = min(2*pauseLimit, time.Second)
+		}
+	}
+}
+
+type hook struct {
+	block *block
+	run   func(context.Context) error
+}
+
+// AfterCommit runs a function once the context's transaction has committed. The function gets a [Local]
+// context, and its error or panic is logged with slog. In a called service, AfterCommit fails the transaction.
+func AfterCommit(ctx context.Context, run func(context.Context) error) error {
+	b := blockOf(ctx)
+	if b == nil {
+		return ErrNoBlock
+	}
+	t := b.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if err := b.refusal(); err != nil {
+		return err
+	}
+	if t.isJoined {
+		return t.fail(errHookInService)
+	}
+	b.countStep()
+	t.hooks = append(t.hooks, hook{b, run})
+	return nil
+}
+
+func runHook(ctx context.Context, run func(context.Context) error) {
+	defer func() {
+		if value := recover(); value != nil {
+			slog.ErrorContext(ctx, "pactum: a hook panicked after the commit", "panic", value)
+		}
+	}()
+
+	// The rows have committed, so the hook is due even if the request was cancelled.
+	if err := run(Local(context.WithoutCancel(ctx))); err != nil {
+		slog.ErrorContext(ctx, "pactum: a hook failed after the commit", "error", err)
+	}
+}

@@ -1,0 +1,88 @@
+package pactum
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
+var (
+	// ErrNoBlock refuses work that would commit alone because a context was forgotten.
+	ErrNoBlock = errors.New("pactum: pass the block's context, or pactum.Local(ctx) to work outside of a block")
+	// ErrBlockEnded refuses work that comes after the end of its block.
+	ErrBlockEnded = errors.New("pactum: the block has ended")
+	// ErrInvalidContext refuses a request to a called service.
+	ErrInvalidContext = errors.New("pactum: the header pactum-context is missing or invalid")
+
+	errOuterContext = fmt.Errorf("%w: a running block began with this Local context", ErrNoBlock)
+	errNoPool       = errors.New("pactum: the database must be a handle from this client's SQL or Pool")
+	errNestedKey    = errors.New("pactum: only the outermost block can have an idempotency key")
+	errNestedJoin   = errors.New("pactum: a block cannot join another transaction")
+	errNestedMode   = errors.New("pactum: a transaction in a block cannot change the isolation level or mode")
+)
+
+// The causes of an AbortedError.
+var (
+	errHookInService = errors.New("a called service cannot have hooks: write to the outbox instead")
+	errForeignTx     = errors.New("the block used a Tx that began outside of it: begin the Tx in the block")
+	errUnfinished    = errors.New("a block ended before its statements, rows, calls or inner transactions did")
+	errBranchEnded   = errors.New("a connection was lost, or its transaction was ended by hand")
+	errSwallowed     = errors.New("a statement failed, and its error was ignored")
+	errCallUndone    = errors.New("no rollback to a savepoint can undo the work of a called service")
+	errNotJoined     = errors.New("a called service has not joined, and may have committed alone")
+	errRedirect      = errors.New("a transaction does not follow redirects")
+	errOverlap       = errors.New("the rollback of a Tx or nested block enclosed work that was not its own: " +
+		"put all that work into one nested Atomic, and use its context")
+)
+
+// errRollback ends a block that has no error of its own to report.
+var errRollback = errors.New("pactum: rolled back")
+
+// AbortedError means that the block cannot commit, even if it ignores this error.
+type AbortedError struct {
+	Cause error
+	// Conflict is true if another run may succeed.
+	Conflict bool
+}
+
+func (e *AbortedError) Error() string { return fmt.Sprint("pactum: aborted: ", e.Cause) }
+func (e *AbortedError) Unwrap() error { return e.Cause }
+
+// OutcomeUnknownError means that the transaction may have committed. Pass Receipt to [Client.Outcome].
+//
+// It does not unwrap to Cause, so that code which retries after connection errors cannot repeat the work.
+type OutcomeUnknownError struct {
+	Receipt string
+	Cause   error
+}
+
+func (e *OutcomeUnknownError) Error() string {
+	return fmt.Sprintf("pactum: the transaction with the receipt %s may have committed: %v", e.Receipt, e.Cause)
+}
+
+// KeyReusedError means that an idempotency key was used for another request. Nothing has changed.
+type KeyReusedError struct{ Scope, Key string }
+
+func (e *KeyReusedError) Error() string {
+	return fmt.Sprintf("pactum: the idempotency key %q was used for another request", e.Key)
+}
+
+// hasState reports whether the error's SQLSTATE begins with one of these codes or classes.
+func hasState(err error, prefixes ...string) bool {
+	var reported interface{ SQLState() string }
+	for _, prefix := range prefixes {
+		if errors.As(err, &reported) && strings.HasPrefix(reported.SQLState(), prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+func isDisconnect(err error) bool {
+	return err != nil && (!hasState(err, "") || hasState(err, "08", "57P01"))
+}
+
+func isConflict(err error) bool {
+	var aborted *AbortedError
+	return hasState(err, "40001", "40P01") || errors.As(err, &aborted) && aborted.Conflict
+}

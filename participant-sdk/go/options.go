@@ -1,0 +1,43 @@
+package pactum
+
+import (
+	"context"
+	"database/sql"
+	"time"
+)
+
+// Option configures a transaction.
+type Option func(*settings)
+
+type settings struct {
+	timeout           time.Duration
+	retries           int
+	isolation         sql.IsolationLevel
+	name, traceparent string
+}
+
+// WithTimeout limits each run of the block. The default is the gateway's, usually 30 seconds.
+func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.timeout = timeout } }
+
+// WithName sets the name that operators see, such as "checkout".
+func WithName(name string) Option { return func(s *settings) { s.name = name } }
+
+// WithRetries sets how often the block may run again after a conflict. The default is 10.
+func WithRetries(retries int) Option { return func(s *settings) { s.retries = retries } }
+
+// WithIsolation sets the isolation level in all databases.
+func WithIsolation(level sql.IsolationLevel) Option { return func(s *settings) { s.isolation = level } }
+
+// WithTraceparent sets the span under which the commit appears in a trace.
+func WithTraceparent(span string) Option { return func(s *settings) { s.traceparent = span } }
+
+func (c *Client) settings(ctx context.Context, options []Option) settings {
+	s := settings{retries: 10}
+	if c.Traceparent != nil {
+		s.traceparent = c.Traceparent(ctx)
+	}
+	for _, option := range options {
+		option(&s)
+	}
+	return s
+}

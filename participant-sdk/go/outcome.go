@@ -1,0 +1,66 @@
+package pactum
+
+import (
+	"context"
+	"time"
+)
+
+// Outcome is what the gateway knows about a transaction. docs/gateway.md lists further, rare values.
+type Outcome string
+
+// After Pending or Unknown, ask again.
+const (
+	Committed Outcome = "committed"
+	Aborted   Outcome = "aborted"
+	Pending   Outcome = "pending"
+	Unknown   Outcome = "unknown"
+)
+
+func (o Outcome) isFinal() bool { return o != Pending && o != Unknown }
+
+// Outcome asks with the receipt of an [OutcomeUnknownError], at most once through each pool.
+func (c *Client) Outcome(ctx context.Context, receipt string) (Outcome, error) {
+	outcome, failure := Unknown, errNoPool
+	for _, p := range c.pools {
+		if answer, err := ask(ctx, p, receipt); err == nil {
+			outcome, failure = answer, nil
+		} else if failure != nil {
+			failure = err
+		}
+		if outcome.isFinal() {
+			break
+		}
+	}
+	return outcome, failure
+}
+
+func ask(ctx context.Context, p pool, receipt string) (Outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+
+	var answer string
+	conn, err := connect(ctx, p, func(conn connection) (err error) {
+		answer, err = conn.text(ctx, "SELECT pactum.outcome($1)", receipt)
+		return err
+	})
+	if err == nil {
+		conn.release()
+	}
+	return Outcome(answer), err
+}
+
+// resolve finds the result of a COMMIT whose answer was lost.
+func (t *transaction) resolve(ctx context.Context) error {
+	gatewayHasWaited := hasState(t.lostAnswer, "08007")
+	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		// An error comes with Unknown, and is a reason to ask again.
+		switch outcome, _ := t.client.Outcome(ctx, t.finished); {
+		case outcome == Committed:
+			return nil
+		case outcome == Aborted:
+			return &AbortedError{Cause: t.lostAnswer, Conflict: true}
+		case outcome.isFinal() || gatewayHasWaited || time.Since(began) > cleanupTimeout:
+			return &OutcomeUnknownError{Receipt: t.finished, Cause: t.lostAnswer}
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package pactum
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// pgxRouter sends the statements of a Pool, or of its Tx, to their block's branch.
+type pgxRouter struct {
+	binding
+	pool    pgxPool
+	outside pgxTarget
+}
+
+type pgxTarget interface {
+	Begin(context.Context) (pgx.Tx, error)
+	Exec(context.Context, string, ...any) (pgconn.CommandTag, error)
+	Query(context.Context, string, ...any) (pgx.Rows, error)
+	QueryRow(context.Context, string, ...any) pgx.Row
+	SendBatch(context.Context, *pgx.Batch) pgx.BatchResults
+	CopyFrom(context.Context, pgx.Identifier, []string, pgx.CopyFromSource) (int64, error)
+}
+
+func (r *pgxRouter) start(ctx context.Context) (context.Context, pgxTarget, *statement, error) {
+	b, err := r.route(ctx)
+	if b == nil {
+		return ctx, r.outside, nil, err
+	}
+	s, err := b.start(ctx, r.pool)
+	if err != nil {
+		return ctx, nil, nil, err
+	}
+	return s.ctx, s.branch.conn.(pgxConnection).conn, s, nil
+}
+
+// Exec runs a statement.
+func (r *pgxRouter) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
+	ctx, target, s, err := r.start(ctx)
+	if err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	tag, err := target.Exec(ctx, query, args...)
+	return tag, s.end(err)
+}
+
+// Query runs a query. The block's next statement in this database waits until the rows are read or closed.
+func (r *pgxRouter) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
+	ctx, target, s, err := r.start(ctx)
+	if err != nil {
+		return refusedRows{err: err}, err
+	}
+	rows, err := target.Query(ctx, query, args...)
+	if err != nil {
+		return rows, s.end(err)
+	}
+	return pgxRows{rows, s}, nil
+}
+
+// QueryRow runs a query, which ends with the row's Scan.
+func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
+	ctx, target, s, err := r.start(ctx)
+	if err != nil {
+		return refusedRows{err: err}
+	}
+	return pgxRow{target.QueryRow(ctx, query, args...), s}
+}
+
+// SendBatch sends a batch, which ends when its results are closed.
+func (r *pgxRouter) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
+	ctx, target, s, err := r.start(ctx)
+	if err != nil {
+		return refusedBatch{err: err}
+	}
+	return &pgxBatch{BatchResults: target.SendBatch(ctx, batch), statement: s}
+}
+
+// CopyFrom inserts rows with COPY.
+func (r *pgxRouter) CopyFrom(
+	ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource,
+) (int64, error) {
+	ctx, target, s, err := r.start(ctx)
+	if err != nil {
+		return 0, err
+	}
+	count, err := target.CopyFrom(ctx, table, columns, rows)
+	return count, s.end(err)
+}
+
+// Begin begins a transaction in this database. In a block, that is a savepoint.
+func (r *pgxRouter) Begin(ctx context.Context) (pgx.Tx, error) {
+	return r.begin(ctx, pgx.TxOptions{}, r.outside.Begin)
+}
+
+var strictLevels = map[pgx.TxIsoLevel]sql.IsolationLevel{
+	pgx.RepeatableRead: sql.LevelRepeatableRead,
+	pgx.Serializable:   sql.LevelSerializable,
+}
+
+func (r *pgxRouter) begin(
+	ctx context.Context, options pgx.TxOptions, beginLocal func(context.Context) (pgx.Tx, error),
+) (pgx.Tx, error) {
+	tx := &pgxTx{pgxRouter: *r}
+	b, err := r.route(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case b == nil:
+		tx.localTx, err = beginLocal(ctx)
+		tx.outside, tx.isLocalTx = tx.localTx, true
+	case options.AccessMode == pgx.ReadOnly || options.BeginQuery != "" || options.CommitQuery != "":
+		err = errNestedMode
+	default:
+		tx.block, err = b.nest(strictLevels[options.IsoLevel])
+	}
+	if err != nil {
+		return nil, err
+	}
+	return tx, nil
+}
+
+type pgxTx struct {
+	pgxRouter
+	localTx pgx.Tx
+}
+
+func (tx *pgxTx) Commit(ctx context.Context) error {
+	if tx.isLocalTx {
+		return tx.localTx.Commit(ctx)
+	}
+	return asTxError(tx.block.end(ctx.Err()))
+}
+
+func (tx *pgxTx) Rollback(ctx context.Context) error {
+	if tx.isLocalTx {
+		return tx.localTx.Rollback(ctx)
+	}
+	return asTxError(tx.block.cancel())
+}
+
+// asTxError returns the error that callers expect from a deferred Rollback after a Commit.
+func asTxError(err error) error {
+	if err == ErrBlockEnded {
+		return pgx.ErrTxClosed
+	}
+	return err
+}
+
+func (tx *pgxTx) Prepare(ctx context.Context, name, query string) (*pgconn.StatementDescription, error) {
+	if tx.isLocalTx {
+		return tx.localTx.Prepare(ctx, name, query)
+	}
+	ctx, target, s, err := tx.start(ctx)
+	if err != nil {
+		return nil, err
+	}
+	description, err := target.(*pgx.Conn).Prepare(ctx, name, query)
+	return description, s.end(err)
+}
+
+func (tx *pgxTx) Conn() *pgx.Conn                { return tx.mustBeLocal().Conn() }
+func (tx *pgxTx) LargeObjects() pgx.LargeObjects { return tx.mustBeLocal().LargeObjects() }
+
+func (tx *pgxTx) mustBeLocal() pgx.Tx {
+	if !tx.isLocalTx {
+		panic("pactum: Conn and LargeObjects would bypass the block: use the other methods of the Tx")
+	}
+	return tx.localTx
+}

@@ -1,0 +1,117 @@
+package pactum
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+)
+
+const (
+	contextHeader  = "pactum-context"
+	enlistedHeader = "pactum-enlisted"
+	abortedHeader  = "pactum-aborted"
+	traceHeader    = "traceparent"
+)
+
+// Reply is a service's response, in any transport.
+type Reply struct {
+	Header http.Header
+	// Refused means that the service has reported an error, as with an HTTP status of 400 or more.
+	Refused bool
+}
+
+// Call lets a service take part in the context's block, for transports other than [Transport]. It adds
+// Pactum's headers to request and then runs send, which returns an error only if there was no response.
+func Call(ctx context.Context, request http.Header, send func() (Reply, error)) error {
+	b := blockOf(ctx)
+	if b == nil {
+		return ErrNoBlock
+	}
+	if err := b.startCall(ctx, request); err != nil {
+		return err
+	}
+	return b.endCall(send())
+}
+
+func (b *block) startCall(ctx context.Context, request http.Header) error {
+	t := b.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if err := b.refusal(); err != nil {
+		return err
+	}
+	if t.id == "" {
+		if err := t.enterFirst(ctx); err != nil {
+			return err
+		}
+	}
+	b.unfinished++
+	b.countStep()
+
+	request.Set(contextHeader, t.contextText())
+	if request.Get(traceHeader) == "" && t.traceparent != "" {
+		request.Set(traceHeader, t.traceparent)
+	}
+	return nil
+}
+
+func (b *block) endCall(reply Reply, err error) error {
+	t := b.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	b.unfinished--
+	t.requireTurns(nil)
+	aborted := reply.Header.Get(abortedHeader)
+	switch {
+	case t.outermost.hasEnded:
+		return ErrBlockEnded
+	case aborted != "":
+		t.abortSent = cmp.Or(t.abortSent, aborted)
+		kind, _, _ := strings.Cut(aborted, ";")
+		cause := fmt.Errorf("a called service answered %q", aborted)
+		return t.fail(&AbortedError{Cause: cause, Conflict: kind == "conflict"})
+	case err != nil:
+		return err
+	case reply.Header.Get(enlistedHeader) != "":
+		b.hasEnlisted = true
+		t.enlisted = append(t.enlisted, reply.Header.Values(enlistedHeader)...)
+	case !reply.Refused:
+		return t.fail(errNotJoined)
+	}
+	return nil
+}
+
+// Join runs work once in a caller's transaction, for transports other than [Client.Middleware]. It adds
+// Pactum's headers to response, which the caller needs also after an error. Respond only after Join returns.
+func (c *Client) Join(
+	ctx context.Context, request, response http.Header, work func(context.Context) error, options ...Option,
+) (err error) {
+	if InBlock(ctx) {
+		return errNestedJoin
+	}
+	t := &transaction{client: c, settings: c.settings(ctx, options), isJoined: true}
+	t.traceparent = cmp.Or(t.traceparent, request.Get(traceHeader))
+	if err := t.adopt(strings.Join(request.Values(contextHeader), ",")); err != nil {
+		return err
+	}
+
+	// The caller must learn of a conflict even if the handler has turned it into a panic.
+	defer func() {
+		aborted := t.abortSent
+		if aborted == "" && t.hadConflict(err) {
+			aborted = "conflict; a deadlock or a serialization failure"
+		}
+		if aborted != "" {
+			response.Set(abortedHeader, aborted)
+			response.Set(enlistedHeader, "too-many")
+		}
+	}()
+	if err = t.run(ctx, work); err == nil {
+		response.Set(enlistedHeader, t.finished)
+	}
+	return err
+}

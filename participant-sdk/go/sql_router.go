@@ -1,0 +1,169 @@
+package pactum
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+)
+
+// sqlRouter is what database/sql takes for a connection of a handle. Because it routes at this level, an
+// sql.Stmt or sql.Tx cannot bypass the block, and libraries get the *sql.DB that they ask for.
+type sqlRouter struct {
+	binding
+	pool     sqlPool
+	borrowed *sql.Conn
+	localTx  *sql.Tx
+}
+
+type sqlTarget interface {
+	ExecContext(context.Context, string, ...any) (sql.Result, error)
+	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
+}
+
+// IsValid makes database/sql close the router after each use, which returns a borrowed connection.
+func (r *sqlRouter) IsValid() bool { return false }
+
+// CheckNamedValue leaves the conversion of arguments to the real driver.
+func (r *sqlRouter) CheckNamedValue(*driver.NamedValue) error { return nil }
+
+func (r *sqlRouter) Prepare(query string) (driver.Stmt, error) { return sqlStmt{r, query}, nil }
+func (r *sqlRouter) Begin() (driver.Tx, error)                 { return nil, ErrNoBlock }
+
+func (r *sqlRouter) Ping(ctx context.Context) error {
+	return r.borrow(ctx, func() error { return r.borrowed.PingContext(ctx) })
+}
+
+func (r *sqlRouter) Close() error {
+	if r.borrowed == nil {
+		return nil
+	}
+	return r.borrowed.Close()
+}
+
+// borrow keeps one connection for work outside of blocks, so that an sql.Conn stays one session.
+func (r *sqlRouter) borrow(ctx context.Context, use func() error) (err error) {
+	if r.borrowed != nil {
+		return use()
+	}
+	for range r.pool.size() + 1 {
+		if r.borrowed, err = r.pool.Conn(ctx); err != nil {
+			break
+		}
+		if err = use(); !errors.Is(err, driver.ErrBadConn) {
+			break
+		}
+		r.borrowed.Close()
+	}
+	return err
+}
+
+func (r *sqlRouter) send(ctx context.Context, use func(context.Context, sqlTarget) error) (*statement, error) {
+	b, err := r.route(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.isLocalTx:
+		return nil, use(ctx, r.localTx)
+	case b == nil:
+		return nil, r.borrow(ctx, func() error { return use(ctx, r.borrowed) })
+	}
+
+	s, err := b.start(ctx, r.pool)
+	if err != nil {
+		return nil, err
+	}
+	c := s.branch.conn.(*sqlConnection)
+	c.inUse.Lock()
+	defer c.inUse.Unlock()
+	return s, use(s.ctx, c.conn)
+}
+
+func (r *sqlRouter) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	var result sql.Result
+	s, err := r.send(ctx, func(ctx context.Context, target sqlTarget) (err error) {
+		result, err = target.ExecContext(ctx, query, arguments(args)...)
+		return err
+	})
+	return result, s.end(err)
+}
+
+func (r *sqlRouter) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	rows := new(sqlRows)
+	s, err := r.send(ctx, func(ctx context.Context, target sqlTarget) (err error) {
+		if rows.rows, err = target.QueryContext(ctx, query, arguments(args)...); err == nil {
+			rows.types, err = rows.rows.ColumnTypes()
+		}
+		return err
+	})
+	if err != nil {
+		return nil, s.end(err)
+	}
+	rows.statement = s
+	return rows, nil
+}
+
+func arguments(values []driver.NamedValue) []any {
+	args := make([]any, len(values))
+	for i, value := range values {
+		args[i] = sql.Named(value.Name, value.Value)
+	}
+	return args
+}
+
+func (r *sqlRouter) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
+	level := sql.IsolationLevel(options.Isolation)
+	b, err := r.route(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case b == nil:
+		err = r.borrow(ctx, func() (err error) {
+			r.localTx, err = r.borrowed.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: options.ReadOnly})
+			return err
+		})
+		r.isLocalTx = err == nil
+	case options.ReadOnly:
+		err = errNestedMode
+	default:
+		r.block, err = b.nest(level)
+	}
+	return r, err
+}
+
+func (r *sqlRouter) Commit() error {
+	defer r.unbind()
+	if r.isLocalTx {
+		return r.localTx.Commit()
+	}
+	return r.block.end(nil)
+}
+
+func (r *sqlRouter) Rollback() error {
+	defer r.unbind()
+	if r.isLocalTx {
+		return r.localTx.Rollback()
+	}
+	return r.block.cancel()
+}
+
+func (r *sqlRouter) unbind() { r.binding = binding{} }
+
+// sqlStmt keeps only the text, since each use may go to another connection. pgx prepares and caches it there.
+type sqlStmt struct {
+	router *sqlRouter
+	query  string
+}
+
+func (s sqlStmt) Close() error                               { return nil }
+func (s sqlStmt) NumInput() int                              { return -1 }
+func (s sqlStmt) Exec([]driver.Value) (driver.Result, error) { return nil, ErrNoBlock }
+func (s sqlStmt) Query([]driver.Value) (driver.Rows, error)  { return nil, ErrNoBlock }
+
+func (s sqlStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	return s.router.ExecContext(ctx, s.query, args)
+}
+
+func (s sqlStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	return s.router.QueryContext(ctx, s.query, args)
+}

@@ -1,0 +1,115 @@
+package pactum
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// branch is a transaction's connection to one database.
+type branch struct {
+	pool       pool
+	conn       connection
+	running    *statement
+	needsTurn  bool
+	savepoints []*block
+}
+
+// statement has a branch's connection to itself until its results are read.
+type statement struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	block  *block
+	branch *branch
+	ended  chan struct{}
+}
+
+// start makes a database ready for one of the application's statements.
+func (b *block) start(ctx context.Context, p pool) (*statement, error) {
+	t := b.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if err := b.refusal(); err != nil {
+		return nil, err
+	}
+	br, err := t.branchIn(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+
+	b.unfinished++
+	s := &statement{block: b, branch: br, ended: make(chan struct{})}
+	s.ctx, s.cancel = t.bounded(ctx)
+	if err := s.prepare(); err != nil {
+		s.cancel()
+		return nil, t.fail(err)
+	}
+	b.countStep()
+	br.running = s
+	return s, nil
+}
+
+func (s *statement) prepare() error {
+	t, br := s.block.transaction, s.branch
+	for br.running != nil {
+		ended := br.running.ended
+		t.mu.Unlock()
+		select {
+		case <-ended:
+		case <-s.ctx.Done():
+		}
+		t.mu.Lock()
+
+		if err := s.block.refusal(); err != nil {
+			return err
+		}
+		if err := s.ctx.Err(); err != nil {
+			return fmt.Errorf("an earlier statement in this database runs, or has open rows: %w", err)
+		}
+	}
+
+	status := br.conn.status()
+	if status == statusIdle {
+		return errBranchEnded
+	}
+
+	// Open rows elsewhere may have brought new locks. If the driver hides its status, only the gateway can
+	// tell that the branch was rolled back by hand.
+	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool { return other.running != nil })
+	if br.needsTurn || othersRun || status == statusUnknown {
+		if _, err := br.conn.text(s.ctx, "SELECT pactum.turn()"); err != nil {
+			return err
+		}
+		br.needsTurn = false
+	}
+	return s.block.setSavepoints(s.ctx, br)
+}
+
+// end frees the connection, and returns its argument. It may be called twice, and on nil outside of a block.
+func (s *statement) end(err error) error {
+	if s == nil {
+		return err
+	}
+	t := s.block.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if s.branch.running == s {
+		s.branch.running = nil
+		s.block.unfinished--
+		s.cancel()
+		close(s.ended)
+		t.requireTurns(s.branch)
+		if isConflict(err) {
+			t.fail(err)
+		}
+	}
+	return err
+}
+
+func (t *transaction) requireTurns(except *branch) {
+	for _, br := range t.branches {
+		br.needsTurn = br.needsTurn || br != except
+	}
+}

@@ -1,0 +1,201 @@
+package pactum
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// firstWait limits a block without a timeout until the gateway has told its default.
+const firstWait = 30 * time.Second
+
+// contextForm matches a transaction's id, and its milliseconds left.
+var contextForm = regexp.MustCompile(`^([0-9a-f]{32}-[0-9a-f]{32})-([0-9]{1,7})$`)
+
+// transaction is one run of an outermost block.
+type transaction struct {
+	settings
+	client   *Client
+	isJoined bool
+
+	// mu guards the fields below, and all blocks and branches. It is held during the client's own
+	// statements, but not during those of the application.
+	mu         sync.Mutex
+	ctx        context.Context
+	id         string
+	deadline   time.Time
+	outermost  *block
+	branches   []*branch // The first is the root, unless the transaction is joined.
+	hooks      []hook
+	enlisted   []string
+	savepoints int
+	abortSent  string // The header pactum-aborted of a called service.
+	finished   string // The answer of the last finish: the receipt, or a joined transaction's branches.
+	lostAnswer error
+}
+
+func (t *transaction) run(ctx context.Context, work func(context.Context) error) error {
+	if marker, ok := ctx.Value(contextKey{}).(*local); ok {
+		marker.openBlocks.Add(1)
+		defer marker.openBlocks.Add(-1)
+	}
+	if !t.isJoined && t.timeout != 0 {
+		t.deadline = time.Now().Add(t.timeout)
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	t.ctx, t.outermost = ctx, &block{transaction: t}
+	return t.outermost.run(ctx, work)
+}
+
+// bounded ends a wait at the transaction's timeout.
+func (t *transaction) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithDeadline(ctx, cmp.Or(t.deadline, time.Now().Add(firstWait)))
+}
+
+func (t *transaction) fail(cause error) error { return t.outermost.fail(cause) }
+
+func (t *transaction) lockAndFail(cause error) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.fail(cause)
+}
+
+// hadConflict also finds a conflict that the block has replaced with an error of its own.
+func (t *transaction) hadConflict(err error) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return isConflict(err) || isConflict(t.outermost.failure)
+}
+
+func (t *transaction) adopt(text string) error {
+	fields := contextForm.FindStringSubmatch(text)
+	if fields == nil {
+		return ErrInvalidContext
+	}
+	left, err := time.ParseDuration(fields[2] + "ms")
+	t.id, t.deadline = fields[1], cmp.Or(t.deadline, time.Now().Add(left))
+	return err
+}
+
+func (t *transaction) contextText() string {
+	return fmt.Sprintf("%s-%d", t.id, max(1, time.Until(t.deadline).Milliseconds()))
+}
+
+func (t *transaction) enterOptions() string {
+	if t.id != "" {
+		return "context=" + t.contextText()
+	}
+	options := url.Values{"traceparent": {t.traceparent}}
+	if t.name != "" {
+		options.Set("name", t.name)
+	}
+	if t.timeout != 0 {
+		options.Set("timeout_ms", strconv.FormatInt(t.timeout.Milliseconds(), 10))
+	}
+	return options.Encode()
+}
+
+// branchIn returns the pool's branch, and opens it at the first use.
+func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
+	for _, open := range t.branches {
+		if open.pool == p {
+			return open, nil
+		}
+	}
+	ctx, cancel := t.bounded(ctx)
+	defer cancel()
+
+	begin := "BEGIN"
+	if t.isolation != sql.LevelDefault {
+		begin += " ISOLATION LEVEL " + t.isolation.String()
+	}
+	conn, err := connect(ctx, p, func(conn connection) error {
+		if err := conn.exec(ctx, begin); err != nil {
+			return err
+		}
+		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
+		if err != nil || t.id != "" {
+			return err
+		}
+		return t.adopt(text)
+	})
+	if hasState(err, "3F000", "42883") {
+		err = fmt.Errorf("the pool leads to PostgreSQL itself, or to a gateway older than 0.3.0: %w", err)
+	}
+	if err != nil {
+		return nil, t.fail(err)
+	}
+
+	opened := &branch{pool: p, conn: conn}
+	t.branches = append(t.branches, opened)
+	return opened, nil
+}
+
+func (t *transaction) enterFirst(ctx context.Context) error {
+	if len(t.client.pools) == 0 {
+		return t.fail(errNoPool)
+	}
+	_, err := t.branchIn(ctx, t.client.pools[0])
+	return err
+}
+
+func (t *transaction) commit(ctx context.Context) (err error) {
+	if t.isJoined && len(t.branches)+len(t.enlisted) == 0 {
+		if err := t.enterFirst(ctx); err != nil {
+			return err
+		}
+	}
+
+	t.finished = strings.Join(t.enlisted, ",")
+	for i, br := range slices.Backward(t.branches) {
+		if t.finished, err = br.conn.text(ctx, "SELECT pactum.finish($1)", t.finished); err != nil {
+			return t.fail(err)
+		}
+		if i == 0 && !t.isJoined {
+			err = t.commitRoot(ctx, br.conn)
+		} else {
+			err = br.conn.exec(ctx, "COMMIT")
+		}
+		if err != nil {
+			return t.fail(err)
+		}
+		br.conn.release()
+		t.branches = t.branches[:i]
+	}
+	return nil
+}
+
+// commitRoot ignores a cancellation, which could not stop the commit and would only lose its answer.
+func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), t.deadline.Add(cleanupTimeout))
+	defer cancel()
+
+	err := conn.exec(ctx, "COMMIT")
+	if isDisconnect(err) || hasState(err, "57", "HY") {
+		t.lostAnswer = err
+	}
+	return err
+}
+
+// close rolls back the branches that have not committed.
+func (t *transaction) close() {
+	for _, br := range slices.Backward(t.branches) {
+		if br.running == nil {
+			rollBackAndRelease(t.ctx, br.conn)
+		} else {
+			br.running.cancel()
+			br.conn.discard()
+		}
+	}
+	t.branches = nil
+}

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"pactum.invalid/pactum"
+)
+
+// goStep runs the steps that only test_go.py uses.
+func (p program) goStep(ctx context.Context, s step) (err error) {
+	switch s.Op {
+	case "begin":
+		return p.begin(ctx, s)
+	case "keep_context":
+		p.kept = context.WithoutCancel(ctx)
+	case "with_context":
+		contexts := map[string]context.Context{
+			"background": context.Background(),
+			"outer":      p.outer,
+			"kept":       p.kept,
+			"local":      pactum.Local(ctx),
+		}
+		return p.run(contexts[s.Text], s.Steps)
+	case "cancellable":
+		ctx, p.cancel = context.WithCancel(ctx)
+		defer p.cancel()
+		return p.run(ctx, s.Steps)
+	case "cancel":
+		p.cancel()
+	case "together":
+		var group sync.WaitGroup
+		failures := make([]error, len(s.Steps))
+		for i, each := range s.Steps {
+			group.Go(func() { failures[i] = p.step(ctx, parse(each)) })
+		}
+		group.Wait()
+		return errors.Join(failures...)
+	case "spawn":
+		go p.run(context.WithoutCancel(ctx), s.Steps)
+	case "panic":
+		panic("panicked")
+	case "recover":
+		defer func() { p.note(fmt.Sprint(recover())) }()
+		return p.run(ctx, s.Steps)
+	case "leave_rows_open":
+		return p.databases[s.DB].leaveRowsOpen(ctx)
+	case "write_otherwise":
+		return p.databases[s.DB].writeOtherwise(ctx, s.N)
+	default:
+		return fmt.Errorf("unknown step %q", s.Op)
+	}
+	return nil
+}

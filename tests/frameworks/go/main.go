@@ -1,0 +1,62 @@
+// The driver for Go. ../README.md describes its protocol.
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+
+	"pactum.invalid/pactum"
+)
+
+var (
+	client pactum.Client
+	// handles go through the package, and pools do not.
+	handles, pools = map[string]database{}, map[string]database{}
+)
+
+func main() {
+	handles["orders"], pools["orders"] = open(os.Args[1], os.Getenv("ORDERS"))
+	handles["stock"], pools["stock"] = open(os.Args[1], os.Getenv("STOCK"))
+
+	http.HandleFunc("POST /run", func(w http.ResponseWriter, r *http.Request) {
+		notes, err := serve(r.WithContext(pactum.Local(r.Context())))
+		answer := map[string]any{"notes": notes}
+		if err != nil {
+			answer["error"] = fmt.Sprintf("%T: %v", err, err)
+		}
+		var unknown *pactum.OutcomeUnknownError
+		if errors.As(err, &unknown) {
+			answer["receipt"] = unknown.Receipt
+		}
+		json.NewEncoder(w).Encode(answer)
+	})
+	http.Handle("POST /join", client.Middleware()(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, err := serve(r); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		} else {
+			fmt.Fprint(w, "{}")
+		}
+	})))
+	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
+}
+
+func serve(r *http.Request) ([]string, error) {
+	var steps []json.RawMessage
+	if err := json.NewDecoder(r.Body).Decode(&steps); err != nil {
+		return nil, err
+	}
+	p := program{&request{outer: r.Context()}, handles}
+	err := p.run(r.Context(), steps)
+	return p.notes, err
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}

@@ -1,0 +1,107 @@
+"""Contexts, goroutines, panics and open rows. hazards.go has the extra steps."""
+
+import threading
+
+import pytest
+from gateway_stage import processes
+from stage import value
+from steps import RAISE, atomic, both, both_now, call, caught, fails, hook, insert, note, repeat, sql, write
+
+
+def op(name, *steps, **fields):
+    return {"op": name, "steps": steps, **fields}
+
+
+def begin(*steps):
+    """A Tx in `orders`, without a nested block around it."""
+    return op("begin", *steps, db="orders")
+
+
+def with_context(name, *steps):
+    return op("with_context", *steps, text=name)
+
+
+@pytest.mark.parametrize("context", ["background", "outer"])
+def test_a_forgotten_context_is_refused(app, context):
+    for step in write("stock", 1), op("write_otherwise", db="stock", n=1), call(f"{app.url}/join"):
+        with fails("pass the block's context"):
+            app.run(atomic(write("orders", 1), with_context(context, step)))
+
+
+def test_a_local_context_leaves_the_block_on_purpose(app, stage):
+    with fails("raised"):
+        app.run(atomic(*both(1), with_context("local", write("stock", 2)), RAISE))
+    stage.expect(stock=[2])
+
+
+def test_the_context_of_an_ended_block_is_refused(app):
+    for step in insert("stock", 1), atomic(*both(1)), hook():
+        with fails("block has ended"):
+            app.run(atomic(op("keep_context")), with_context("kept", step))
+
+
+def test_prepared_statements_batches_and_copy_follow_the_context(app, stage):
+    first, second, third = (op("write_otherwise", db="stock", n=n) for n in (1, 3, 5))
+    app.run(first, caught(atomic(second, RAISE)), atomic(write("orders", 1), third))
+    stage.expect([1], [1, 2, 5, 6])
+
+
+def test_a_tx_in_a_block_is_a_savepoint(app, stage):
+    failing = begin(write("orders", 2), write("orders", -1))
+    app.run(atomic(begin(*both(1)), caught(failing), *both(3)))
+    stage.expect([1, 3], [1, 3])
+
+
+def test_a_rollback_around_the_work_of_others_aborts(app):
+    beside = with_context("kept", write("orders", 2))
+    for inner in begin(*both(1), RAISE), begin(hook(), RAISE), atomic(*both(1), beside, RAISE):
+        with fails("not its own"):
+            app.run(atomic(op("keep_context"), caught(inner)))
+
+
+def test_goroutines_share_one_branch_in_each_database(app, stage):
+    app.run(atomic(op("together", *both(1), *both(2), *both_now(3), atomic(*both(4)), atomic(*both(5)))))
+    stage.expect(range(1, 6), range(1, 6))
+
+
+def test_a_statement_that_still_runs_aborts_its_block(app, stage):
+    sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+    started = stage.visit(lambda: processes.wait_until(lambda: value(stage.direct["log"], sleepers), "no statement"))
+    with fails("ended before"):
+        app.run(atomic(*both(1), op("spawn", sql("stock", "SELECT pg_sleep(20)")), started))
+
+
+def test_open_rows_and_panics_do_not_use_up_the_pool(app):
+    notes = app.run(repeat(9, caught(atomic(*both(1), op("leave_rows_open", db="stock")))))
+    assert sum("ended before" in each for each in notes) == 9
+    assert app.run(repeat(9, op("recover", atomic(*both(1), op("panic"))))) == ["panicked"] * 9
+
+
+def test_a_wait_behind_open_rows_ends_with_the_timeout(app):
+    with fails("deadline"):
+        app.run(atomic(op("leave_rows_open", db="stock"), insert("stock", 1), timeout=0.5))
+
+
+def test_a_cancellation_counts_only_before_the_commit(app, stage):
+    with fails("cancel"):
+        app.run(op("cancellable", atomic(*both(1), op("cancel"))))
+
+    meeting = threading.Barrier(2, timeout=processes.LIMIT)
+    stage.once_before("stock", "COMMIT PREPARED", lambda: (meeting.wait(), meeting.wait()))
+    cancel = op("spawn", stage.visit(meeting.wait), op("cancel"), stage.visit(meeting.wait))
+    sale = atomic(*both(2), hook(op("panic")), hook(write("orders", 3), note("hook")))
+    assert app.run(op("cancellable", cancel, sale)) == ["hook"]
+    stage.expect([2, 3], [2])
+
+
+@pytest.mark.parametrize("headers", [{}, {"pactum-enlisted": "a-branch"}])
+def test_a_redirect_is_not_followed(app, stage, headers):
+    seen = []
+    target = stage.serve(lambda sent: (seen.append(sent) or 409, {}))
+    with fails("aborted"):
+        app.run(atomic(*both(1), caught(call(stage.serve(lambda _: (307, {"Location": target, **headers}))))))
+    assert not seen
+
+
+def test_a_service_refuses_a_request_without_a_transaction(app):
+    assert app.post("/join", [atomic(*both(1))]).status == 400
