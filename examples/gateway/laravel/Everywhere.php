@@ -1,17 +1,36 @@
 <?php
 
 use Illuminate\Container\Container;
-use Illuminate\Database\Connection;
+use Illuminate\Database\{Connection, PostgresConnection};
 use Illuminate\Database\Events\{TransactionBeginning, TransactionCommitted, TransactionRolledBack};
+use Illuminate\Support\Collection;
+
+/** The transaction may have committed, so do not run it again. Pass the receipt to Everywhere::outcome later. */
+final class OutcomeUnknown extends RuntimeException
+{
+    public function __construct(public string $receipt, ?Throwable $previous = null)
+    {
+        $message = "the transaction may have committed: ask Everywhere::outcome with the receipt $receipt";
+        parent::__construct($message, 0, $previous);
+    }
+}
 
 /** All that Laravel needs for `pactum gateway`. It takes the names of connections. */
 final class Everywhere
 {
+    private const ASK_SECONDS = 10;
+    private const LOST_ANSWER_CLASSES = ['08', '57', 'HY'];
+
     private static ?self $current = null;
     private array $connections;
     private array $branches = [];
     /** For each open savepoint, the number of branches at its start. */
     private array $savepoints = [];
+    private bool $copiesSavepoints = true;
+    /** For each connection's name, whether the block has used another database since it last waited there. */
+    private array $behind = [];
+    /** Once the application has the context, it may call a service between any two statements without telling us. */
+    private bool $contextShared;
     private ?string $flaw = null;
     private object $hooks;
 
@@ -27,9 +46,20 @@ final class Everywhere
         return (new self($names, $context ?? ''))->run($work);
     }
 
+    /** Asks the gateway of this connection once. Returns 'committed', 'aborted' or another answer of pactum.outcome. */
+    public static function outcome(string $receipt, ?string $name = null): string
+    {
+        $db = Container::getInstance()['db']->connection($name);
+        if ($db->transactionLevel() === 0) {
+            self::disconnectIfLost($db);
+        }
+        return self::call($db, 'outcome(?)', $receipt);
+    }
+
     /** Returns the header pactum-context for a request. */
     public function context(): string
     {
+        $this->contextShared = true;
         return $this->context;
     }
 
@@ -47,6 +77,10 @@ final class Everywhere
         }
         $this->connections = array_map($app['db']->connection(...), array_values(array_unique($names)));
         $this->hooks = $app['db.transactions'];
+        $this->contextShared = $context !== null;
+
+        array_map(self::watch(...), $app['db']->getConnections());
+        self::watchNewConnections();
         static $listening = new WeakMap();
         if (!isset($listening[$app['events']])) {
             $listening[$app['events']] = true;
@@ -64,19 +98,25 @@ final class Everywhere
                 array_map($this->enlist(...), $this->connections);
                 self::$current = $this;
                 $result = $work($this);
-                self::$current = null;
+                $this->copiesSavepoints = false;
                 $this->check($isRoot);
                 array_map(fn ($db) => $db->commit(), array_reverse($others));
+            } catch (Throwable $error) {
+                // Laravel's hooks have not seen these transactions begin, and would fail at their rollback.
+                self::$current = null;
+                array_map($this->rollBack(...), $others);
+                throw $error;
             } finally {
                 self::$current = null;
                 array_map(fn ($db) => $db->setTransactionManager($this->hooks), $others);
             }
             $enlisted = implode(',', $this->branches);
-            if ($isRoot && $enlisted) {
-                self::call($first, 'include(?)', $enlisted);
+            if (!$isRoot) {
+                $first->commit();
+                return $enlisted;
             }
-            $first->commit();
-            return $isRoot ? $result : $enlisted;
+            $this->commitRoot($first, $enlisted ? self::call($first, 'include(?)', $enlisted) : $this->context);
+            return $result;
         } catch (Throwable $error) {
             array_map($this->rollBack(...), $this->connections);
             throw $error;
@@ -85,17 +125,145 @@ final class Everywhere
 
     private function enlist(Connection $db): void
     {
-        // Laravel does not check its connections, and does not recognize every lost one.
-        try {
-            $db->getPdo()?->exec('SELECT 1');
-        } catch (PDOException) {
-            $db->disconnect();
-        }
+        self::disconnectIfLost($db);
+        $this->behind[$db->getName()] = false;
         $db->beginTransaction();
         if ($this->context === null) {
             $this->context = self::call($db, 'begin()');
         } else {
             $this->include(self::call($db, 'join(?)', $this->context));
+        }
+    }
+
+    /** Laravel does not check its connections, and does not recognize every lost one. */
+    private static function disconnectIfLost(Connection $db): void
+    {
+        try {
+            $db->getPdo()?->exec('SELECT 1');
+        } catch (PDOException) {
+            $db->disconnect();
+        }
+    }
+
+    private static function watch(Connection $db): Connection
+    {
+        static $watched = new WeakMap();
+        if (!isset($watched[$db])) {
+            $watched[$db] = true;
+            $db->beforeExecuting(static fn ($query, $bindings, $db) => self::$current?->beforeStatement($db));
+        }
+        return $db;
+    }
+
+    /** After DB::purge in a block, a new connection takes the name of the branch's connection. */
+    private static function watchNewConnections(): void
+    {
+        static $resolver = null;
+        $create = Connection::getResolver('pgsql') ?? static fn (...$values) => new PostgresConnection(...$values);
+        if ($create !== $resolver) {
+            $resolver = static fn (...$values) => self::watch($create(...$values));
+            Connection::resolverFor('pgsql', $resolver);
+        }
+    }
+
+    private function beforeStatement(Connection $db): void
+    {
+        $name = $db->getName();
+        if (!isset($this->behind[$name]) || $db->getNameWithReadWriteType() === "$name::read") {
+            return;
+        }
+        if ($this->flaw || !$this->isInBranch($db)) {
+            throw new RuntimeException($this->flaw ??= 'a database has left the transaction');
+        }
+
+        if ($this->contextShared || $this->behind[$name]) {
+            $this->catchUp($db);
+        }
+        $this->behind = [$name => $this->behind[$name]] + array_map(fn () => true, $this->behind);
+    }
+
+    /** A reconnect resets Laravel's level. Only PDO knows of a ROLLBACK that was sent as SQL. */
+    private function isInBranch(Connection $db): bool
+    {
+        return in_array($db, $this->connections, true) && $db->transactionLevel() > 0 && $db->getPdo()->inTransaction();
+    }
+
+    /** Waits for the commits that the block may have seen elsewhere, so that a lock in one database guards them all. */
+    private function catchUp(Connection $db): void
+    {
+        try {
+            // PDO bypasses beforeStatement, and an emulated statement takes one round trip instead of three.
+            $statement = $db->getPdo()->prepare('SELECT pactum.catch_up(?)', [PDO::ATTR_EMULATE_PREPARES => true]);
+            $statement->execute(["$this->context?"]);
+        } catch (PDOException $error) {
+            // A failed transaction reads no rows, and a ROLLBACK TO must get through.
+            if ($error->getCode() === '25P02') {
+                return;
+            }
+            throw $error;
+        }
+
+        $answer = $statement->fetchColumn();
+        if ($answer !== 'ok') {
+            throw new RuntimeException($this->flaw = "a database could not catch up: $answer");
+        }
+        $this->behind[$db->getName()] = false;
+    }
+
+    private function commitRoot(Connection $root, string $receipt): void
+    {
+        $transaction = $this->openTransactions()->firstWhere('connection', $root->getName());
+        try {
+            $root->commit();
+        } catch (PDOException $error) {
+            // Laravel forgets a transaction before it runs the hooks, whose errors also arrive here.
+            $isFromHook = !$this->openTransactions()->containsStrict($transaction);
+            if ($isFromHook || !in_array(substr($error->getCode() ?: 'HY', 0, 2), self::LOST_ANSWER_CLASSES, true)) {
+                throw $error;
+            }
+            $this->recover($root, $receipt, $error);
+        }
+    }
+
+    /** Returns only if the transaction has committed, and then does the rest of Laravel's commit. */
+    private function recover(Connection $root, string $receipt, PDOException $error): void
+    {
+        $root->disconnect();
+        array_map(self::disconnectIfLost(...), $this->connections);
+
+        // After 08007, the gateway has waited already.
+        $outcome = $this->awaitOutcome($receipt, $error->getCode() === '08007' ? 0 : self::ASK_SECONDS);
+        if ($outcome === 'aborted') {
+            throw new class ('the transaction has aborted, and can run again', 0, $error) extends PDOException {
+                protected $code = '40001';
+            };
+        }
+        if ($outcome !== 'committed') {
+            throw new OutcomeUnknown($receipt, $error);
+        }
+
+        $this->hooks->commit($root->getName(), 1, 0);
+        $root->getEventDispatcher()?->dispatch(new TransactionCommitted($root));
+    }
+
+    private function awaitOutcome(string $receipt, int $seconds): string
+    {
+        $deadline = hrtime(true) + $seconds * 1e9;
+        while (true) {
+            foreach ($this->connections as $db) {
+                try {
+                    $answer = self::outcome($receipt, $db->getName());
+                } catch (PDOException) {
+                    continue;
+                }
+                if ($answer !== 'pending' && $answer !== 'unknown') {
+                    return $answer;
+                }
+            }
+            if (hrtime(true) >= $deadline) {
+                return 'unknown';
+            }
+            usleep(200_000);
         }
     }
 
@@ -114,7 +282,7 @@ final class Everywhere
 
     private function copySavepoint(object $event): void
     {
-        if (!in_array($event->connection, $this->connections, true)) {
+        if (!$this->copiesSavepoints || !in_array($event->connection, $this->connections, true)) {
             return;
         }
         [$level, $before] = [$event->connection->transactionLevel(), count($this->savepoints) + 1];
@@ -127,7 +295,7 @@ final class Everywhere
             $this->flaw ??= 'a savepoint cannot undo the work of a service';
         }
         $this->savepoints = array_slice([...$this->savepoints, count($this->branches)], 0, $level - 1);
-        self::$current = null;
+        $this->copiesSavepoints = false;
         try {
             foreach (array_filter($this->connections, fn ($db) => $db !== $event->connection) as $db) {
                 match (true) {
@@ -141,21 +309,27 @@ final class Everywhere
             $this->flaw ??= 'a savepoint has failed in one database';
             throw $error;
         } finally {
-            self::$current = $this;
+            $this->copiesSavepoints = true;
         }
     }
 
     private function check(bool $isRoot): void
     {
-        if ($this->flaw || array_filter($this->connections, fn ($db) => $db->transactionLevel() !== 1)) {
+        $hasLeft = fn ($db) => $db->transactionLevel() !== 1 || !$this->isInBranch($db);
+        if ($this->flaw || array_filter($this->connections, $hasLeft)) {
             throw new RuntimeException($this->flaw ?? 'a database has left the transaction');
         }
-        $transactions = method_exists($this->hooks, 'getPendingTransactions')
-            ? $this->hooks->getPendingTransactions()->concat($this->hooks->getCommittedTransactions())
-            : $this->hooks->getTransactions();
-        if (!$isRoot && $transactions->contains(fn ($transaction) => $transaction->getCallbacks())) {
+        if (!$isRoot && $this->openTransactions()->contains(fn ($transaction) => $transaction->getCallbacks())) {
             throw new LogicException('a called service cannot have after-commit hooks');
         }
+    }
+
+    /** Laravel's records of the transactions and savepoints whose hooks have not run. */
+    private function openTransactions(): Collection
+    {
+        return method_exists($this->hooks, 'getPendingTransactions')
+            ? $this->hooks->getPendingTransactions()->concat($this->hooks->getCommittedTransactions())
+            : $this->hooks->getTransactions();
     }
 
     private function rollBack(Connection $db): void
@@ -166,7 +340,9 @@ final class Everywhere
             $db->disconnect();
         }
         // Laravel can keep the hooks of a failed COMMIT, and would run them after the next one.
-        $this->hooks->rollback($db->getName(), 0);
+        if ($this->openTransactions()->contains('connection', $db->getName())) {
+            $this->hooks->rollback($db->getName(), 0);
+        }
     }
 
     private static function call(Connection $db, string $call, string ...$values): string

@@ -15,5 +15,5 @@ $app->instance('db.transactions', new Illuminate\Database\DatabaseTransactionsMa
 
 $port = getenv('GATEWAY_PORT') ?: 7602;
 foreach (['orders', 'stock'] as $name) {
-    $capsule->addConnection(['url' => "pgsql://me:secret@127.0.0.1:$port/{$name}_strict"], $name);
+    $capsule->addConnection(['url' => "pgsql://me:secret@127.0.0.1:$port/$name"], $name);
 }

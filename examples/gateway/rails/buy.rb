@@ -5,11 +5,11 @@ require_relative "everywhere"
 GATEWAY = "postgres://me:secret@127.0.0.1:#{ENV.fetch("GATEWAY_PORT", 7602)}"
 
 class Order < ActiveRecord::Base
-  establish_connection "#{GATEWAY}/orders_strict"
+  establish_connection "#{GATEWAY}/orders"
 end
 
 class Item < ActiveRecord::Base
-  establish_connection "#{GATEWAY}/stock_strict"
+  establish_connection "#{GATEWAY}/stock"
 end
 
 name = ARGV.fetch(0)

@@ -1,0 +1,112 @@
+# The driver for Rails. ../README.md describes the protocol.
+
+require "json"
+require "net/http"
+require "webrick"
+require_relative "../../../examples/gateway/rails/everywhere"
+
+class Note < ActiveRecord::Base
+  self.abstract_class = true
+end
+
+class OrderNote < Note; end
+class StockNote < Note; end
+
+MODELS = { "orders" => OrderNote, "stock" => StockNote }.each do |name, model|
+  model.establish_connection "postgres://me:secret@127.0.0.1:#{ENV["GATEWAY_PORT"]}/#{ENV[name.upcase]}?pool=8"
+  model.table_name = "notes"
+
+  # A called service refuses records with commit callbacks, so only a subclass has them.
+  model.const_set(:Hooked, Class.new(model)).class_eval do
+    attr_accessor :hooks
+
+    %w[before_commit after_commit after_rollback].each { |kind| public_send(kind) { hooks[kind]&.call } }
+  end
+end
+
+# Runs the steps of one request.
+class Program
+  attr_reader :notes
+
+  def initialize
+    @notes = []
+  end
+
+  def run(steps, all = nil) = steps.each { |step| perform(step, all) }
+
+  private
+
+  def perform(step, all)
+    model = MODELS.fetch(step.fetch("db", "stock"))
+    steps, text = step.values_at("steps", "text")
+    case step["op"]
+    when "atomic" then Everywhere.atomic(*MODELS.values_at(*step.fetch("dbs", MODELS.keys))) { run(steps, _1) }
+    when "transaction" then model.transaction(requires_new: true) { run(steps, all) }
+    when "write" then model.create!(n: step["n"])
+    when "sql" then model.connection.execute(text)
+    when "note" then notes << text
+    when "raise" then raise "raised"
+    when "try" then attempt(steps, all)
+    when "hook" then model::Hooked.create!(hooks: { step.fetch("kind", "after_commit") => -> { run(steps) } })
+    when "visit" then Net::HTTP.get(URI(step["url"]))
+    when "call" then call(step["url"], steps, all)
+    when "outcome" then notes << Everywhere.outcome(text, model)
+    when "repeat" then step["n"].times { run(steps, all) }
+    # The remaining steps are for the tests in this folder.
+    when "join" then Everywhere.join(all.context, *MODELS.values) { run(steps, _1) }
+    when "context" then @context = all.context
+    when "count" then notes << model.count
+    when "rollback" then model.connection.rollback_transaction
+    when "reconnect" then model.connection.reconnect!
+    when "replace" then model.connection.throw_away!
+    when "cancel" then raise ActiveRecord::Rollback
+    when "jump" then throw :jump
+    else raise NotImplementedError, step["op"]
+    end
+  end
+
+  def attempt(steps, all)
+    catch(:jump) { run(steps, all) }
+  rescue => error
+    notes << "caught #{describe(error)}"
+  end
+
+  def call(url, steps, all)
+    headers = { "content-type" => "application/json", "pactum-context" => @context || all.context }
+    response = Net::HTTP.post(URI(url), JSON.generate(steps), headers)
+    raise "status #{response.code}" if response.code.to_i >= 400
+    all.include(response["pactum-enlisted"])
+  end
+end
+
+def describe(error) = error && "#{error.class}: #{error.message} #{describe(error.cause)}"
+
+# As in Rails, a request has the query cache, and gives its connections back.
+def as_request
+  pools = MODELS.values.map(&:connection_pool).each(&:enable_query_cache!)
+  yield
+ensure
+  pools.each(&:disable_query_cache!).each(&:release_connection)
+end
+
+server = WEBrick::HTTPServer.new(BindAddress: "127.0.0.1", Port: ENV.fetch("PORT"), AccessLog: [])
+
+server.mount_proc("/run") do |request, response|
+  program = Program.new
+  as_request { program.run(JSON.parse(request.body)) }
+  response.body = JSON.generate({ notes: program.notes })
+rescue => error
+  response.body = JSON.generate({ notes: program.notes, error: describe(error), receipt: error.try(:receipt) })
+end
+
+server.mount_proc("/join") do |request, response|
+  steps = JSON.parse(request.body)
+  response["pactum-enlisted"] = as_request do
+    Everywhere.join(request["pactum-context"], *MODELS.values) { |all| Program.new.run(steps, all) }
+  end
+rescue => error
+  response.status, response.body = 500, describe(error)
+end
+
+trap("TERM") { server.shutdown }
+server.start
