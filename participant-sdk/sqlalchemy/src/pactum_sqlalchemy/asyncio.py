@@ -1,0 +1,125 @@
+"""Blocks for asyncio. As in `AsyncSession.run_sync`, the blocking code runs in a greenlet of the current task."""
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, MutableMapping
+from contextlib import asynccontextmanager
+from functools import partial, wraps
+from typing import Any, ParamSpec, TypeVar, cast
+
+from greenlet import getcurrent  # type: ignore[import-untyped, unused-ignore]
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker
+from sqlalchemy.util import await_only, greenlet_spawn
+from typing_extensions import Unpack
+
+from . import blocks, statements
+from .calls import Call
+from .databases import Databases, Maker
+from .errors import Refused
+from .keys import Key
+from .options import BlockOptions, JoinOptions, Options
+from .sessions import BlockSession, new_session
+from .transactions import Transaction
+
+P = ParamSpec("P")
+T = TypeVar("T")
+S = TypeVar("S", bound=AsyncSession)
+
+
+class AsyncPactum:
+    """The same as `Pactum`, for async_sessionmakers and coroutine functions."""
+
+    def __init__(self, first: async_sessionmaker[Any], *others: async_sessionmaker[Any]) -> None:
+        if not all(isinstance(maker, async_sessionmaker) for maker in (first, *others)):
+            raise TypeError("AsyncPactum takes async_sessionmakers, and Pactum takes sessionmakers")
+        self.databases = AsyncDatabases((first, *others))
+        statements.listen()
+
+    def atomic(
+        self, **options: Unpack[BlockOptions]
+    ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]:
+        """Returns a decorator that runs each call of a function as a block."""
+
+        def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+            if inspect.isasyncgenfunction(function) or inspect.isgeneratorfunction(function):
+                raise Refused("a block cannot yield, so decorate the route and not a dependency")
+
+            @wraps(function)
+            async def block(*arguments: P.args, **keywords: P.kwargs) -> T:
+                return await self.run(partial(function, *arguments, **keywords), **options)
+
+            return block
+
+        return decorate
+
+    async def run(
+        self, work: Callable[[], Awaitable[T]], *, key: Key | None = None, **options: Unpack[BlockOptions]
+    ) -> T:
+        """Runs the function as a block, and again after a conflict. Returns its result after the commit."""
+        return await greenlet_spawn(lambda: blocks.run(self.databases, blocking(work), Options(**options), key))
+
+    def session(self, maker: async_sessionmaker[S]) -> S:
+        """Returns the current block's session of this sessionmaker."""
+        return cast(S, blocks.require_block().session(maker))
+
+    def on_commit(self, hook: Callable[[], object]) -> None:
+        """Runs the function, which may be a coroutine function, after the commit in all databases."""
+
+        async def run_hook() -> None:
+            if inspect.iscoroutine(result := hook()):
+                await result
+
+        blocks.on_commit(blocking(run_hook))
+
+    async def outcome(self, receipt: str) -> str:
+        """Asks whether a transaction has committed. Returns `unknown` if no gateway tells within 10 s."""
+        return await greenlet_spawn(self.databases.outcome, receipt)
+
+    @asynccontextmanager
+    async def call(self) -> AsyncIterator[Call]:
+        """Surrounds one request to another service."""
+        with await greenlet_spawn(Call, blocks.require_block()) as call:
+            yield call
+
+    async def join(
+        self,
+        context: str,
+        work: Callable[[], Awaitable[T]],
+        reply: MutableMapping[str, str],
+        **options: Unpack[JoinOptions],
+    ) -> T:
+        """Runs the function in a caller's transaction. `reply` gets the response's headers, also after an error."""
+        transaction = Transaction(self.databases, Options(**options), context)
+        return await greenlet_spawn(lambda: blocks.join(transaction, blocking(work), reply))
+
+
+def blocking(work: Callable[[], Awaitable[T]]) -> Callable[[], T]:
+    return lambda: await_only(work())
+
+
+class GreenletLock(asyncio.Lock):
+    def __enter__(self) -> None:
+        await_only(self.acquire())
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+
+class AsyncDatabases(Databases):
+    def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
+        factory = maker.kw.get("sync_session_class") or maker.class_.sync_session_class
+        session = maker(sync_session_class=partial(new_session, factory))
+        return session, session.sync_session
+
+    def new_lock(self) -> GreenletLock:
+        return GreenletLock()
+
+    def sleep(self, seconds: float) -> None:
+        await_only(asyncio.sleep(seconds))
+
+    def can_wait(self) -> bool:
+        """False in methods such as `AsyncSession.get_bind`, which are not awaited and cannot open a branch."""
+        return getcurrent().parent is not None
+
+    async def offload(self, function: Callable[..., T], *arguments: object) -> T:
+        return await greenlet_spawn(function, *arguments)

@@ -1,0 +1,169 @@
+"""Runs functions as blocks."""
+
+import inspect
+import json
+import random
+from collections.abc import Callable, MutableMapping
+from functools import partial, wraps
+from typing import Any, ParamSpec, TypeVar, cast
+
+from sqlalchemy.orm import Session, sessionmaker
+from typing_extensions import Unpack
+
+from . import ending, keys, statements
+from .calls import Call
+from .databases import Databases
+from .errors import OutcomeUnknown, Refused, is_conflict
+from .keys import Key
+from .options import BlockOptions, JoinOptions, Options
+from .savepoints import Savepoint
+from .transactions import Transaction, current, inside
+
+P = ParamSpec("P")
+T = TypeVar("T")
+S = TypeVar("S", bound=Session)
+
+UNFINISHED = "a block cannot yield, so decorate the route and not a dependency; for `async def`, use AsyncPactum"
+
+
+class Pactum:
+    """Commits the work of several sessionmakers together. Their engines must connect to the gateway.
+
+    A block is always a function. A `with` statement could not run again after a conflict, and in a dependency of
+    FastAPI it would commit after the response.
+    """
+
+    def __init__(self, first: sessionmaker[Any], *others: sessionmaker[Any]) -> None:
+        if not all(isinstance(maker, sessionmaker) for maker in (first, *others)):
+            raise TypeError("Pactum takes sessionmakers, and AsyncPactum takes async_sessionmakers")
+        self.databases = Databases((first, *others))
+        statements.listen()
+
+    def atomic(self, **options: Unpack[BlockOptions]) -> Callable[[Callable[P, T]], Callable[P, T]]:
+        """Returns a decorator that runs each call of a function as a block."""
+
+        def decorate(function: Callable[P, T]) -> Callable[P, T]:
+            check_blocking(function)
+
+            @wraps(function)
+            def block(*arguments: P.args, **keywords: P.kwargs) -> T:
+                return self.run(partial(function, *arguments, **keywords), **options)
+
+            return block
+
+        return decorate
+
+    def run(self, work: Callable[[], T], *, key: Key | None = None, **options: Unpack[BlockOptions]) -> T:
+        """Runs the function as a block, and again after a conflict. Returns its result after the commit."""
+        return run(self.databases, partial(completed, work), Options(**options), key)
+
+    def session(self, maker: sessionmaker[S]) -> S:
+        """Returns the current block's session of this sessionmaker."""
+        return cast(S, require_block().session(maker))
+
+    def on_commit(self, hook: Callable[[], object]) -> None:
+        """Runs the function after the current block has committed in all databases."""
+        check_blocking(hook)
+        on_commit(partial(completed, hook))
+
+    def outcome(self, receipt: str) -> str:
+        """Asks whether a transaction has committed. Returns `unknown` if no gateway tells within 10 s."""
+        return self.databases.outcome(receipt)
+
+    def call(self) -> Call:
+        """Returns a context manager for one request to another service."""
+        return Call(require_block())
+
+    def join(
+        self, context: str, work: Callable[[], T], reply: MutableMapping[str, str], **options: Unpack[JoinOptions]
+    ) -> T:
+        """Runs the function in a caller's transaction. `reply` gets the response's headers, also after an error."""
+        return join(Transaction(self.databases, Options(**options), context), partial(completed, work), reply)
+
+
+def check_blocking(function: object) -> None:
+    kinds = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+    if any(is_kind(function) for is_kind in kinds):
+        raise Refused(UNFINISHED)
+
+
+def completed(work: Callable[[], T]) -> T:
+    result = work()
+    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise Refused(UNFINISHED)
+    return result
+
+
+def require_block() -> Transaction:
+    transaction = current.get()
+    if transaction is None:
+        raise Refused("there is no block here: call this inside a function that has @pactum.atomic()")
+    return transaction
+
+
+def on_commit(hook: Callable[[], object]) -> None:
+    transaction = require_block()
+    transaction.check()
+    if transaction.is_joined:
+        transaction.refuse("a called service never learns the outcome, so it cannot have hooks: use the outbox")
+    transaction.hooks.append(hook)
+
+
+def run(databases: Databases, work: Callable[[], T], options: Options, key: Key | None) -> T:
+    if outer := current.get():
+        if key:
+            outer.refuse("only the outermost block can have an idempotency key")
+        if outer.databases is not databases:
+            outer.refuse("a nested block must use the same Pactum object as the block around it")
+        if options.isolation not in (None, outer.options.isolation):
+            outer.refuse("set the isolation level on the outermost block, or on the middleware of a called service")
+        with Savepoint(outer):
+            return work()
+
+    retries, pause_max = options.retries, 0.01
+    while True:
+        transaction = Transaction(databases, options)
+        try:
+            with inside(transaction):
+                return run_once(transaction, work, key)
+        except OutcomeUnknown:
+            transaction.is_over = True
+
+            # A rollback would tell the after_rollback listeners that nothing has committed.
+            ending.close_branches(transaction)
+            ending.close_sessions(transaction)
+            raise
+        except BaseException as error:
+            # The application may have turned a conflict into an error of its own.
+            cause = transaction.failure or error
+            ending.roll_back(transaction)
+            if not isinstance(error, Exception) or retries <= 0 or not is_conflict(cause):
+                raise
+
+        databases.sleep(random.uniform(0, pause_max))
+        retries, pause_max = retries - 1, min(2 * pause_max, 1)
+
+
+def run_once(transaction: Transaction, work: Callable[[], T], key: Key | None) -> T:
+    if key and (stored := keys.claim(transaction, key)) is not None:
+        ending.roll_back(transaction)
+        return cast(T, json.loads(stored))
+
+    result = work()
+    if key:
+        keys.store(transaction, key, result)
+    ending.Commit(transaction).run()
+    return result
+
+
+def join(transaction: Transaction, work: Callable[[], T], reply: MutableMapping[str, str]) -> T:
+    if not transaction.context:
+        raise Refused("the caller's pactum-context is empty")
+    try:
+        with inside(transaction):
+            result = work()
+            reply.update(ending.prepare_service(transaction))
+    except BaseException:
+        reply.update(ending.roll_back_service(transaction))
+        raise
+    return result

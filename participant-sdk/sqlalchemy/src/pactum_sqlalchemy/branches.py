@@ -1,0 +1,89 @@
+"""The part of a transaction in one database, and the calls to the gateway."""
+
+from contextlib import suppress
+from typing import Any
+from urllib.parse import urlencode
+
+from sqlalchemy import Engine, QueuePool, TextClause, text
+
+from .errors import Refused, sqlstate
+
+ENTER = text("SELECT pactum.enter(:options)")
+TURN = text("SELECT pactum.turn()")
+FINISH = text("SELECT pactum.finish(:branches)")
+OUTCOME = text("SELECT pactum.outcome(:receipt)")
+
+#: The execution option that marks a connection with its transaction. `statements.py` ignores statements with `None`.
+OWNER = "pactum_transaction"
+UNWATCHED = {OWNER: None}
+
+#: libpq's PQTRANS_IDLE.
+IDLE = 0
+
+
+class Branch:
+    def __init__(self, engine: Engine) -> None:
+        self.connection = engine.connect().execution_options(**UNWATCHED)
+        self.driver: Any = self.connection.connection.driver_connection
+        self.needs_turn = False
+        #: The execution context of the statement that is running.
+        self.running: object = None
+
+    def ask(self, call: TextClause, **values: object) -> Any:
+        return self.connection.scalar(call, values, execution_options=UNWATCHED)
+
+    def is_open(self) -> bool:
+        """Asks the driver, because SQLAlchemy does not notice a ROLLBACK that was sent as text."""
+        if self.connection.closed or self.connection.invalidated:
+            return False
+        if self.connection.dialect.driver == "asyncpg":
+            return bool(self.driver.is_in_transaction())
+        return bool(self.driver.info.transaction_status != IDLE)
+
+    def close(self) -> None:
+        """Rolls back. The pool gets the connection back only if that has worked."""
+        is_clean = False
+        try:
+            with suppress(Exception):
+                if not self.running:
+                    self.connection.rollback()
+                    is_clean = not self.is_open()
+        finally:
+            with suppress(Exception), self.connection:
+                if not is_clean:
+                    self.connection.invalidate()
+
+
+def enter(engine: Engine, isolation: str | None, options: dict[str, object]) -> tuple[Branch, str]:
+    """Opens a branch, and returns it with the transaction's context."""
+    if engine.driver not in ("psycopg", "psycopg2", "asyncpg"):
+        raise Refused(f"Pactum needs the driver psycopg, psycopg2 or asyncpg, but the engine has {engine.driver}")
+
+    # Each pooled connection may be closed, and a new one may lead to a gateway that is just stopping.
+    attempts = 3
+    if isinstance(engine.pool, QueuePool):
+        attempts += max(engine.pool.size(), engine.pool.checkedin())
+        if engine.pool.timeout() is None:
+            raise Refused("give the engine a pool_timeout, or blocks could wait for each other's connections for ever")
+
+    given = {name: value for name, value in options.items() if value is not None}
+    query = urlencode(given | {"savepoints": "sa_savepoint_"})
+    while True:
+        branch = Branch(engine)
+        try:
+            if isolation:
+                level: dict[str, Any] = {"isolation_level": isolation}
+                branch.connection.execution_options(**level)
+            return branch, branch.ask(ENTER, options=query)
+        except BaseException as error:
+            state = sqlstate(error)
+            is_closed = isinstance(error, Exception) and (state[:2] in ("", "08") or state == "57P01")
+            if is_closed:
+                branch.connection.invalidate()
+            branch.close()
+
+            if state in ("3F000", "42883"):
+                raise Refused(f"{engine.url} leads to PostgreSQL itself, or to a gateway older than 0.3.0") from error
+            attempts -= 1
+            if not (is_closed and attempts):
+                raise

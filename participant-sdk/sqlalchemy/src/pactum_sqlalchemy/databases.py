@@ -1,0 +1,87 @@
+"""The application's sessionmakers and engines."""
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, suppress
+from contextvars import copy_context
+from typing import Any, TypeVar
+
+from sqlalchemy import Engine
+
+from .branches import OUTCOME, UNWATCHED
+from .errors import Refused
+from .sessions import BlockSession, new_session
+
+#: A `sessionmaker` or an `async_sessionmaker`. The latter cannot be imported without greenlet.
+Maker = Any
+
+T = TypeVar("T")
+
+OUTCOME_SECONDS = 10
+
+# Flushes that wait for a lock could fill the small pool of asyncio, and keep the holder of that lock from finishing.
+threads = ThreadPoolExecutor(max_workers=4096, thread_name_prefix="pactum")
+
+
+def engines_of(maker: Maker) -> list[Engine]:
+    binds = [maker.kw.get("bind"), *(maker.kw.get("binds") or {}).values()]
+    engines = [bind.sync_engine if hasattr(bind, "sync_engine") else bind for bind in binds if bind]
+    if not engines or not all(isinstance(engine, Engine) for engine in engines):
+        raise Refused("each sessionmaker needs an engine as bind=, or engines in binds=")
+    return engines
+
+
+class Databases:
+    """The package's rules are blocking code. `asyncio.py` runs them in a greenlet, and overrides the waits."""
+
+    def __init__(self, makers: Sequence[Maker]) -> None:
+        self.makers = makers
+
+    def engines(self) -> list[Engine]:
+        """Not cached, since an application may call `sessionmaker.configure()` after its imports."""
+        return list(dict.fromkeys(engine for maker in self.makers for engine in engines_of(maker)))
+
+    def covers(self, engine: Engine) -> bool:
+        return any(engine.pool is own.pool for own in self.engines())
+
+    def outcome(self, receipt: str, seconds: float = OUTCOME_SECONDS) -> str:
+        deadline = time.monotonic() + seconds
+        answer = "unknown"
+        while True:
+            for engine in self.engines():
+                with suppress(Exception), engine.connect() as connection:
+                    answer = str(connection.execution_options(**UNWATCHED).scalar(OUTCOME, {"receipt": receipt}))
+                if answer not in ("pending", "unknown"):
+                    return answer
+
+            if time.monotonic() >= deadline:
+                return answer
+            self.sleep(0.1)
+
+    def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
+        """Returns the session for the application, and the blocking session behind it."""
+        session = new_session(maker)
+        return session, session
+
+    def new_lock(self) -> AbstractContextManager[object]:
+        return threading.Lock()
+
+    def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    def can_wait(self) -> bool:
+        return True
+
+    async def offload(self, function: Callable[..., T], *arguments: object) -> T:
+        """Runs blocking code for a coroutine."""
+        running = asyncio.wrap_future(threads.submit(copy_context().run, lambda: function(*arguments)))
+        try:
+            return await asyncio.shield(running)
+        finally:
+            # A thread cannot be cancelled, and a rollback must not use the connections beside it.
+            while not running.done():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([running])

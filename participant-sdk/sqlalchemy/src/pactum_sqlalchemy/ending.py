@@ -1,0 +1,183 @@
+"""Commits or rolls back a transaction."""
+
+import time
+from asyncio import CancelledError
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+
+from sqlalchemy import event
+from sqlalchemy.orm import Session
+
+from .branches import FINISH, Branch
+from .databases import OUTCOME_SECONDS
+from .errors import Aborted, OutcomeUnknown, is_conflict, logger, sqlstate
+from .transactions import Transaction, current
+
+#: How long a rollback waits for a running statement, before it discards that connection.
+STATEMENT_SECONDS = 5
+
+
+class Commit:
+    """The commit of a transaction that has its root here."""
+
+    def __init__(self, transaction: Transaction) -> None:
+        self.transaction = transaction
+        self.committing: list[Session] = []
+        self.receipt = ""
+        self.has_committed = False
+
+    def run(self) -> None:
+        try:
+            self._commit_sessions()
+            close_sessions(self.transaction)
+            for hook in self.transaction.hooks:
+                self._call(hook)
+        except CancelledError as error:
+            # `asyncio.timeout` would turn the cancellation into an error that looks like a rollback.
+            if self.receipt:
+                raise OutcomeUnknown(self.receipt) from error
+            raise
+
+    def _commit_sessions(self) -> None:
+        """The databases must commit after all before_commit listeners, and before any after_commit listener.
+
+        `Session.commit()` calls both kinds. So the remaining steps run as the last before_commit listener.
+        """
+        remaining = [session for session in self.transaction.sessions if session not in self.committing]
+        for session in remaining:
+            if session.dispatch.before_commit:
+                check_end(self.transaction)
+                self.committing.append(session)
+                event.listen(session, "before_commit", lambda _: self._commit_sessions())
+                return self._call(Session.commit, session)
+
+        # The flush can open further sessions, which have listeners of their own.
+        count = len(self.transaction.sessions)
+        self.transaction.flush()
+        if len(self.transaction.sessions) > count:
+            return self._commit_sessions()
+
+        self._commit_branches()
+        self.has_committed = True
+        current.set(None)
+        for session in remaining:
+            self._call(Session.commit, session)
+
+    def _call(self, function: Callable[..., object], *arguments: object) -> None:
+        try:
+            function(*arguments)
+        except Exception:
+            if not self.has_committed:
+                raise
+            logger.exception("the transaction has committed, but a hook or a listener has failed")
+
+    def _commit_branches(self) -> None:
+        transaction = self.transaction
+        branches = seal(transaction)
+        if not branches:
+            return
+        root, *others = branches
+        self.receipt = root.ask(FINISH, branches=prepare(others, transaction.enlisted))
+
+        try:
+            root.connection.commit()
+        except Exception as error:
+            state = sqlstate(error)
+            if state[:2] not in ("", "08", "57", "HY"):
+                raise
+            close_branches(transaction)
+            outcome = transaction.databases.outcome(self.receipt, 0 if state == "08007" else OUTCOME_SECONDS)
+            if outcome == "aborted":
+                raise Aborted("the connection was lost, and the transaction has aborted", is_conflict=True) from error
+            if outcome != "committed":
+                raise OutcomeUnknown(self.receipt) from error
+        close_branches(transaction)
+
+
+def check_end(transaction: Transaction) -> None:
+    transaction.check_idle()
+    if transaction.savepoints:
+        transaction.refuse("a nested block is still open: use begin_nested() in a `with` statement")
+
+
+def seal(transaction: Transaction) -> list[Branch]:
+    """Refuses all further work, and returns the branches."""
+    check_end(transaction)
+    transaction.is_over = True
+    if transaction.is_busy():
+        transaction.refuse("another thread is still working in the block: wait for it before the block ends")
+
+    branches = list(transaction.branches.values())
+    if not all(branch.is_open() for branch in branches):
+        raise Aborted("the transaction has aborted: one of its connections was rolled back or lost")
+    return branches
+
+
+def prepare(branches: list[Branch], enlisted: list[str]) -> str:
+    names = ",".join(enlisted)
+    for branch in branches:
+        names = branch.ask(FINISH, branches=names)
+        branch.connection.commit()
+    return names
+
+
+def prepare_service(transaction: Transaction) -> dict[str, str]:
+    """Ends the work of a called service, and returns the headers for its response."""
+    for session in transaction.sessions:
+        session.dispatch.before_commit(session)
+    transaction.flush()
+    if any(session.dispatch.after_commit for session in transaction.sessions):
+        transaction.refuse("a called service never learns the outcome: use sessions without after_commit listeners")
+
+    if not transaction.branches and not transaction.enlisted:
+        transaction.branch(transaction.databases.engines()[0])
+    enlisted = prepare(seal(transaction), transaction.enlisted)
+    close_branches(transaction)
+    close_sessions(transaction)
+    return {"pactum-enlisted": enlisted}
+
+
+def roll_back_service(transaction: Transaction) -> dict[str, str]:
+    """Returns the headers for the response."""
+    roll_back(transaction)
+    reason = transaction.service_abort
+    if reason is None and transaction.failure and is_conflict(transaction.failure):
+        reason = "conflict; a called service has met a conflict"
+    return {} if reason is None else {"pactum-aborted": reason, "pactum-enlisted": "too-many"}
+
+
+def roll_back(transaction: Transaction) -> None:
+    transaction.is_over = True
+    try:
+        stop_statements(transaction)
+        # The sessions must forget their inserts, so that another run can add the same objects again.
+        for session in transaction.sessions:
+            while session.pactum.stack:
+                with suppress(Exception):
+                    session.pactum.roll_back()
+    finally:
+        close_branches(transaction)
+        close_sessions(transaction)
+
+
+def close_sessions(transaction: Transaction) -> None:
+    while transaction.sessions:
+        with suppress(Exception):
+            Session.close(transaction.sessions.pop())
+
+
+def close_branches(transaction: Transaction) -> None:
+    branches = [branch for branch in transaction.branches.values() if not branch.connection.closed]
+    with ExitStack() as closing:
+        for branch in branches:
+            closing.callback(branch.close)
+
+
+def stop_statements(transaction: Transaction) -> None:
+    deadline = time.monotonic() + STATEMENT_SECONDS
+    while any(branch.running for branch in transaction.branches.values()) and time.monotonic() < deadline:
+        transaction.databases.sleep(0.01)
+
+    for branch in transaction.branches.values():
+        if branch.running:
+            branch.close()

@@ -1,0 +1,46 @@
+"""The package's errors, and the classes of the drivers' errors."""
+
+import logging
+
+logger = logging.getLogger("pactum_sqlalchemy")
+
+
+class PactumError(Exception):
+    """The base of this package's errors."""
+
+
+class Refused(PactumError):
+    """The package was used in a way that it cannot make atomic. The message says what to do instead."""
+
+
+class Aborted(PactumError):
+    """The block's work is rolled back. After a conflict, another run can succeed."""
+
+    def __init__(self, reason: str, is_conflict: bool = False) -> None:
+        super().__init__(reason)
+        self.is_conflict = is_conflict
+
+
+class KeyReused(PactumError):
+    """The idempotency key was already used for another request."""
+
+
+class OutcomeUnknown(PactumError):
+    """The transaction may have committed, so it is not safe to run it again."""
+
+    def __init__(self, receipt: str) -> None:
+        super().__init__(receipt)
+        self.receipt = receipt
+
+    def __str__(self) -> str:
+        return f"the transaction may have committed: ask with outcome({self.receipt!r})"
+
+
+def sqlstate(error: BaseException) -> str:
+    """Returns an empty text if the error has no SQLSTATE."""
+    original = getattr(error, "orig", error)
+    return getattr(original, "sqlstate", None) or getattr(original, "pgcode", None) or ""
+
+
+def is_conflict(error: BaseException) -> bool:
+    return error.is_conflict if isinstance(error, Aborted) else sqlstate(error) in ("40001", "40P01")

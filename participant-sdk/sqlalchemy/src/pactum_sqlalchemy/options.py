@@ -1,0 +1,27 @@
+"""The options of a block."""
+
+from dataclasses import dataclass
+from typing import Literal, TypedDict
+
+Isolation = Literal["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+
+
+class JoinOptions(TypedDict, total=False):
+    isolation: Isolation | None
+    traceparent: str | None
+
+
+class BlockOptions(JoinOptions, total=False):
+    #: In seconds, for each run.
+    timeout: float | None
+    name: str | None
+    retries: int
+
+
+@dataclass
+class Options:
+    timeout: float | None = None
+    name: str | None = None
+    retries: int = 10
+    isolation: Isolation | None = None
+    traceparent: str | None = None

@@ -1,0 +1,104 @@
+"""Listeners that follow the waiting rule, and refuse work that would bypass the current block."""
+
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.engine import ExceptionContext
+from sqlalchemy.exc import UnboundExecutionError
+from sqlalchemy.orm import Session, object_mapper
+from sqlalchemy.sql.expression import ReleaseSavepointClause, RollbackToSavepointClause, SavepointClause
+
+from .branches import OWNER, TURN
+from .errors import Aborted, is_conflict
+from .sessions import BlockSession
+from .transactions import Transaction, current
+
+SAVEPOINT_CLAUSES = (SavepointClause, ReleaseSavepointClause, RollbackToSavepointClause)
+
+
+@cache
+def listen() -> None:
+    """Listens on the classes, because a sessionmaker may get its engine later."""
+    event.listen(Engine, "before_cursor_execute", before_statement)
+    event.listen(Engine, "after_cursor_execute", after_statement)
+    event.listen(Engine, "handle_error", after_error)
+    event.listen(Session, "before_attach", before_attach)
+
+
+def refuse_bypass(engine: Engine) -> None:
+    transaction = current.get()
+    if transaction and transaction.databases.covers(engine):
+        transaction.check()
+        transaction.refuse("another session or connection would commit alone: in a block, use pactum.session(maker)")
+
+
+def before_attach(session: Session, instance: object) -> None:
+    if isinstance(session, BlockSession):
+        if not session.pactum.is_restoring:
+            session.pactum.transaction.check()
+    elif current.get():
+        with suppress(UnboundExecutionError):
+            refuse_bypass(session.get_bind(object_mapper(instance)).engine)
+
+
+def clause_of(context: Any) -> object:
+    return getattr(context.compiled, "statement", None)
+
+
+def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: Any, context: Any, _many: bool) -> None:
+    if context is None or OWNER not in context.execution_options:
+        return refuse_bypass(connection.engine)
+    transaction: Transaction | None = context.execution_options[OWNER]
+    if transaction is None:
+        return
+
+    branch, clause = transaction.branches[connection.engine], clause_of(context)
+    if branch.running:
+        transaction.refuse("a session runs one statement at a time: wait for each before you send the next")
+    if isinstance(clause, SavepointClause):
+        if not any(session.pactum.is_setting_savepoint for session in transaction.sessions):
+            transaction.refuse("connection.begin_nested() covers only one database: use session.begin_nested()")
+
+    # The mark comes before the check, so that a thread that ends the block either sees this statement or stops it.
+    branch.running = context
+    try:
+        if not isinstance(clause, RollbackToSavepointClause):
+            transaction.check()
+        if not branch.is_open():
+            raise Aborted("the transaction has aborted: one of its connections was rolled back or lost")
+        if (branch.needs_turn or transaction.has_cursor) and not isinstance(clause, SAVEPOINT_CLAUSES):
+            branch.needs_turn = False
+            branch.ask(TURN)
+    except BaseException as error:
+        branch.running = None
+        transaction.doom(error)
+        raise
+
+
+def after_statement(connection: Connection, _cursor: Any, _sql: str, _values: Any, context: Any, _many: bool) -> None:
+    note_end(connection, context)
+
+
+def after_error(error: ExceptionContext) -> None:
+    if error.connection and (transaction := error.connection.get_execution_options().get(OWNER)):
+        context = error.execution_context
+        is_savepoint = context is not None and isinstance(clause_of(context), SAVEPOINT_CLAUSES)
+        if is_savepoint or is_conflict(error.original_exception):
+            transaction.doom(error.sqlalchemy_exception or error.original_exception)
+        note_end(error.connection, context)
+
+
+def note_end(connection: Connection, context: Any) -> None:
+    transaction: Transaction | None = context and context.execution_options.get(OWNER)
+    if transaction is None:
+        return
+
+    branch = transaction.branches[connection.engine]
+    if context.execution_options.get("stream_results"):
+        transaction.has_cursor = True
+    if not isinstance(clause_of(context), SAVEPOINT_CLAUSES):
+        transaction.note_work(branch)
+    if branch.running is context:
+        branch.running = None

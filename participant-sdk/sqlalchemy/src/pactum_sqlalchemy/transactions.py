@@ -1,0 +1,161 @@
+"""The state of one run of a block."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, NoReturn
+
+from sqlalchemy import Engine
+
+from .branches import OWNER, Branch, enter
+from .databases import Databases, Maker
+from .errors import Aborted, Refused, is_conflict
+from .options import Options
+from .savepoints import Savepoint, innermost
+from .sessions import BlockSession, Levels
+from .traces import current_traceparent
+
+#: SQLAlchemy's own limit for listeners that add objects during a flush.
+FLUSHES_MAX = 100
+
+current: ContextVar[Transaction | None] = ContextVar("pactum_transaction", default=None)
+
+
+@contextmanager
+def inside(transaction: Transaction | None) -> Iterator[None]:
+    outer, outer_savepoint = current.set(transaction), innermost.set(None)
+    try:
+        yield
+    finally:
+        current.reset(outer)
+        innermost.reset(outer_savepoint)
+
+
+class Transaction:
+    def __init__(self, databases: Databases, options: Options, context: str | None = None) -> None:
+        self.databases, self.options, self.context = databases, options, context
+        self.is_joined = context is not None
+        self.traceparent = options.traceparent or current_traceparent()
+
+        #: The first branch is the root, unless the transaction is joined.
+        self.branches: dict[Engine, Branch] = {}
+        self.opening = databases.new_lock()
+        self.sessions: list[BlockSession] = []
+        self.sessions_by_maker: dict[Maker, Any] = {}
+        self.savepoints: list[Savepoint] = []
+        self.hooks: list[Callable[[], object]] = []
+
+        #: The branches of called services, and the header `pactum-aborted` of one.
+        self.enlisted: list[str] = []
+        self.service_abort: str | None = None
+        #: The calls to services and the openings of branches that are under way.
+        self.operations: list[object] = []
+        #: How many statements and calls have ended.
+        self.ended = 0
+        #: A server-side cursor can take locks at any later fetch, which no event reports.
+        self.has_cursor = False
+
+        #: Why the transaction cannot commit, even if the application has caught the error.
+        self.failure: BaseException | None = None
+        self.is_over = False
+
+    def doom(self, error: BaseException) -> BaseException:
+        if self.failure is None:
+            self.failure = error
+        return error
+
+    def refuse(self, advice: str) -> NoReturn:
+        raise self.doom(Refused(advice))
+
+    @contextmanager
+    def essential(self) -> Iterator[None]:
+        """Surrounds a step without which the transaction must not commit."""
+        try:
+            yield
+        except BaseException as error:
+            self.doom(error)
+            raise
+
+    def check(self) -> None:
+        """Raises an error unless this task may work in the transaction now."""
+        if self.is_over:
+            raise Refused("the block has ended: wait for its tasks inside of it, or start them with on_commit()")
+        if self.failure is not None:
+            raise Aborted(f"the transaction has aborted: {self.failure}", is_conflict(self.failure)) from self.failure
+        if innermost.get() is not (self.savepoints[-1] if self.savepoints else None):
+            self.refuse("a nested block cannot run beside other work of its transaction: run them one after the other")
+
+    def is_busy(self) -> bool:
+        return bool(self.operations) or any(branch.running for branch in self.branches.values())
+
+    def check_idle(self) -> None:
+        self.check()
+        if self.is_busy():
+            self.refuse("a statement or a call is still running: wait for it before a block begins or ends")
+
+    def session(self, maker: Maker) -> Any:
+        self.check()
+        if maker not in self.sessions_by_maker:
+            if maker not in self.databases.makers:
+                self.refuse("this sessionmaker was not passed to the Pactum object of the block")
+            public, session = self.databases.new_session(maker)
+            session.pactum = Levels(session, self)
+            self.sessions.append(session)
+            self.sessions_by_maker.setdefault(maker, public)
+        return self.sessions_by_maker[maker]
+
+    def branch(self, engine: Engine) -> Branch:
+        self.check()
+        if engine not in self.branches:
+            self.operations.append(engine)
+            try:
+                with self.opening, self.essential():
+                    self.check()
+                    if engine not in self.branches:
+                        self._open(engine)
+            finally:
+                self.operations.remove(engine)
+        return self.branches[engine]
+
+    def _open(self, engine: Engine) -> None:
+        if not self.databases.covers(engine):
+            self.refuse(f"{engine.url} is not in the bind= or binds= of the block's sessionmakers")
+
+        options: dict[str, object] = {"context": self.context}
+        if self.context is None:
+            timeout_ms = None if self.options.timeout is None else round(self.options.timeout * 1000)
+            options = {"timeout_ms": timeout_ms, "name": self.options.name, "traceparent": self.traceparent}
+
+        ended_before = self.ended
+        branch, context = enter(engine, self.options.isolation, options)
+        branch.needs_turn = self.ended != ended_before
+        branch.connection.execution_options(**{OWNER: self})
+        self.context = self.context or context
+        # A copy, because another thread may be iterating.
+        self.branches = self.branches | {engine: branch}
+
+        if self.is_over:
+            branch.close()
+        self.check()
+
+    def note_work(self, place: Branch | None) -> None:
+        """A statement in this branch, or a call to a service, has ended."""
+        self.ended += 1
+        for branch in self.branches.values():
+            if branch is not place:
+                branch.needs_turn = True
+
+    def flush(self) -> None:
+        for _ in range(FLUSHES_MAX):
+            self.check_idle()
+            if not all(session.pactum.stack[-1].native.is_active for session in self.sessions):
+                raise Aborted("a flush has failed: to go on after such an error, put the flush in begin_nested()")
+
+            changed = [session for session in self.sessions if session.new or session.dirty or session.deleted]
+            if not changed:
+                return
+            for session in changed:
+                session.flush()
+        self.refuse("a listener changes objects at every flush")
